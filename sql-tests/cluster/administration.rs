@@ -146,7 +146,11 @@ async fn commands_manage_tokens_and_replicas() {
         eventually(&format!("{line}: {pointer} is {expected}"), async || {
             let found = as_json(node, line);
             let is_expected = found.pointer(pointer).unwrap_or(&Json::Null) == &expected;
-            is_expected.then_some(()).ok_or(found.to_string())
+            if is_expected {
+                Ok(())
+            } else {
+                Err(found.to_string())
+            }
         })
         .await;
     };

@@ -130,7 +130,7 @@ pub(crate) async fn six_nodes_lose_two() {
             let login = node.client_as("admin", PASSWORD, "a").await;
             let client = login.map_err(|it| format!("{it:?}"))?;
             let found = values(&client, "UPDATE t SET n = 2 RETURNING n").await;
-            (found == "2").then_some(()).ok_or(found)
+            if found == "2" { Ok(()) } else { Err(found) }
         })
         .await;
     }

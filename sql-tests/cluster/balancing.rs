@@ -75,7 +75,11 @@ impl Shop {
             load().await;
             let after = self.replicas("reads").await;
             let reads = Vec::from_iter(after.iter().zip(before).map(|(now, then)| now - then));
-            fits(&reads).then_some(()).ok_or(format!("{reads:?}"))
+            if fits(&reads) {
+                Ok(())
+            } else {
+                Err(format!("{reads:?}"))
+            }
         })
         .await;
     }

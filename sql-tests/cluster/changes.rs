@@ -54,9 +54,11 @@ pub(super) async fn shows(node: &Sandbox, sql: &str, expected: &str) {
             Ok(client) => values(&client, sql).await,
             Err(error) => format!("{error:?}"),
         };
-        (found == expected || expected.starts_with("node") && found.contains(expected))
-            .then_some(())
-            .ok_or(found)
+        if found == expected || expected.starts_with("node") && found.contains(expected) {
+            Ok(())
+        } else {
+            Err(found)
+        }
     })
     .await;
 }

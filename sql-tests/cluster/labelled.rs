@@ -115,7 +115,11 @@ impl Nodes {
             let is_replica =
                 |it: &std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "db");
             let found = files.flatten().filter(is_replica).count();
-            (found == expected).then_some(()).ok_or(found.to_string())
+            if found == expected {
+                Ok(())
+            } else {
+                Err(found.to_string())
+            }
         })
         .await;
     }

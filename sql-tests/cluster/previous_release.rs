@@ -121,9 +121,11 @@ async fn make_leader(group: &Group, node: usize) {
     let leader = "SELECT leader FROM pyql.clusters WHERE name = 'company'";
     eventually(&call, async || {
         let refusal = answer(&admin, &call).await;
-        (answer(&admin, leader).await == id.to_string())
-            .then_some(())
-            .ok_or(refusal)
+        if answer(&admin, leader).await == id.to_string() {
+            Ok(())
+        } else {
+            Err(refusal)
+        }
     })
     .await;
     group.is_whole().await;

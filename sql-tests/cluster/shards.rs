@@ -324,9 +324,11 @@ async fn database_is_recovered_while_the_others_go_on() {
     nodes.all[2].signal("-STOP");
     eventually("a dry run succeeds", async || {
         let found = recover("--dry-run");
-        (found.contains("Nothing was changed"))
-            .then_some(())
-            .ok_or(found)
+        if found.contains("Nothing was changed") {
+            Ok(())
+        } else {
+            Err(found)
+        }
     })
     .await;
     nodes

@@ -150,11 +150,11 @@ async fn exchange(stream: &mut TcpStream, request: &[u8], last: u8) -> String {
     let mut all = String::new();
     while let Ok((tag, body)) = read_message(stream).await {
         all.push(tag.into());
-        all.extend(
-            body.first()
-                .filter(|_| tag == b'Z')
-                .map(|it| char::from(*it)),
-        );
+        if tag == b'Z'
+            && let Some(status) = body.first()
+        {
+            all.push(char::from(*status));
+        }
         if tag == last {
             break;
         }

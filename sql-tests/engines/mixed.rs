@@ -242,7 +242,8 @@ fn is_ordered(sql: &str) -> bool {
     let mut outer = String::new();
     for c in sql.chars() {
         match (quote, c) {
-            (Some(open), _) => quote = quote.filter(|_| c != open),
+            (Some(open), _) if c == open => quote = None,
+            (Some(_), _) => {}
             (None, '\'' | '"') => quote = Some(c),
             (None, '(') => depth += 1,
             (None, ')') => depth -= 1,

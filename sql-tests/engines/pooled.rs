@@ -179,8 +179,11 @@ async fn serve_multiplexed(
             bytes = answers.recv() => client.write_all(&bytes?).await.ok()?,
             read = client.read(&mut buffer) => {
                 let packet = buffer[..read.ok()?].to_vec();
+                if packet == QUIT {
+                    return None;
+                }
                 // Only the packets of a login have a sequence number other than 0.
-                let session = match packet.get(3).filter(|_| packet != QUIT)? {
+                let session = match packet.get(3)? {
                     0 => shared.lock().await.get_or_insert(own.clone()).clone(),
                     _ => own.clone(),
                 };

@@ -56,7 +56,11 @@ pub(crate) async fn check(client: &Client, expected: &[(&str, &str)], wrong: &mu
 pub(crate) async fn becomes(client: &Client, sql: &str, expected: &str) {
     eventually(&format!("{sql} returns {expected}"), async || {
         let found = answer(client, sql).await;
-        (found == expected).then_some(()).ok_or(found)
+        if found == expected {
+            Ok(())
+        } else {
+            Err(found)
+        }
     })
     .await;
 }

@@ -162,9 +162,11 @@ pub(crate) async fn states(client: &Client) -> Vec<String> {
 pub(crate) async fn heals(client: &Client, limit: Duration) -> bool {
     let reached = poll(limit, async || {
         let states = states(client).await;
-        (states == ["in_sync"; 3])
-            .then_some(())
-            .ok_or(states.join(", "))
+        if states == ["in_sync"; 3] {
+            Ok(())
+        } else {
+            Err(states.join(", "))
+        }
     });
     reached
         .await

@@ -25,7 +25,11 @@ impl Check for bool {
     type Value = ();
 
     fn into_result(self) -> Result<(), String> {
-        self.then_some(()).ok_or_else(|| "false".to_owned())
+        if self {
+            Ok(())
+        } else {
+            Err("false".to_owned())
+        }
     }
 }
 

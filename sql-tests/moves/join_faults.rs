@@ -124,9 +124,11 @@ impl TwoSources {
                 "a part is visible: {orders}"
             );
             let states = answer(&client, STATES).await;
-            (orders.contains(' ') && states == WHOLE)
-                .then_some(())
-                .ok_or(format!("{orders}, {states}"))
+            if orders.contains(' ') && states == WHOLE {
+                Ok(())
+            } else {
+                Err(format!("{orders}, {states}"))
+            }
         })
         .await;
         client

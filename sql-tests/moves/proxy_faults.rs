@@ -161,7 +161,11 @@ async fn forced_release_stops_a_running_proxy() {
 async fn advises(client: &Client, text: &str) {
     eventually(text, async || {
         let error = answer(client, "SELECT error FROM pyql.source").await;
-        error.contains(text).then_some(()).ok_or(error)
+        if error.contains(text) {
+            Ok(())
+        } else {
+            Err(error)
+        }
     })
     .await;
 }
@@ -213,7 +217,11 @@ async fn restored_during_a_restart() {
         let client = proxy.client().await;
         eventually("the owner is asked", async || {
             let said = format!("{:?}", client.batch_execute(NAMES).await);
-            said.contains("pyql.reimport()").then_some(()).ok_or(said)
+            if said.contains("pyql.reimport()") {
+                Ok(())
+            } else {
+                Err(said)
+            }
         })
         .await;
         run(&client, "CALL pyql.reimport()").await;

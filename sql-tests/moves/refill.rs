@@ -116,9 +116,11 @@ async fn refill(kind: Kind) {
     eventually("the flag refills the source", async || {
         let counts = direct.answer(COUNTS).await;
         let state = answer(&client, "SELECT state, reason FROM pyql.replicas").await;
-        (counts.as_deref() == Ok("4 2"))
-            .then_some(())
-            .ok_or(format!("{counts:?} {state}"))
+        if counts.as_deref() == Ok("4 2") {
+            Ok(())
+        } else {
+            Err(format!("{counts:?} {state}"))
+        }
     })
     .await;
     becomes(&client, STATE, "in_sync").await;

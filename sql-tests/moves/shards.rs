@@ -293,9 +293,11 @@ async fn seed_with_two_databases() {
         agent.says("It joined").await.expect("the first file joins");
         eventually("the second file joins", async || {
             let said = agent.log.text();
-            (said.matches("It joined").count() == 2)
-                .then_some(())
-                .ok_or(said)
+            if said.matches("It joined").count() == 2 {
+                Ok(())
+            } else {
+                Err(said)
+            }
         })
         .await;
         agent

@@ -82,7 +82,11 @@ async fn expect(client: &Client, answers: &[(&str, &str)]) {
 async fn shows(direct: &mut Direct, sql: &str, expected: &str) {
     eventually(sql, async || {
         let found = direct.answer(sql).await?;
-        (found == expected).then_some(()).ok_or(found)
+        if found == expected {
+            Ok(())
+        } else {
+            Err(found)
+        }
     })
     .await;
 }

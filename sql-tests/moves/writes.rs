@@ -100,7 +100,7 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             let all = requests.lock();
             let writers = all.values().filter(|it| has(it, "marked"));
             let found = Vec::from_iter(writers.map(|it| (it.len(), syncs(it), has(it, "accounts"))));
-            (found == expected).then_some(()).ok_or(format!("{found:?}"))
+            if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
         .await;
     }
@@ -120,7 +120,11 @@ pub(super) async fn expect_one_trip(client: &Client, requests: &Requests) {
             requests.lock().clear();
             assert_eq!(answer(client, sql).await, "0");
             let found = Vec::from_iter(requests.lock().values().filter(is_marked).map(Vec::len));
-            (found == [1]).then_some(()).ok_or(format!("{found:?}"))
+            if found == [1] {
+                Ok(())
+            } else {
+                Err(format!("{found:?}"))
+            }
         })
         .await;
     }
@@ -190,9 +194,11 @@ async fn trips_of_mysql() {
         requests.lock().clear();
         run(&client, sql).await;
         let most = requests.lock().values().map(Vec::len).max();
-        matches!(most, Some(2 | 3))
-            .then_some(())
-            .ok_or(format!("{most:?}"))
+        if matches!(most, Some(2 | 3)) {
+            Ok(())
+        } else {
+            Err(format!("{most:?}"))
+        }
     })
     .await;
 }

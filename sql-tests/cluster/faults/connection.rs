@@ -157,5 +157,9 @@ pub(super) async fn until<T>(
 
 /// Fails with what was found unless a condition holds.
 pub(super) fn require(holds: bool, found: impl std::fmt::Debug) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| format!("{found:?}"))
+    if holds {
+        Ok(())
+    } else {
+        Err(format!("{found:?}"))
+    }
 }

@@ -381,11 +381,9 @@ impl<'a> Nemesis<'a> {
     /// The first leader resumes when its successor pauses, which later wakes up deposed.
     async fn pause_in_turn(&self, first: usize) -> Result<(), String> {
         let mut nodes = others(first).to_vec();
-        nodes.extend(
-            stage::FURTHER_NODES
-                .iter()
-                .filter(|_| self.stage.is_sharded),
-        );
+        if self.stage.is_sharded {
+            nodes.extend(stage::FURTHER_NODES);
+        }
         self.stage.signal(first, "-STOP");
         let second = stage::leader_among(&nodes).await;
         sleep(Duration::from_millis(700)).await;

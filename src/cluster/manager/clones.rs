@@ -156,12 +156,9 @@ impl CloneOrder {
 
     async fn call(&self, node: &NodeServices, leader: NodeId, step: CloneStep) -> Result<bool> {
         let parts = &node.parts;
-        let Some(peers) = parts
-            .peers
-            .as_ref()
-            .filter(|_| leader != parts.logs.node.id())
-        else {
-            return node.take_clone_step(self, step);
+        let peers = match parts.peers.as_ref() {
+            Some(peers) if leader != parts.logs.node.id() => peers,
+            _ => return node.take_clone_step(self, step),
         };
         let answer = async {
             let call = peers.call(

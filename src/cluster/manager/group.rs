@@ -374,7 +374,9 @@ impl GroupHandle {
     /// Ends the sessions and the tasks.
     pub async fn end(&self) {
         self.ended.cancel();
-        if let Some(id) = self.log.cluster_id().filter(|_| self.leads()) {
+        if let Some(id) = self.log.cluster_id()
+            && self.leads()
+        {
             self.parts.led.lock().remove(&id);
         }
         self.end_tasks().await;

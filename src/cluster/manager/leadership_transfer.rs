@@ -66,8 +66,8 @@ pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>
         } else if group.log.is_unable_to_write() {
             tracing::warn!(node = %group.node, "other nodes have free disk space");
             group.leave_to(None);
-        } else if let Some((successor, weakness)) =
-            healthier.filter(|_| confirmations >= CONFIRMATIONS)
+        } else if let Some((successor, weakness)) = healthier
+            && confirmations >= CONFIRMATIONS
         {
             group.log.note_stepping_down(successor, weakness);
             group.leave_to(Some(successor));
@@ -99,7 +99,7 @@ fn healthier_voter(group: &GroupHandle) -> Option<(NodeId, Weakness)> {
     let best = *candidates.first()?;
     let catalog = group.catalog();
     let Some(state) = group.log.cluster() else {
-        return Some(best).filter(|_| group.log.cluster_id().is_none());
+        return group.log.cluster_id().is_none().then_some(best);
     };
     let can_serve = group.log.can_be_led_by(group.node);
     // A restore or import would have to begin again, while clients can use another node.

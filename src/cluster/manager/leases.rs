@@ -64,7 +64,11 @@ impl CatalogLeases {
             .earlier_proofs_end()
             .map(|it| it + PROOF_AGE_MAX.get());
         #[cfg(debug_assertions)]
-        let earlier = earlier.filter(|_| !pyql_base::runtime::Rule::EarlierCatalogLeases.is_off());
+        let earlier = if pyql_base::runtime::Rule::EarlierCatalogLeases.is_off() {
+            None
+        } else {
+            earlier
+        };
         // A node that was just removed from the catalog may still hold a lease.
         let nodes: BTreeSet<_> = catalog.nodes.keys().chain(granted.keys()).collect();
         let informed = nodes.into_iter().filter_map(|node| {

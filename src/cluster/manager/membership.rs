@@ -83,7 +83,9 @@ impl Membership {
             loop {
                 let now = self.group.runtime.now();
                 let has_sizes = sized_at.is_none_or(|at| now.since(at) >= REPORT_EVERY);
-                sized_at = sized_at.filter(|_| !has_sizes).or(Some(now));
+                if has_sizes {
+                    sized_at = Some(now);
+                }
                 match self.report(has_sizes).await {
                     Ok(()) => ticker.next().await,
                     Err(_) => ticker.soon().await,

@@ -42,9 +42,11 @@ pub fn resolve_name(catalog: &Catalog, name: &str, user: &User) -> Result<Cluste
         }
         _ => return Err(ambiguous(name)),
     }
-    let system = catalog
-        .system_cluster
-        .filter(|_| SYSTEM_NAMES.contains(&name));
+    let system = if SYSTEM_NAMES.contains(&name) {
+        catalog.system_cluster
+    } else {
+        None
+    };
     system.ok_or_else(|| {
         let message = format!("database \"{name}\" does not exist");
         Error::new(SqlState::INVALID_CATALOG_NAME, message)

@@ -138,7 +138,11 @@ impl ClusterManager {
             reason: match status.lost {
                 true => cluster.replicas.health.advice(),
                 false if replica.state == ReplicaState::InSync => {
-                    let mark = replica.reason.clone().filter(|_| replica.is_uncompared());
+                    let mark = if replica.is_uncompared() {
+                        replica.reason.clone()
+                    } else {
+                        None
+                    };
                     cluster.replicas.health.stall_reason().or(mark)
                 }
                 false => replica.reason.clone(),

@@ -93,11 +93,11 @@ impl AppendStream<'_> {
             let postponed = (is_idle && self.announcement.is_some())
                 .then(|| sender.group.network.node.runtime.sleep(POSTPONED_MAX));
             let has_room = self.calls.len() < CALLS_MAX && self.call_bytes < CALL_BYTES_MAX;
-            let request = self
-                .requests
-                .as_mut()
-                .filter(|_| has_room)
-                .map(StreamExt::next);
+            let request = if has_room {
+                self.requests.as_mut().map(StreamExt::next)
+            } else {
+                None
+            };
             tokio::select! {
                 biased;
                 Some((answer, bytes)) = self.calls.next() => {

@@ -236,11 +236,16 @@ impl Watcher {
         // `current` describes the leader that this member knew before the poll. Another leader is
         // trusted only once its own messages have arrived.
         let is_known = found.is_some() && found == leadership.leader;
-        self.trust(current.filter(|_| is_known));
+        self.trust(if is_known { current } else { None });
         let unreachable = self.unreachable_leader(leadership.leader, &poll);
         // A leader says that it leads only while it reaches a majority. So a follower that hears
         // this can serve, even if it reaches no majority itself.
-        self.publish_connectivity(minority.clone().filter(|_| !is_known).or(unreachable));
+        let cut_off = if is_known {
+            unreachable
+        } else {
+            minority.clone().or(unreachable)
+        };
+        self.publish_connectivity(cut_off);
         if found.is_none() {
             return Some(match self.resume(&poll).await {
                 Some(pause) => pause,
@@ -382,17 +387,20 @@ impl Watcher {
         let lost = leader.filter(|it| log.node.neighbours.is_missing(*it));
         // During an election, it may be a candidate that they support.
         let hears = |(pulse, it): &(Pulse, PreVote)| *pulse != Pulse::HearsNone && !it.is_electing;
-        let lost = lost.filter(|_| poll.values().any(hears));
-        let lost = lost.filter(|_| !log.election.pre_vote().is_electing);
+        let is_cut_off =
+            lost.is_some() && poll.values().any(hears) && !log.election.pre_vote().is_electing;
         let now = log.runtime.now();
-        self.unreachable_since = lost.map(|_| self.unreachable_since.unwrap_or(now));
+        self.unreachable_since = is_cut_off.then_some(self.unreachable_since.unwrap_or(now));
         // Members that were just opened say that they support a leader, because they may have.
         let limit = UNREACHABLE_MAX.get() + SUPPORT.get() * u32::from(!self.has_found_leader);
         let lasts = self
             .unreachable_since
             .is_some_and(|it| now.since(it) >= limit);
+        if !lasts {
+            return None;
+        }
         let own = log.node();
-        lost.filter(|_| lasts).map(|leader| {
+        lost.map(|leader| {
             format!("node {own} is not in quorum: it cannot reach the leader, node {leader}")
         })
     }

@@ -188,7 +188,9 @@ impl ClusterClock {
         }
         let jump = agreement.decide(own, now, is_alone);
         self.offset.store(agreement.offset, Ordering::Relaxed);
-        if let Some(period) = jump.filter(|_| self.has_stamped.load(Ordering::Relaxed)) {
+        if let Some(period) = jump
+            && self.has_stamped.load(Ordering::Relaxed)
+        {
             agreement.jumps.add(period);
             tracing::warn!("the cluster time has jumped; synchronize the clocks of the nodes");
         }

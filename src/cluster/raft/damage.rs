@@ -135,9 +135,10 @@ impl Log {
         let is_short = |voters: &BTreeSet<MemberId>| {
             !voters.is_disjoint(&damaged) && !self.node.has_majority_without(voters, &damaged)
         };
-        let cluster = self
-            .cluster_id
-            .filter(|_| self.quorum_sets().iter().any(is_short))?;
+        let cluster = self.cluster_id?;
+        if !self.quorum_sets().iter().any(is_short) {
+            return None;
+        }
         Some(
             self.node
                 .damage_summary(cluster)?

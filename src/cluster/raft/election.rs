@@ -211,7 +211,11 @@ impl ElectionState {
     pub(super) fn pre_vote(&self) -> PreVote {
         let last_entry = self.store.last();
         #[cfg(debug_assertions)]
-        let last_entry = last_entry.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
+        let last_entry = if pyql_base::runtime::Rule::Yield.is_off() {
+            None
+        } else {
+            last_entry
+        };
         let promises = self.promises.lock();
         PreVote {
             last_entry,

@@ -38,7 +38,11 @@ pub(super) fn read_leadership(
     let term = Term(metrics.vote.leader_id.term);
     let is_leader = metrics.state == ServerState::Leader;
     let is_vacant = is_leader && abandoned == Some(term);
-    let leader = metrics.current_leader.filter(|_| !is_vacant);
+    let leader = if is_vacant {
+        None
+    } else {
+        metrics.current_leader
+    };
     Leadership {
         term,
         leader: leader.map(|id| member_of(id).node),

@@ -220,7 +220,10 @@ impl Log {
     pub fn with_cluster<T>(&self, read: impl FnOnce(&Arc<ClusterState>) -> T) -> Option<T> {
         let id = self.cluster_id?;
         let exists = self.node.with_catalog(|it| it.clusters.contains_key(&id));
-        self.with_state(|state| state.cluster.as_ref().filter(|_| exists).map(read))
+        if !exists {
+            return None;
+        }
+        self.with_state(|state| state.cluster.as_ref().map(read))
     }
 
     /// How far this member has applied the log, and under which leader.

@@ -286,7 +286,9 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
     let directory = &config.directory;
     let unreadable = |error: String| unreadable(directory, &error);
     let mut applied = config.at_least.values().filter(|it| **it > Index(0));
-    if let Some(applied) = applied.next().filter(|_| !Logs::exist(runtime, directory)) {
+    if let Some(applied) = applied.next()
+        && !Logs::exist(runtime, directory)
+    {
         return Err(lost_entries(directory, *applied, None));
     }
     let (node, group) = (config.node.0, config.group);

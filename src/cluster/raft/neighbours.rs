@@ -120,7 +120,11 @@ impl Neighbours {
     /// The mark of a node; `None` if it is quiet or has never answered.
     pub(super) fn mark(&self, node: NodeId) -> Option<NodeMark> {
         self.read(node, |it| {
-            it.mark.filter(|_| it.silent_rounds < QUIET_ROUNDS)
+            if it.silent_rounds < QUIET_ROUNDS {
+                it.mark
+            } else {
+                None
+            }
         })
     }
 

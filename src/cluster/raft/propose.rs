@@ -109,7 +109,9 @@ impl Log {
                 },
                 Err(stopped) => Err(Error::unavailable(stopped.to_string())),
             };
-            if let Some(cluster) = log.cluster_id.filter(|_| alone.is_some()) {
+            if alone.is_some()
+                && let Some(cluster) = log.cluster_id
+            {
                 let version = log.with_state(|it| it.cluster.as_ref().map(|it| it.schema.version));
                 log.node.schema_sizes.lock().settle(cluster, version);
             }

@@ -254,7 +254,9 @@ impl MachineContents {
         };
         let command = command(entry).map(Arc::as_ref);
         let answer = self.machine.apply(index, term, fencing_index, command);
-        if let Some(request) = request.filter(|_| answer.refused.is_none()) {
+        if let Some(request) = request
+            && answer.refused.is_none()
+        {
             self.machine
                 .idempotency_records
                 .note_catalog_change(index, request);

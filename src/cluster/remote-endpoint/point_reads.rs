@@ -128,9 +128,10 @@ impl PointReads {
         let query = by_key(&read.query, &read.parameters, &read.context)?;
         let (table, schema) = (query.table, read.context.schema.stored());
         // The replica does not know the schema changes of an open transaction.
-        let stored = &**schema
-            .table(table.id)
-            .filter(|_| schema.version == read.schema)?;
+        if schema.version != read.schema {
+            return None;
+        }
+        let stored = &**schema.table(table.id)?;
         if !std::ptr::eq(stored, table) && stored.columns != table.columns {
             return None;
         }

@@ -111,7 +111,9 @@ impl PushdownClient {
             answer = query.next() => answer,
             never = keep(&self.calls, id) => match never {},
         };
-        open.1.take_if(|_| !query.is_open);
+        if !query.is_open {
+            open.1 = None;
+        }
         if let Ok(answer) = &answer {
             note_answer(
                 &mut self.refusals.lock(),
@@ -210,10 +212,11 @@ impl PushdownClient {
         if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
             return Err(reason.to_owned());
         }
-        let overlay = read
-            .overlay
-            .as_deref()
-            .filter(|_| read.context.schema.native.is_on());
+        let overlay = if read.context.schema.native.is_on() {
+            read.overlay.as_deref()
+        } else {
+            None
+        };
         let with_values = overlay.and_then(|it| memory_tables::as_values(&read.query, it));
         Ok(QueryRequest {
             format: Format::own(),
@@ -226,7 +229,11 @@ impl PushdownClient {
             schema: read.schema,
             pinned: read.snapshot,
             // A follower asks a node only after its own replica has confirmed its catalog.
-            catalog: read.delegation.catalog.filter(|_| !is_node),
+            catalog: if is_node {
+                None
+            } else {
+                read.delegation.catalog
+            },
             knows_stable: self.calls.is_leader(),
             may_wait: !read.delegation.unless_busy,
             explains: false,

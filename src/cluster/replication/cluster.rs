@@ -268,7 +268,11 @@ impl DataCluster {
             || table.is_temporary()
             || now.has_same_triggers(planned, table)
                 && now.privileges_of(table.0) == planned.privileges_of(table.0);
-        holds.then_some(()).ok_or(StatementError::Replan)
+        if holds {
+            Ok(())
+        } else {
+            Err(StatementError::Replan)
+        }
     }
 
     fn remember(&self, schema: &Arc<Schema>) {

@@ -79,9 +79,11 @@ impl Pipeline {
         snapshot: Index,
         admitted: impl Iterator<Item = &'a Write>,
     ) -> bool {
-        let in_flight = self.in_flight.iter().flat_map(|it| &it.batch.transactions);
         #[cfg(debug_assertions)]
-        let in_flight = in_flight.filter(|_| !pyql_base::runtime::Rule::InFlightWrites.is_off());
+        if pyql_base::runtime::Rule::InFlightWrites.is_off() {
+            return self.recent.conflict(reads, snapshot, admitted);
+        }
+        let in_flight = self.in_flight.iter().flat_map(|it| &it.batch.transactions);
         let earlier = in_flight.flat_map(|it| &it.writes).chain(admitted);
         self.recent.conflict(reads, snapshot, earlier)
     }

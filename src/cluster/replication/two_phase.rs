@@ -200,7 +200,11 @@ async fn take_step(
     cluster.clone().tasks.spawn("two-phase commit", async move {
         let has_rows = !writes.is_empty();
         let logged = log(participant, step, writes).await;
-        let written = logged.as_ref().ok().copied().filter(|_| has_rows);
+        let written = if has_rows {
+            logged.as_ref().ok().copied()
+        } else {
+            None
+        };
         settle(&cluster, (&name, owner), written);
         drop(tell.send(logged.map(drop)));
     });

@@ -138,9 +138,8 @@ impl TableConversion {
             Some(Expression { kind, ty })
         };
         let columns = self.sources.iter().zip(&self.to.columns).map(column);
-        columns
-            .collect::<Option<_>>()
-            .filter(|_| !self.moves_keys())
+        let columns = columns.collect::<Option<_>>()?;
+        (!self.moves_keys()).then_some(columns)
     }
 
     /// Converts a row. `number` is its position in the order of the old keys.

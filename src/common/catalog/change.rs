@@ -373,7 +373,10 @@ impl SchemaChange {
         };
         let old = before.table_above(*table);
         let new = partitioning.above();
-        let parents = old.into_iter().chain(new).filter(|_| old != new);
+        if old == new {
+            return Vec::new();
+        }
+        let parents = old.into_iter().chain(new);
         parents.flat_map(|it| before.ancestry(it)).collect()
     }
 

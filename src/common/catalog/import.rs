@@ -27,7 +27,10 @@ impl Schema {
 
     /// Fails with 25006 if the data cluster [is closed](Schema::is_closed).
     pub fn check_open(&self) -> Result<()> {
-        let Some(source) = self.source.as_ref().filter(|_| self.is_closed()) else {
+        if !self.is_closed() {
+            return Ok(());
+        }
+        let Some(source) = self.source.as_ref() else {
             return Ok(());
         };
         let message = format!("this database is read-only: write to {}", source.location);

@@ -357,7 +357,10 @@ impl GroupRecord {
 
     /// The hibernation that the leader has reported, unless the group has work to do.
     pub fn closure(&self) -> Option<&Hibernation> {
-        self.report.closure.as_ref().filter(|_| !self.has_orders())
+        if self.has_orders() {
+            return None;
+        }
+        self.report.closure.as_ref()
     }
 
     /// Gives up all members but the survivor, in an assignment of this version.

@@ -100,14 +100,18 @@ impl WriteResult {
 
     /// The number of rows, if this is the result of a COPY FROM.
     pub fn copied(&self) -> Option<u64> {
-        self.rows.filter(|_| self.tag.as_deref() == Some(COPY))
+        if self.tag.as_deref() != Some(COPY) {
+            return None;
+        }
+        self.rows
     }
 
     /// The answer, if this is the result of the schema change with this text.
     pub fn tag_of(&self, text: &str) -> Option<&str> {
-        self.tag
-            .as_deref()
-            .filter(|_| self.statement == Some(xxh3_64(text.as_bytes())))
+        if self.statement != Some(xxh3_64(text.as_bytes())) {
+            return None;
+        }
+        self.tag.as_deref()
     }
 
     /// Returns a result and its size, if it fits into a record that already has `bytes`.

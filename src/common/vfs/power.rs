@@ -23,7 +23,9 @@ pub fn record() {
 
 pub(super) fn note_write(path: &str, file: UnderlyingFile<'_>, offset: i64, length: usize) {
     UNSYNCED.with_borrow_mut(|files| {
-        if let Some(files) = files.as_mut().filter(|_| path.ends_with("-wal")) {
+        if let Some(files) = files.as_mut()
+            && path.ends_with("-wal")
+        {
             let mut former = vec![0; length];
             // Past the end of the file, it reads zeros.
             let _ = file.read(Buffer::of(&mut former), offset);

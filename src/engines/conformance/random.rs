@@ -221,12 +221,12 @@ impl Generator {
             Type::Float8 => Some(format!("({} * $1)", quote(&column.name))),
             _ => None,
         };
-        let value = match expression.filter(|_| self.below(2) == 0) {
-            Some(text) => Assigned::Expression {
+        let value = match expression {
+            Some(text) if self.below(2) == 0 => Assigned::Expression {
                 text: text.into(),
                 parameters: vec![Value::Float(-1.0)],
             },
-            None => Assigned::Constant(self.value(column)),
+            _ => Assigned::Constant(self.value(column)),
         };
         Write::Update {
             table: table.id,

@@ -293,7 +293,11 @@ fn check_columns(
     mut positions: impl Iterator<Item = usize>,
 ) -> Result<(), StorageError> {
     let is_valid = positions.all(|position| position < table.columns.len());
-    is_valid.then_some(()).ok_or_else(no_such_column)
+    if is_valid {
+        Ok(())
+    } else {
+        Err(no_such_column())
+    }
 }
 
 fn no_such_column() -> StorageError {

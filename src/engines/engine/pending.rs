@@ -37,13 +37,12 @@ impl PendingRows {
             if table.is_temporary() || overlay.memory_tables.contains_key(&table) {
                 return Err("rows that only this session has");
             }
-            let written = overlay
-                .tables
-                .get(&table)
-                .filter(|_| overlay.spilled.is_none());
-            let written = written
-                .filter(|it| it.rows().len() <= ROWS_MAX)
-                .ok_or(TOO_MANY)?;
+            let written = match overlay.tables.get(&table) {
+                Some(written) if overlay.spilled.is_none() && written.rows().len() <= ROWS_MAX => {
+                    written
+                }
+                _ => return Err(TOO_MANY),
+            };
             // A query without ORDER BY gets the rows in the same order each time.
             let mut sorted = Vec::from_iter(written.rows());
             sorted.sort_unstable_by_key(|it| it.0);

@@ -384,9 +384,10 @@ fn native_key_bytes(table: &Table, key: &[usize]) -> Option<usize> {
     let sizes = key.iter().map(|position| {
         let ty = &table.columns[*position].ty;
         let native = Native::of(ty);
-        native
-            .bytes()
-            .filter(|_| native.keeps_order(ty) && !native.approximates())
+        if !native.keeps_order(ty) || native.approximates() {
+            return None;
+        }
+        native.bytes()
     });
     sizes
         .sum::<Option<usize>>()

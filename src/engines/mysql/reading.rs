@@ -234,8 +234,9 @@ impl QueryConnection for MysqlReader {
             usize::try_from(limit).unwrap_or(usize::MAX),
         );
         let pages = try_unfold(first, move |(reader, mut pages, left)| async move {
-            let Some((after, limit)) = pages.wanted().filter(|_| left > 0) else {
-                return Ok(None);
+            let (after, limit) = match pages.wanted() {
+                Some(wanted) if left > 0 => wanted,
+                _ => return Ok(None),
             };
             let rows = reader.page(table, after, limit.min(left)).await?;
             pages.advance(table, &rows);

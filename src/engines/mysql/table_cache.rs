@@ -27,7 +27,10 @@ const TRIGGERS: &str = "WITH found AS (
 pub(super) async fn evict_broken(session: &mut Session) -> Result<()> {
     let shared = session.config.shared.clone();
     let message = shared.trigger_error.lock().take_due(session.runtime.now());
-    let Some(message) = message.filter(|_| session.is_mariadb) else {
+    if !session.is_mariadb {
+        return Ok(());
+    }
+    let Some(message) = message else {
         return Ok(());
     };
     let mut suspects = session.fetch(TRIGGERS).await?;

@@ -22,7 +22,10 @@ impl TriggerError {
     /// Takes the message. One that comes too soon is dropped, since each failing write repeats it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<String> {
         let is_due = self.next_attempt.is_none_or(|it| it <= now);
-        let message = self.message.take().filter(|_| is_due)?;
+        let message = self.message.take()?;
+        if !is_due {
+            return None;
+        }
         self.next_attempt = Some(now + ATTEMPT_PAUSE);
         Some(message)
     }

@@ -50,7 +50,11 @@ pub(super) fn for_mirror(collation: Collation, ty: &Type, schema: &Schema) -> Op
         && schema
             .collation_definition(collation)
             .is_none_or(|it| it.is_deterministic());
-    name(collation, schema, false).filter(|_| is_wanted)
+    if is_wanted {
+        name(collation, schema, false)
+    } else {
+        None
+    }
 }
 
 /// Creates the copies of users' collations that a mirror lacks.

@@ -108,7 +108,11 @@ fn add_column(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
         ty: stored_type(row.field(2)?, row.field(3)?, &declared),
         declared,
         not_null: row.field(5)?,
-        default: expression.filter(|_| generation.is_empty()),
+        default: if generation.is_empty() {
+            expression
+        } else {
+            None
+        },
         identity: (!numbering.is_empty()).then_some(Identity {
             always: numbering == "a",
         }),

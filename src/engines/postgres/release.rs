@@ -179,7 +179,8 @@ fn complete_sequence(
 ) {
     let name = sequence.qualified();
     statements.push(privileges::restore(sequence.namespace, &sequence.name));
-    if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
+    if let Some((table, column)) = sequence.owner
+        && !is_of_identity(sequence, schema)
         && let Some(table) = schema.table(table)
     {
         let column = names(table, &[column]);

@@ -88,7 +88,8 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
             }));
         }
     }
-    if let Some(locale) = wanted.filter(|_| needs_collation)
+    if needs_collation
+        && let Some(locale) = wanted
         && let Ok(definition) = Definition::of_icu(&locale, true)
     {
         let (name, options) = (public(&locale), collation_options(&definition));

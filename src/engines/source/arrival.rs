@@ -12,7 +12,10 @@ use crate::{shard_tables, state};
 
 /// The schema with only the relations that a source has adopted or is bringing.
 pub(crate) fn held(schema: &Schema, database: Uuid) -> Schema {
-    let Some(source) = schema.source_in(database).filter(|_| schema.is_shared()) else {
+    if !schema.is_shared() {
+        return schema.clone();
+    }
+    let Some(source) = schema.source_in(database) else {
         return schema.clone();
     };
     let share = &source.share;

@@ -43,12 +43,10 @@ pub fn summarize(view: &ComparedView, rows: &[Row], summary: &mut ViewSummary) {
 
 /// The hash up to which a sample has all rows.
 fn last_sampled(summary: &ViewSummary) -> u64 {
-    let last = summary
-        .sample
-        .keys()
-        .next_back()
-        .filter(|_| summary.sample.len() >= SAMPLE_MAX);
-    last.copied().unwrap_or(u64::MAX)
+    match summary.sample.keys().next_back() {
+        Some(last) if summary.sample.len() >= SAMPLE_MAX => *last,
+        _ => u64::MAX,
+    }
 }
 
 /// Removes from a value what depends on the order in which a database has read its rows.

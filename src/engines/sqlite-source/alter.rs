@@ -162,9 +162,10 @@ fn constant(sql: &str, ty: &Type) -> Result<Value, String> {
         .map(|(text, _)| text.replace("''", "'"));
     let is_word = sql.starts_with(char::is_alphabetic) && !matches!(sql, "true" | "false");
     let value = text::input(quoted.as_deref().unwrap_or(sql), ty, Io::stored()).ok();
-    value
-        .filter(|_| !is_word && !sql.contains("||"))
-        .ok_or_else(|| sql.to_owned())
+    match value {
+        Some(value) if !is_word && !sql.contains("||") => Ok(value),
+        _ => Err(sql.to_owned()),
+    }
 }
 
 fn definition(
@@ -240,10 +241,10 @@ fn create_index(table: &Table, index: &Index) -> Translation<String> {
         && index.predicate.is_none()
         && !index.nulls_not_distinct
         && !index.options.deferrable;
-    let columns = index
-        .plain_columns()
-        .filter(|_| is_plain)
-        .ok_or("this kind of index")?;
+    let columns = match index.plain_columns() {
+        Some(columns) if is_plain => columns,
+        _ => return Err("this kind of index".to_owned()),
+    };
     let kind = if index.unique {
         "UNIQUE INDEX"
     } else {

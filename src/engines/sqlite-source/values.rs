@@ -139,9 +139,10 @@ fn time(text: &str, ty: &Type) -> Option<Value> {
     };
     let clock = if matches!(ty, Type::Time(_)) {
         Some(text)
-    } else {
+    } else if text.as_bytes().get(4) == Some(&b'-') {
         text.get(DATE_BYTES..)
-            .filter(|_| text.as_bytes()[4] == b'-')
+    } else {
+        None
     };
     let is_whole = match ty {
         _ if text.ends_with("infinity") || text.ends_with(" BC") => true,
@@ -149,9 +150,10 @@ fn time(text: &str, ty: &Type) -> Option<Value> {
         Type::Timestamptz(_) => is_plain(clock?.trim_end_matches('Z').split(['+', '-']).next()?),
         _ => is_plain(clock?),
     };
-    let exact = pyql_types::text::input(text, &ty.without_modifier(), Io::stored())
-        .ok()
-        .filter(|_| is_whole)?;
+    if !is_whole {
+        return None;
+    }
+    let exact = pyql_types::text::input(text, &ty.without_modifier(), Io::stored()).ok()?;
     modifier::fit(exact.clone(), ty, false)
         .ok()
         .filter(|it| *it == exact)

@@ -162,7 +162,9 @@ impl Subject {
             }
             // A failed checkpoint is repeated after the next entry.
             let _ = self.checkpointer.as_mut().map(|it| it.run_if_due());
-            if let Some(writer) = self.writer.as_ref().filter(|_| index == CUT_AFTER) {
+            if index == CUT_AFTER
+                && let Some(writer) = self.writer.as_ref()
+            {
                 writer.watch().request_cut();
                 let _ = writer.bound_log();
             }

@@ -143,8 +143,10 @@ fn clear(
     if !page.is_interior() {
         return Ok(true);
     }
-    let children = page.children().filter(|_| depth_left > 0);
-    let children = children.ok_or_else(|| StorageError::failed("a loose tree is damaged"))?;
+    let children = match page.children() {
+        Some(children) if depth_left > 0 => children,
+        _ => return Err(StorageError::failed("a loose tree is damaged")),
+    };
     if let Some(last) = children.last()
         && Page::read(database.connection(), *last)?.is_interior()
     {

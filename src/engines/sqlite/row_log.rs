@@ -122,7 +122,10 @@ impl RowLogs {
         let logs = self.0.iter();
         for log in logs.filter(|it| it.projection.table.id == stored.id) {
             let [old, new] = versions.map(|row| Some(log.projection.of(stored, row?)));
-            let Some(current) = versions[1].or(versions[0]).filter(|_| old != new) else {
+            if old == new {
+                continue;
+            }
+            let Some(current) = versions[1].or(versions[0]) else {
                 continue;
             };
             let number = log.projection.number_of(connection, stored, current)?;

@@ -173,7 +173,9 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
         .iter()
         .rev()
         .find_map(|it| Some((it.generation, it.segments().next_back()?)));
-    if let Some((generation, (after, upto))) = last.filter(|_| extent.last.is_some()) {
+    if extent.last.is_some()
+        && let Some((generation, (after, upto))) = last
+    {
         let segment: Segment = archive
             .get(&generation.folder(), File::Segment { after, upto })
             .await?;

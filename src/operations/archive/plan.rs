@@ -111,7 +111,11 @@ fn choose_backup(listings: &[Listing], at: PointInTime) -> Result<(usize, i64)> 
         all.flat_map(|(position, it)| it.backups().map(move |time| ((position, time), time)))
     };
     // A backup from a clock that was behind may have writes from after the first occurrence.
-    let jump = at.jump.filter(|_| at.occurrence == Some(Occurrence::First));
+    let jump = if at.occurrence == Some(Occurrence::First) {
+        at.jump
+    } else {
+        None
+    };
     let before_jump = jump.and_then(|(from, _)| backups().take_while(|it| it.1 < from).last());
     let found = before_jump.map(|it| it.0).or(at.find(backups())?);
     found.ok_or_else(|| {
@@ -149,10 +153,11 @@ async fn search_log(
     // The first later timestamp may be wrong, so the search goes on through the next generation,
     // or through all of them if a clock is known to have jumped.
     let is_steady = at.jump.is_none() && at.occurrence.is_none();
-    let limit = listings
-        .get(2)
-        .filter(|_| is_steady)
-        .map(|it| it.generation);
+    let limit = if is_steady {
+        listings.get(2).map(|it| it.generation)
+    } else {
+        None
+    };
     while let Some((generation, upto, read)) = reads.next().await {
         if search.has_passed() && limit.is_some_and(|it| generation >= it) {
             break;

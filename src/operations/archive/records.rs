@@ -130,11 +130,10 @@ impl Entry {
     /// The chunks that apply with the entry.
     pub(crate) fn chunks(&self) -> Option<&ChunkList> {
         match &self.content {
-            Content::Batch(batch) => batch.chunks.as_ref().filter(|_| !self.is_void()),
-            Content::Schema(change) => change
-                .chunks
-                .as_ref()
-                .filter(|_| !self.skip.contains(&change.id)),
+            Content::Batch(_) if self.is_void() => None,
+            Content::Batch(batch) => batch.chunks.as_ref(),
+            Content::Schema(change) if self.skip.contains(&change.id) => None,
+            Content::Schema(change) => change.chunks.as_ref(),
         }
     }
 

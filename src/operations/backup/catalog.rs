@@ -288,7 +288,11 @@ impl Run<'_> {
             id,
             service: account.unwrap_or_else(|| UserId(self.services.runtime().random_uuid())),
             name: name.clone(),
-            email: old.email.clone().filter(|_| !self.is_own_group),
+            email: if self.is_own_group {
+                None
+            } else {
+                old.email.clone()
+            },
             kind,
             verifier,
             options,

@@ -202,7 +202,9 @@ pub(super) async fn replace(
         let chunks = Vec::new();
         let chunks = log_rows(job, &cluster, staged, &ids, ChunkList { of, chunks }).await?;
         // A restore can be tried again, but a clone must not keep its template's snapshot.
-        staged.source.lock().take_if(|_| requested.is_none());
+        if requested.is_none() {
+            *staged.source.lock() = None;
+        }
         job.begin("waiting for other transactions", "");
         for table in old.tables.keys() {
             lock(LockKey::table(*table)).await?;

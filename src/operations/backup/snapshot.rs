@@ -183,12 +183,15 @@ async fn copy(
     let local = request.services.group.parts.host.replica(replica.id);
     let (progress, runtime) = ((request.begin)(&replica.location), cluster.runtime.clone());
     let copying = async {
-        let Some(local) = local.filter(|_| may_pin) else {
-            return handle
-                .endpoint
-                .copy_out(progress)
-                .await
-                .map(|it| (it, None));
+        let local = match local {
+            Some(local) if may_pin => local,
+            _ => {
+                return handle
+                    .endpoint
+                    .copy_out(progress)
+                    .await
+                    .map(|it| (it, None));
+            }
         };
         match cluster
             .runtime

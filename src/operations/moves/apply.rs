@@ -116,11 +116,13 @@ impl Applier<'_> {
             return Ok(rules.clone());
         }
         let schema = self.executor.schema.clone();
-        let table = schema
-            .table(id)
-            .filter(|_| pyql_source::layout::stores_rows(&schema, id));
-        let table = table
-            .ok_or_else(|| Failure::refused("the agent has sent a change of an unknown table"))?;
+        let table = match schema.table(id) {
+            Some(table) if pyql_source::layout::stores_rows(&schema, id) => table,
+            _ => {
+                let reason = "the agent has sent a change of an unknown table";
+                return Err(Failure::refused(reason));
+            }
+        };
         let rules = self.executor.take_table(table).await?;
         self.rules.insert(id, rules.clone());
         Ok(rules)
@@ -191,7 +193,9 @@ impl Applier<'_> {
                     .iter_mut()
                     .filter(|((id, _), _)| *id == table)
                     .for_each(|(_, rows)| rows.clear());
-                if let Some(log) = self.keyless.as_mut().filter(|_| is_keyless(&rules.table)) {
+                if let Some(log) = self.keyless.as_mut()
+                    && is_keyless(&rules.table)
+                {
                     log.push(KeylessChange::Clear(table));
                 }
                 return Ok(self.executor.truncate(&[table]).await?);
@@ -200,9 +204,11 @@ impl Applier<'_> {
         let new = new
             .map(|new| self.complete(&rules, old.as_ref(), new))
             .transpose()?;
-        match old.as_ref().filter(|_| cascades && !self.links.is_empty()) {
-            Some(old) => self.write_with_actions(&rules, old, new, 0).await,
-            None => self.write(&rules, old.as_ref(), new).await,
+        match old.as_ref() {
+            Some(old) if cascades && !self.links.is_empty() => {
+                self.write_with_actions(&rules, old, new, 0).await
+            }
+            _ => self.write(&rules, old.as_ref(), new).await,
         }
     }
 
@@ -213,7 +219,7 @@ impl Applier<'_> {
                 Vec::from_iter((0..old.values.len()).filter(|it| !old.unknown.contains(it)));
             let values = Row::from_iter(known.iter().map(|it| old.values[*it].clone()));
             let mut rows = self.executor.rows_equal(table, &known, &values).await?;
-            rows.pop().filter(|_| rows.is_empty())
+            if rows.len() == 1 { rows.pop() } else { None }
         } else if is_keyless(table) {
             self.by_content
                 .get(&(table.id, content(table, &old.values)))

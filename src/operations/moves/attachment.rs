@@ -308,12 +308,8 @@ impl Migration {
                 let told = Agent(handle.endpoint.clone())
                     .tell(SourceRequest::LeaveNoTrace)
                     .await;
-                handle
-                    .endpoint
-                    .position()
-                    .await
-                    .ok()
-                    .filter(|_| told.is_ok())
+                let position = handle.endpoint.position().await;
+                if told.is_ok() { position.ok() } else { None }
             }
             None => None,
         };

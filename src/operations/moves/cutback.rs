@@ -90,12 +90,14 @@ impl Migration {
         for name in chosen.iter().filter(|it| !names.contains(it)) {
             removed.push((name.clone(), ObjectName::flat(name)));
             // Any dot of a flat name can end the name of a schema.
-            for (dot, _) in name.match_indices('.').filter(|_| has_schemas) {
-                let object = ObjectName {
-                    schema: name[..dot].to_owned(),
-                    ..ObjectName::flat(&name[dot + 1..])
-                };
-                removed.push((name.clone(), object));
+            if has_schemas {
+                for (dot, _) in name.match_indices('.') {
+                    let object = ObjectName {
+                        schema: name[..dot].to_owned(),
+                        ..ObjectName::flat(&name[dot + 1..])
+                    };
+                    removed.push((name.clone(), object));
+                }
             }
         }
         let asked = Vec::from_iter(added.iter().chain(&removed).map(|it| it.1.clone()));
@@ -192,7 +194,7 @@ impl Migration {
         let mut work = ImportTransaction::begin(&self.site).await?;
         work.create_progress_table().await?;
         work.progress.last_key = counters::last_hidden_key(&self.site.cluster, &schema);
-        work.progress.position = position.filter(|_| source.has_stream);
+        work.progress.position = if source.has_stream { position } else { None };
         work.source_mut().phase = match (source.has_stream, &work.progress.position) {
             (true, Some(_)) => Phase::Following,
             (true, None) => Phase::Importing,

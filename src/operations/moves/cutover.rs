@@ -44,11 +44,11 @@ pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<(
         "there can be no cutover",
         report.refusals.iter().chain(&report.cutover_obstacles),
     )?;
+    if options.sets_aside {
+        return Ok(());
+    }
     let consent = "a cutover needs --set-aside, or set_aside => true, because of these";
-    refuse_any(
-        consent,
-        report.set_aside.iter().filter(|_| !options.sets_aside),
-    )
+    refuse_any(consent, report.set_aside.iter())
 }
 
 /// Fails if an automatic cutover would take the source away from programs that write to it.

@@ -100,9 +100,9 @@ impl Follower {
     /// Waits shortly for the next page. Returns `None` if it has no changes.
     pub(crate) async fn next(&mut self, until: Option<&Position>) -> Result<Option<Page>> {
         let page = self.read(until).await?;
-        match page.end.filter(|_| page.changes.is_empty()) {
-            Some(end) => self.reach(end, page.landmark).map(|()| None),
-            None => Ok(Some(page)),
+        match page.end {
+            Some(end) if page.changes.is_empty() => self.reach(end, page.landmark).map(|()| None),
+            _ => Ok(Some(page)),
         }
     }
 

@@ -36,7 +36,8 @@ impl Migration {
 
     async fn import_all(&mut self) -> Result<()> {
         let (agent, source) = (self.agent()?, self.site.source()?);
-        let (earlier, follower) = (self.known.take(), self.follower.take());
+        let earlier = self.known.take();
+        let mut follower = self.follower.take();
         self.show_activity(Some("reading definitions"));
         if source.phase == Phase::Importing && source.number == 0 && source.imported.is_empty() {
             agent
@@ -67,7 +68,9 @@ impl Migration {
         let mut work = self.define_tables(work, &definitions, &mut report).await?;
         let is_same = earlier.is_some_and(|it| it.fingerprint == definitions.fingerprint)
             && work.progress.unloaded.is_empty();
-        let mut follower = follower.filter(|_| is_same);
+        if !is_same {
+            follower = None;
+        }
         work = if is_fenced(&source) {
             self.copy_fenced(work, &agent, &definitions).await?
         } else {

@@ -74,8 +74,10 @@ impl Lag {
         let last = self
             .arrived
             .map(|(asked, took)| if is_stuck { now.since(asked) } else { took });
-        let awaited = self.pending.front().map(|it| it.asked);
-        let awaited = awaited.or(self.due.filter(|_| last.is_some()));
+        let mut awaited = self.pending.front().map(|it| it.asked);
+        if last.is_some() {
+            awaited = awaited.or(self.due);
+        }
         last.max(awaited.map(|it| now.since(it)))
             .map(|it| it.as_secs_f64())
     }

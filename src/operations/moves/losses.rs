@@ -61,7 +61,9 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
             .chain(parts),
     );
     let consent = "a hand-over needs --set-aside, or set_aside => true, since that database cannot have these";
-    refuse_any(consent, lost.iter().filter(|_| !sets_aside))?;
+    if !sets_aside {
+        refuse_any(consent, lost.iter())?;
+    }
     let notices = lost.iter().map(|it| format!("{it} is left out"));
     let more =
         "the agent's log names the types that were changed, and what else the database has refused";

@@ -309,7 +309,8 @@ impl Migration {
                 .tables
                 .values()
                 .find(|it| it.name == *table && has_it(it));
-            let sql = match found.filter(|_| schema.is_closed()) {
+            let found = if schema.is_closed() { found } else { None };
+            let sql = match found {
                 Some(it) if it.foreign_keys.iter().any(|key| key.name == *name) => format!(
                     "ALTER TABLE {} DROP CONSTRAINT {}",
                     it.qualified(),

@@ -136,9 +136,12 @@ async fn summarize(view: &ComparedView, cluster: &mut Statements) -> Result<View
 fn described(heading: &Arc<Table>, schema: &Schema) -> Result<ComparedView> {
     let (mut text, mut open, mut seen) = (String::new(), vec![heading.id], BTreeSet::new());
     while let Some(id) = open.pop() {
-        let Some(view) = schema.views.get(&id).filter(|_| seen.insert(id)) else {
+        let Some(view) = schema.views.get(&id) else {
             continue;
         };
+        if !seen.insert(id) {
+            continue;
+        }
         open.extend(view.uses.keys().map(|it| TableId(*it)));
         for fragment in view.query.fragments() {
             if let Fragment::Text(part) = fragment {

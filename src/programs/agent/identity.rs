@@ -188,7 +188,10 @@ pub(super) fn for_first(shard: Shard, uuid: Uuid) -> Uuid {
 fn first_uuid(data: &Path, location: &str, runtime: &Runtime) -> Option<Uuid> {
     let text = String::from_utf8(runtime.disk().read(&data.join(DATABASE_FILE)).ok()?).ok()?;
     let (uuid, path) = text.split_once(' ')?;
-    Uuid::parse_str(uuid).ok().filter(|_| path == location)
+    if path != location {
+        return None;
+    }
+    Uuid::parse_str(uuid).ok()
 }
 
 /// Also returns whether the database is a mirror.

@@ -164,10 +164,9 @@ impl Pairing {
             return;
         }
         let file = self.file.lock().await;
-        let Some(nodes) =
-            Accepted::nodes(&self.own, key, rotations).filter(|_| self.accepts(connection))
-        else {
-            return;
+        let nodes = match Accepted::nodes(&self.own, key, rotations) {
+            Some(nodes) if self.accepts(connection) => nodes,
+            _ => return,
         };
         if self.paired.load().is_some() {
             match self.rotate(&file, nodes) {

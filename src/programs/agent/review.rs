@@ -166,7 +166,9 @@ impl Bodies<'_> {
                 definitions
                     .after_rows
                     .retain(|it| it.object != object && it.object != state);
-            } else if let Some(doubt) = verdict.doubt.filter(|_| importance == Importance::Rule) {
+            } else if let Some(doubt) = verdict.doubt
+                && importance == Importance::Rule
+            {
                 let note = format!("{object} could not be checked completely, so test it: {doubt}");
                 definitions.report.notes.push(note);
             }

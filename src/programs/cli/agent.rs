@@ -204,8 +204,11 @@ impl Cluster {
             let joining = self.joining(position, user.cloned())?;
             databases.push(DatabaseConfig {
                 location: location.clone(),
-                cluster: value_at(&self.cluster, position)
-                    .filter(|_| is_released || joining.is_some()),
+                cluster: if is_released || joining.is_some() {
+                    value_at(&self.cluster, position)
+                } else {
+                    None
+                },
                 tables: match joining.as_ref().map(|it| &it.tables) {
                     Some(TablesToImport::Some(names)) => names.clone(),
                     _ => Vec::new(),
@@ -223,10 +226,10 @@ impl Cluster {
         position: usize,
         user: Option<(String, String)>,
     ) -> Result<Option<JoinConfig>> {
-        let service = self
-            .cluster_svc
-            .as_ref()
-            .filter(|_| self.action != Action::Test);
+        if self.action == Action::Test {
+            return Ok(None);
+        }
+        let service = self.cluster_svc.as_ref();
         let Some((service, cluster)) = service.zip(value_at(&self.cluster, position)) else {
             return Ok(None);
         };

@@ -234,10 +234,8 @@ fn standing(cluster: &str, state: &Json) -> String {
         ("Doing", Some(cell(source, "activity"))),
         (
             "Copied",
-            source["rows"]
-                .as_array()
-                .filter(|_| !source["activity"].is_null())
-                .map(|_| format!("{} of about {} rows", source["rows"][0], source["rows"][1])),
+            (source["rows"].is_array() && !source["activity"].is_null())
+                .then(|| format!("{} of about {} rows", source["rows"][0], source["rows"][1])),
         ),
         (
             "Lag",

@@ -255,7 +255,10 @@ impl Pod {
 
     async fn remove_surplus(&self, groups: &Groups) -> Result<()> {
         let missing = groups.parts().logs.node.neighbours.missing();
-        let Some(services) = groups.system.services().filter(|_| !missing.is_empty()) else {
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let Some(services) = groups.system.services() else {
             return Ok(());
         };
         let wanted = wanted_pods(&self.runtime, &self.set).await?;

@@ -74,9 +74,11 @@ async fn failing_disks(world: Arc<World>) -> Verdict {
             .sum::<usize>();
         world.judge().await?;
     }
-    (lost > 0)
-        .then_some(())
-        .ok_or("no write was unsynced".to_owned())
+    if lost > 0 {
+        Ok(())
+    } else {
+        Err("no write was unsynced".to_owned())
+    }
 }
 
 #[test]

@@ -47,12 +47,14 @@ async fn run_for(shards: &[&Arc<World>], millis: u64, writes: bool) {
     for _ in 0..millis / 500 {
         for shard in shards {
             shard.note_demand();
-            for leader in shard.leaders().into_iter().filter(|_| writes) {
-                let (world, reader) = (Arc::clone(shard), shard.any(&shard.nodes()));
-                shard.spawn(async move {
-                    world.clone().append(leader, WriteMethod::Point, 0).await;
-                    world.read(reader).await;
-                });
+            if writes {
+                for leader in shard.leaders() {
+                    let (world, reader) = (Arc::clone(shard), shard.any(&shard.nodes()));
+                    shard.spawn(async move {
+                        world.clone().append(leader, WriteMethod::Point, 0).await;
+                        world.read(reader).await;
+                    });
+                }
             }
         }
         shards[0].sleep(500).await;

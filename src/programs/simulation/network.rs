@@ -164,5 +164,5 @@ async fn travel(world: &World, message: Message) -> Option<()> {
         .runtime
         .sleep(latency + Duration::from_micros(500 + world.below(most_micros)))
         .await;
-    (!is_lost).then_some(())
+    if is_lost { None } else { Some(()) }
 }

@@ -183,7 +183,10 @@ impl World {
     /// The services of a node that runs and believes that it leads the data cluster.
     pub(super) fn services(&self, node: u64) -> Option<Arc<GroupServices>> {
         let is_running = !self.process(node).crashed.is_cancelled();
-        self.serving(node)?.services().filter(|_| is_running)
+        if !is_running {
+            return None;
+        }
+        self.serving(node)?.services()
     }
 
     pub(super) fn replicas(&self, leader: u64) -> Option<Arc<Replicas>> {
@@ -535,14 +538,16 @@ impl World {
             }
             let mut all_answer = true;
             let members = cluster.assignment.members.keys().map(|it| it.node.0);
-            for node in members.filter(|_| !cluster.no_embedded) {
-                match self.read(node).await {
-                    Some(own) if own != lists => {
-                        return Err(format!(
-                            "replicas differ: {own:?} at {node}, {lists:?} at {leader}"
-                        ));
+            if !cluster.no_embedded {
+                for node in members {
+                    match self.read(node).await {
+                        Some(own) if own != lists => {
+                            return Err(format!(
+                                "replicas differ: {own:?} at {node}, {lists:?} at {leader}"
+                            ));
+                        }
+                        own => all_answer &= own.is_some(),
                     }
-                    own => all_answer &= own.is_some(),
                 }
             }
             if all_answer {

@@ -193,7 +193,9 @@ async fn explain_read(
             Ok(explained) => explained.not_sent.clone(),
             Err(error) => Some(format!("a failure: {}", error.message())),
         };
-        if let Some(cause) = cause.filter(|_| attempt.pushdown_only) {
+        if attempt.pushdown_only
+            && let Some(cause) = cause
+        {
             passed_over.push(format!(
                 "  Passed over: {}, because of {cause}",
                 name(attempt)

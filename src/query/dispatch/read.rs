@@ -407,9 +407,9 @@ impl<'a> ReplicaSearch<'a> {
             let error = self.cluster.replicas.health.unavailable(refused);
             // If the data cluster is lost or stalled, the error says why.
             let is_explained = lost || self.cluster.replicas.health.stall_reason().is_some();
-            return Err(match self.reason.take().filter(|_| !is_explained) {
-                Some(reason) => error.detail(reason).into(),
-                None => error.into(),
+            return Err(match self.reason.take() {
+                Some(reason) if !is_explained => error.detail(reason).into(),
+                _ => error.into(),
             });
         }
         self.cluster.runtime.sleep(ROUND_WAIT).await;

@@ -115,7 +115,9 @@ impl Routing<'_> {
         } else {
             self.elsewhere(&definition, own)
         };
-        route.reason = route.reason.filter(|_| !is_alone);
+        if is_alone {
+            route.reason = None;
+        }
         route.attempts.sort_by_cached_key(Attempt::is_damaged);
         Ok(route)
     }

@@ -419,7 +419,9 @@ fn write_and_commit<'a>(
             }
             // After a failover the record could not answer a retry. So the session sends the result
             // to the client's node first, and commits then.
-            if let Some(slot) = call.uncommitted.filter(|_| record.results.is_empty()) {
+            if let Some(slot) = call.uncommitted
+                && record.results.is_empty()
+            {
                 *slot.lock() = Some(Box::new(transaction));
                 return Ok(ran);
             }
@@ -573,7 +575,9 @@ pub async fn commit(
     let index = transaction.commit(&wait_limits.cancel).await?;
 
     // A transaction that logs nothing, such as `UPDATE 0`, has still told its client about rows.
-    if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {
+    if let Some(replicas) = unconfirmed
+        && index.is_none()
+    {
         Box::pin(replicas.confirm_evaluation()).await?;
     }
 

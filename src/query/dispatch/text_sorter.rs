@@ -110,9 +110,8 @@ impl ReplicaSorter {
                 _ => {}
             }
         }
-        if let Some(reason) = refusals
-            .first()
-            .filter(|_| refusals.len() == attempts.len())
+        if let Some(reason) = refusals.first()
+            && refusals.len() == attempts.len()
         {
             return Err(cannot_order(reason));
         }

@@ -123,7 +123,11 @@ impl CallStack {
     /// Begins DO or CALL. A script that owns its transaction takes that transaction's start time.
     pub(crate) fn enter_script(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
         let outer = self.nesting;
-        let began = transaction_time.filter(|_| outer.may_commit);
+        let began = if outer.may_commit {
+            transaction_time
+        } else {
+            None
+        };
         self.nesting.depth += 1;
         self.nesting.statement_time = outer.statement_time.or(began).or(Some(now));
         outer

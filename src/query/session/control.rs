@@ -125,8 +125,9 @@ impl SessionControl {
         timeout: Option<Duration>,
         work: impl FnOnce(&Arc<Limits>) -> T,
     ) -> T {
-        let Some(timeout) = timeout.filter(|_| !self.limits.has_deadline()) else {
-            return work(&self.limits);
+        let timeout = match timeout {
+            Some(timeout) if !self.limits.has_deadline() => timeout,
+            _ => return work(&self.limits),
         };
         self.limits.set_deadline(Some(self.runtime.now() + timeout));
         let done = work(&self.limits);

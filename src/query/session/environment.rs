@@ -289,7 +289,7 @@ impl Environment {
                 .unwrap_or(self.services.runtime().now() + timeout)
         };
         let deadline = self.settings.parsed().transaction_timeout.map(end);
-        self.block.deadline = deadline.filter(|_| self.block.is_open());
+        self.block.deadline = if self.block.is_open() { deadline } else { None };
         deadline
     }
 

@@ -114,7 +114,10 @@ impl SessionIdentity {
 
     /// Returns the user of the current role, unless a SECURITY DEFINER function has chosen it.
     pub(crate) fn acting_user(&self) -> Option<&Arc<User>> {
-        self.actor.user.as_ref().filter(|_| self.definer.is_none())
+        if self.definer.is_some() {
+            return None;
+        }
+        self.actor.user.as_ref()
     }
 
     /// Updates the user who has logged in from a newer catalog.

@@ -129,8 +129,9 @@ async fn examine(
     let earlier = found
         .source_of
         .or(found.cluster.filter(|it| *it != cluster.id));
-    let Some(earlier) = earlier.filter(|_| known_replica(cluster, found.database).is_none()) else {
-        return Ok(found);
+    let earlier = match earlier {
+        Some(earlier) if known_replica(cluster, found.database).is_none() => earlier,
+        _ => return Ok(found),
     };
     if earlier != cluster.id && !applicant.replace {
         return Err(rows_of_another());
@@ -211,7 +212,11 @@ async fn await_import(
         };
         let source = source.ok_or_else(removed)?;
         let status = manager.status_of_source(&cluster, database);
-        let error = status.error.filter(|_| status.is_stopped);
+        let error = if status.is_stopped {
+            status.error
+        } else {
+            None
+        };
         if is_new && source.hides_all() && (error.is_some() || cancel.is_cancelled()) {
             manager.source.order(Order::Detach(Some(database))).await?;
             let failed = |reason| {

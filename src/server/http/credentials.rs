@@ -75,7 +75,11 @@ impl Passwords {
         let is_right = (attempt.is_alone() && self.is_cached(user, &text))
             || Box::pin(self.check_in_turn(&attempt, user, text)).await?;
         attempt.finish();
-        is_right.then_some(()).ok_or_else(wrong_password)
+        if is_right {
+            Ok(())
+        } else {
+            Err(wrong_password())
+        }
     }
 
     fn is_cached(&self, user: Option<(UserId, &ScramVerifier)>, text: &str) -> bool {

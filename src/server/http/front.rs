@@ -117,8 +117,9 @@ impl Front {
             let services = self.leaders.of(group).leading_once_open().await;
             let fencing_index = services.as_ref().and_then(|it| it.group.fencing_index());
             let is_meant = attempt.is_none_or(|it| Some(it.fencing_index) == fencing_index);
-            let Some(services) = services.filter(|_| is_meant) else {
-                return relay::refusal(fencing_index);
+            let services = match services {
+                Some(services) if is_meant => services,
+                _ => return relay::refusal(fencing_index),
             };
             let answer = self.answer_with(services.clone(), request).await;
             if attempt.is_some()
@@ -321,7 +322,9 @@ impl Front {
         }
         self.admit_if_known(&parts)?;
         let answer = Box::pin(relay::pass_on(self.parts(), finder, parts, body)).await?;
-        if let Some(login) = unverified.filter(|_| answer.status().is_success()) {
+        if let Some(login) = unverified
+            && answer.status().is_success()
+        {
             login.learn(&self.node).await;
         }
         Ok(answer)

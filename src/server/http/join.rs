@@ -74,9 +74,11 @@ async fn remove_node(
         .values()
         .find(|it| it.name == node)
         .map(|it| it.id);
-    let id = named
-        .or(node.parse().ok().map(NodeId))
-        .filter(|_| cluster == SYSTEM_CLUSTER);
+    let id = if cluster == SYSTEM_CLUSTER {
+        named.or(node.parse().ok().map(NodeId))
+    } else {
+        None
+    };
     let removed = http
         .admin(&admin)?
         .remove_node(id.ok_or_else(missing)?)

@@ -361,7 +361,10 @@ pub(super) fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc
 /// Returns the key that signs a user's tokens, or `None` for a user without a
 /// valid password or with NOLOGIN.
 pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KEY_BYTES]> {
-    let key = catalog.token_key.as_ref().filter(|_| may_log_in(user))?;
+    if !may_log_in(user) {
+        return None;
+    }
+    let key = catalog.token_key.as_ref()?;
     Some(token::key_of(&key.0, user.verifier.as_ref()?))
 }
 

@@ -82,7 +82,7 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
         "node": services.node().0,
         "in_quorum": in_quorum,
         "quorum": [{
-            "leader": view.leader.filter(|_| in_quorum).map(|it| it.0),
+                "leader": if in_quorum { view.leader.map(|it| it.0) } else { None },
             "term": view.term,
             "voters": view.voters,
             "reached": view.reached,

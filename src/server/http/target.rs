@@ -46,7 +46,11 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
             JobRequest::Backup { cluster } => named(catalog, &cluster, user),
             JobRequest::Clone(order) => Some(order.template),
             JobRequest::Restore(restore) => {
-                let replaced = named(catalog, &restore.cluster, user).filter(|_| restore.replace);
+                let replaced = if restore.replace {
+                    named(catalog, &restore.cluster, user)
+                } else {
+                    None
+                };
                 replaced.or(restore.source.filter(|it| catalog.cluster(*it).is_some()))
             }
         };
@@ -84,7 +88,10 @@ pub(super) fn keepers(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
 }
 
 fn job_request(parts: &Parts, body: Option<&[u8]>) -> Option<JobRequest> {
-    job_of(parts.uri.path()).filter(|_| parts.method == Method::PUT)?;
+    if parts.method != Method::PUT {
+        return None;
+    }
+    job_of(parts.uri.path())?;
     serde_json::from_slice(body.filter(|it| it.len() <= backups::REQUEST_BYTES_MAX)?).ok()
 }
 

@@ -79,10 +79,9 @@ impl ArchiveVitals {
         {
             let state = progress.state.lock().clone();
             raise(&mut vitals.lag_seconds, state.behind_since);
-            raise(
-                &mut vitals.lag_seconds,
-                state.due_since.filter(|_| state.lacks_backup),
-            );
+            if state.lacks_backup {
+                raise(&mut vitals.lag_seconds, state.due_since);
+            }
             raise(&mut vitals.backup_age_seconds, state.outdated_backup);
             raise(&mut vitals.backup_overdue_seconds, state.due_since);
             vitals.failure = vitals.failure.or_else(|| progress.failure());

@@ -55,7 +55,8 @@ impl Connection {
             }
         };
         let tag = |out: &mut Vec<u8>| put_complete(out, tag);
-        self.send_ahead(tag, unread.filter(|_| !and_chain)).await
+        let unread = if and_chain { None } else { unread };
+        self.send_ahead(tag, unread).await
     }
 
     /// Sends the responses for the transactions that have ended, and tells the client's node that

@@ -80,7 +80,11 @@ pub(super) async fn authenticate(
     };
     let client = introduction.client.address;
     let now = server.parts().runtime.unix_micros() + UNIX_EPOCH;
-    let proof = proof.filter(|_| user.as_ref().is_some_and(|it| !it.options.has_expired(now)));
+    let proof = if user.as_ref().is_some_and(|it| !it.options.has_expired(now)) {
+        proof
+    } else {
+        None
+    };
     let delayed = server.logins.delay(client, Some(name), proof.is_some());
     delayed.await.map_err(Stop::Fatal)?;
     let proof = proof.ok_or_else(refused)?;
@@ -100,10 +104,11 @@ pub(super) async fn authenticate(
 /// The secret for the salts of unknown users, which like real salts should outlast a key rotation.
 fn oldest_key(catalog: &Catalog) -> Option<&TokenKey> {
     let rotation = &catalog.key_rotation;
-    let retired = rotation
-        .other_keys()
-        .last()
-        .filter(|_| rotation.completed > 0);
+    let retired = if rotation.completed > 0 {
+        rotation.other_keys().last()
+    } else {
+        None
+    };
     retired.or(catalog.token_key.as_ref())
 }
 

@@ -349,7 +349,11 @@ impl Connection {
             if let Some(frame) = self.wire.buffered()? {
                 return Ok(frame);
             }
-            let inbox = self.session.inbox().filter(|_| self.is_ready);
+            let inbox = if self.is_ready {
+                self.session.inbox()
+            } else {
+                None
+            };
             let arrived = OptionFuture::from(inbox.as_ref().map(|it| it.arrived()));
             // A disabled branch is still evaluated, and making a timer reads the clock.
             let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
@@ -574,10 +578,11 @@ impl Connection {
     pub(super) fn progress_with(&self, changed: BTreeSet<String>) -> ResumePoint {
         let changed = changed.into_iter().map(|name| {
             // Drivers prepare the unnamed statement again for each use.
-            let kept = self
-                .statements
-                .get(&name)
-                .filter(|_| !name.is_empty() || !self.is_unnamed_used);
+            let kept = if !name.is_empty() || !self.is_unnamed_used {
+                self.statements.get(&name)
+            } else {
+                None
+            };
             (name, kept.map(|it| it.described()))
         });
         let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;

@@ -131,9 +131,12 @@ impl Connection {
                 self.join_pipeline().await?;
                 let may_write_ahead = limit.is_some() && writes_for_each_row(&plan);
                 // Sync is about to close the portal, so nobody can fetch the other rows.
-                let last_rows =
-                    limit.filter(|_| !self.implicit && (may_write_ahead || plan.has_effects()));
-                let plan = last_rows.and_then(|it| plan.limited(it)).unwrap_or(plan);
+                let plan = match limit {
+                    Some(rows) if !self.implicit && (may_write_ahead || plan.has_effects()) => {
+                        plan.limited(rows).unwrap_or(plan)
+                    }
+                    _ => plan,
+                };
                 if may_write_ahead {
                     // The writes must not commit before it is known whether all rows are fetched.
                     self.begin_implicit();

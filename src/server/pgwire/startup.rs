@@ -427,7 +427,10 @@ async fn establish(
 /// answer. As in PostgreSQL, simultaneous logins may exceed the limit, and admins have none.
 async fn check_connection_limit(services: &GroupServices, user: &User) -> Result<(), Error> {
     let limit = user.options.connection_limit;
-    let Some(limit) = limit.filter(|_| !account::is_admin(user)) else {
+    if account::is_admin(user) {
+        return Ok(());
+    }
+    let Some(limit) = limit else {
         return Ok(());
     };
     Box::pin(services.gather()).await;

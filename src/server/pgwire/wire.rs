@@ -229,11 +229,15 @@ impl Wire {
         let [tag, length @ ..] = *header;
         let length = u32::from_be_bytes(length) as usize;
         let is_from_node = tag == FORWARDED_STATE && self.delivery.is_some();
-        let limit = limit(tag)
-            .or(is_from_node.then_some(MAX_LARGE_MESSAGE))
-            // Relays leave passwords out of their journals, so a late one would shift what they resend.
-            .filter(|_| self.open.is_some() != (tag == b'p'))
-            .ok_or_else(|| protocol_fatal(format!("invalid frontend message type {tag}")))?;
+        // Relays leave passwords out of their journals, so a late one would shift what they resend.
+        let is_expected = self.open.is_some() != (tag == b'p');
+        let limit = match limit(tag).or(is_from_node.then_some(MAX_LARGE_MESSAGE)) {
+            Some(limit) if is_expected => limit,
+            _ => {
+                let message = format!("invalid frontend message type {tag}");
+                return Err(protocol_fatal(message));
+            }
+        };
         if !(4..=limit).contains(&length) {
             return Err(protocol_fatal("invalid message length"));
         }

@@ -455,11 +455,14 @@ impl<'a> Binder<'a> {
                 ),
             ));
         }
-        let Some(schema) = qualifiers.last().filter(|_| qualifiers.len() <= 2) else {
-            return Err(Error::new(
-                SqlState::SYNTAX_ERROR,
-                "improper qualified name (too many dotted names)",
-            ));
+        let schema = match qualifiers.last() {
+            Some(schema) if qualifiers.len() <= 2 => schema,
+            _ => {
+                return Err(Error::new(
+                    SqlState::SYNTAX_ERROR,
+                    "improper qualified name (too many dotted names)",
+                ));
+            }
         };
         let actor = &self.binding.context.actor;
         let all = self.binding.schema;

@@ -113,9 +113,12 @@ impl JoinTable {
     }
 
     pub(crate) fn value(&self, row: RowNumber, column: usize) -> ValueRef<'_> {
+        if column >= self.width {
+            return ValueRef::Null;
+        }
         let cell = self.cells.get(row as usize * self.width + column);
         let bytes = |length: u32, start: usize| &self.bytes[start..][..length as usize];
-        match cell.filter(|_| column < self.width).copied() {
+        match cell.copied() {
             None | Some(Cell::Null) => ValueRef::Null,
             Some(Cell::Integer(number)) => ValueRef::Integer(number),
             Some(Cell::Real(number)) => ValueRef::Real(number),

@@ -81,8 +81,9 @@ fn layout(size: usize) -> Option<Layout> {
 
 unsafe extern "C" fn allocate(wanted: c_int) -> *mut c_void {
     let wanted = usize::try_from(wanted).unwrap_or(0);
-    let Some(layout) = layout(wanted).filter(|_| may_allocate(wanted)) else {
-        return std::ptr::null_mut();
+    let layout = match layout(wanted) {
+        Some(layout) if may_allocate(wanted) => layout,
+        _ => return std::ptr::null_mut(),
     };
     // SAFETY: the layout is never empty and includes the size field.
     unsafe { with_head(alloc(layout), wanted) }

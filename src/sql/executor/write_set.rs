@@ -57,7 +57,8 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
                 continue;
             };
             if let Some(sign) = bound_sign(constraint.operator())
-                .filter(|_| constraint.is_usable() && column < WIDTH)
+                && constraint.is_usable()
+                && column < WIDTH
             {
                 bounds.push((position, format!("{sign}{column}")));
             }

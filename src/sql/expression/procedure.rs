@@ -210,10 +210,12 @@ impl Procedure {
         let parameters = self.parameters().into_iter().map(|parameter| {
             let Parameter { name, ty, default } = parameter;
             let ty = type_name(&ty);
-            match default.filter(|_| with_defaults) {
-                None => format!("IN {name} {ty}"),
-                Some(Value::Bool(value)) => format!("IN {name} {ty} DEFAULT {value}"),
-                Some(_) => format!("IN {name} {ty} DEFAULT NULL::{ty}"),
+            match default {
+                Some(Value::Bool(value)) if with_defaults => {
+                    format!("IN {name} {ty} DEFAULT {value}")
+                }
+                Some(_) if with_defaults => format!("IN {name} {ty} DEFAULT NULL::{ty}"),
+                _ => format!("IN {name} {ty}"),
             }
         });
         parameters.collect::<Vec<_>>().join(", ")

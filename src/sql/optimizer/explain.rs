@@ -246,17 +246,20 @@ impl PlanTree<'_> {
         } else {
             joined.map(|it| (it, loops.unwrap_or(1)))
         };
-        let after = inner
-            .after
-            .iter()
-            .filter(|_| outer.is_none() && !step.is_hashed);
-        let joining = inner.joining.iter().filter(|_| !step.is_hashed);
+        let mut terms = Vec::new();
+        if !step.is_hashed {
+            terms.extend(&inner.joining);
+        }
+        terms.extend(&inner.own);
+        if outer.is_none() && !step.is_hashed {
+            terms.extend(&inner.after);
+        }
         let label = match step.access {
             Access::Scan(_) | Access::Derived => "Filter",
             _ => "Cond",
         };
         read.details
-            .extend(self.condition(label, joining.chain(&inner.own).chain(after).copied()));
+            .extend(self.condition(label, terms.into_iter().copied()));
         if outer.is_none() && !step.is_hashed {
             return read;
         }

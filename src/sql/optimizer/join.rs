@@ -71,7 +71,10 @@ impl<'s> Join<'s> {
     }
 
     fn add_item(&mut self, from: &'s From, on: Option<Vec<&'s Expression>>) -> Option<()> {
-        let relation = relation_of(from).filter(|_| is_independent(from))?;
+        let relation = relation_of(from)?;
+        if !is_independent(from) {
+            return None;
+        }
         self.items.push(JoinItem { from, relation, on });
         Some(())
     }

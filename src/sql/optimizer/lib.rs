@@ -99,10 +99,12 @@ fn copy_if_small(query: &Query) -> Option<Query> {
     let mut parts = 0;
     visit::expressions(query, &mut |it| parts += visit::size(it));
     let is_small = parts <= PARTS_MAX && visit::relations_within(query).len() <= RELATIONS_MAX;
+    if !is_small {
+        return None;
+    }
     let before = copied_queries();
-    is_small
-        .then(|| query.clone())
-        .filter(|_| copied_queries().wrapping_sub(before) <= QUERIES_MAX)
+    let copy = query.clone();
+    (copied_queries().wrapping_sub(before) <= QUERIES_MAX).then_some(copy)
 }
 
 /// Returns a query unchanged and without plans, unless it is too large to be explained.

@@ -49,8 +49,10 @@ pub(crate) fn is_merged(
     if query.limit.is_some() || query.offset.is_some() {
         return query.limit.is_none() && wanted.is_some();
     }
-    let Some(around) = around.filter(|_| !(is_streamed(query) && (wanted.is_some() || !is_alone)))
-    else {
+    if is_streamed(query) && (wanted.is_some() || !is_alone) {
+        return true;
+    }
+    let Some(around) = around else {
         return true;
     };
     let is_computed_last = |part: &Expression| match (&query.body, as_column(part)) {

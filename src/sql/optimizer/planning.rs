@@ -222,7 +222,7 @@ impl Planning<'_> {
         }
         let join = join.filter(|it| it.items.len() == estimator.sources.len())?;
         let Some(first) = join.items.first() else {
-            return Some(of_rows(1.0)).filter(|_| !has_part(query, Expression::is_set_call));
+            return (!has_part(query, Expression::is_set_call)).then(|| of_rows(1.0));
         };
         let mut methods = self.methods;
         if timing != Timing::First {
@@ -295,7 +295,11 @@ impl Planning<'_> {
                 query,
                 *relation,
                 join,
-                wanted.filter(|_| select_of(query).is_some() || !self.plans.is_early(query)),
+                if select_of(query).is_some() || !self.plans.is_early(query) {
+                    wanted
+                } else {
+                    None
+                },
             ) =>
             {
                 self.plans.merged.insert(*relation);
@@ -360,9 +364,14 @@ impl Planning<'_> {
                 .iter()
                 .map(|it| it.joined.rows);
             let runs = plan.read * rows.fold(f64::MAX, f64::min);
-            let hashed = visit::subquery(part)
-                .filter(|_| timing == Timing::First && early::is_tested_first(select, part))
-                .and_then(|it| self.hash_exists(it, runs, runs * cost));
+            let hashed = match visit::subquery(part) {
+                Some(subquery)
+                    if timing == Timing::First && early::is_tested_first(select, part) =>
+                {
+                    self.hash_exists(subquery, runs, runs * cost)
+                }
+                _ => None,
+            };
             runs * SUBQUERY_START + hashed.unwrap_or(runs * cost)
         });
         costs.sum()
@@ -372,7 +381,10 @@ impl Planning<'_> {
     /// each run probes them until it finds a match. Returns the cost of all runs, which must be
     /// less than `saved` if the subquery has an index.
     fn hash_exists(&mut self, query: &Query, runs: f64, saved: f64) -> Option<f64> {
-        let select = tested_select(query).filter(|_| self.methods.hash_joins)?;
+        if !self.methods.hash_joins {
+            return None;
+        }
+        let select = tested_select(query)?;
         let [From::Table { relation, .. } | From::Common { relation, .. }] = select.from[..] else {
             return None;
         };
@@ -438,7 +450,7 @@ impl Planning<'_> {
                 };
                 return Some(Source {
                     whole: of_rows((stored + written.unwrap_or(0) as f64).max(1.0)),
-                    table: Some((table.clone(), statistics)).filter(|_| stored > 0.0),
+                    table: (stored > 0.0).then(|| (table.clone(), statistics)),
                     has_written_rows: written.is_some(),
                 });
             }
@@ -540,7 +552,11 @@ fn demand(
         Some((column, tied))
     }));
     Demand {
-        rows: rows.filter(|_| keys.is_empty() || !order.is_empty()),
+        rows: if keys.is_empty() || !order.is_empty() {
+            rows
+        } else {
+            None
+        },
         order,
         keeps_first: false,
     }
@@ -568,11 +584,11 @@ pub(crate) fn extremes(query: &Query) -> Option<Vec<(Intrinsic, &Expression)>> {
                     .function
                     .intrinsic
                     .filter(|it| matches!(it, Intrinsic::Min | Intrinsic::Max));
-                found.push(
-                    extreme
-                        .zip(it.arguments.first())
-                        .filter(|_| it.filter.is_none()),
-                );
+                found.push(if it.filter.is_none() {
+                    extreme.zip(it.arguments.first())
+                } else {
+                    None
+                });
             }
             _ => visit::children(part, &mut |it| collect(it, found)),
         }

@@ -83,7 +83,11 @@ impl SortedItems {
 
     /// Returns whether the SELECT keeps the order of its first item.
     fn select(&mut self, select: &Select, is_observed: bool) -> bool {
-        let first = first_item(&select.from).filter(|_| is_observed);
+        let first = if is_observed {
+            first_item(&select.from)
+        } else {
+            None
+        };
         let mut keeps_order = false;
         for item in leaves(&select.from) {
             let is_first = relation_of(item) == first;
@@ -96,7 +100,9 @@ impl SortedItems {
             };
             keeps_order |= is_first && is_sorted && suits_written_order(select);
         }
-        self.items.extend(first.filter(|_| keeps_order));
+        if keeps_order {
+            self.items.extend(first);
+        }
         keeps_order
     }
 }

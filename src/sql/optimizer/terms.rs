@@ -142,7 +142,8 @@ impl<'e> Comparison<'e> {
         let symbol = term
             .as_binary_call()
             .and_then(|(it, a, b)| comparison(it, &a.ty, &b.ty));
-        Comparison::both_ways(term).filter(move |_| symbol.is_some())
+        let comparisons = symbol.is_some().then(|| Comparison::both_ways(term));
+        comparisons.into_iter().flatten()
     }
 }
 

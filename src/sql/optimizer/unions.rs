@@ -148,8 +148,14 @@ impl Distribution<'_, '_> {
         } else if select.grouped {
             // An aggregate in a subquery may belong to this SELECT.
             let has_subquery = has_part(query, |it| visit::subquery(it).is_some());
-            let (extreme, of) = only_extreme(query).filter(|_| !has_subquery)?;
-            as_column(of).filter(|_| !of.ty.is_record() && !of.ty.is_composite())?;
+            if has_subquery {
+                return None;
+            }
+            let (extreme, of) = only_extreme(query)?;
+            as_column(of)?;
+            if of.ty.is_record() || of.ty.is_composite() {
+                return None;
+            }
             wanted.terms.push(boolean(ExpressionKind::IsNull {
                 operand: Box::new(of.clone()),
                 negated: true,

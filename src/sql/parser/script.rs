@@ -487,12 +487,11 @@ pub fn condition(text: &str) -> Result<SqlState> {
     let is_code = text
         .bytes()
         .all(|it| it.is_ascii_digit() || it.is_ascii_uppercase());
-    let code = text
-        .as_bytes()
-        .try_into()
-        .ok()
-        .filter(|_| is_code)
-        .map(SqlState);
+    let code = if is_code {
+        text.as_bytes().try_into().ok().map(SqlState)
+    } else {
+        None
+    };
     code.or_else(|| SqlState::named(text)).ok_or_else(|| {
         let message = format!("unrecognized exception condition \"{text}\"");
         Error::new(SqlState::UNDEFINED_OBJECT, message)

@@ -187,8 +187,9 @@ pub fn with_rows(query: &Query, rows: Vec<Row>) -> Result<Query> {
     let columns = query.columns.clone();
     // The query is dropped, so its relations are free.
     let relation = visit::relations_within(query).pop_first();
-    let Some(relation) = relation.filter(|_| rows.len() * columns.len() > CONSTANTS_MAX) else {
-        return Ok(constant_rows(rows, columns));
+    let relation = match relation {
+        Some(relation) if rows.len() * columns.len() > CONSTANTS_MAX => relation,
+        _ => return Ok(constant_rows(rows, columns)),
     };
     let ty = Type::Row(
         columns

@@ -202,7 +202,9 @@ impl ReadCollector {
 
     fn terms<'a>(&self, filter: Option<&'a Expression>) -> Vec<&'a Expression> {
         let mut terms = Vec::new();
-        if let Some(filter) = filter.filter(|_| self.scans.is_some()) {
+        if self.scans.is_some()
+            && let Some(filter) = filter
+        {
             add_terms(filter, &mut terms);
         }
         terms
@@ -248,7 +250,11 @@ impl ReadCollector {
                 right,
                 on,
             } => {
-                let condition = on.as_ref().filter(|_| self.scans.is_some());
+                let condition = if self.scans.is_some() {
+                    on.as_ref()
+                } else {
+                    None
+                };
                 let [of_left, of_right] = terms_of_sides(*kind, condition, terms);
                 self.relation(left, &of_left);
                 self.relation(right, &of_right);

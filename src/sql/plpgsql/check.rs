@@ -245,9 +245,12 @@ impl Checker<'_> {
             values.extend(self.value_type(parameter)?.map(|ty| (Value::Null, ty)));
         }
         let sql = self.plan(text)?.and_then(|it| constant_text(&it));
-        let Some(sql) = sql.filter(|_| values.len() == parameters.len()) else {
-            self.found.is_dynamic = true;
-            return Ok(None);
+        let sql = match sql {
+            Some(sql) if values.len() == parameters.len() => sql,
+            _ => {
+                self.found.is_dynamic = true;
+                return Ok(None);
+            }
         };
         let mut last = None;
         for statement in parse::parse(&sql)? {

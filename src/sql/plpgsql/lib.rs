@@ -171,8 +171,9 @@ impl<'a> Script<'a> {
         let Err(error) = ran else { return ran };
         let state = error.state();
         let handler = block.handlers.iter().find(|it| it.catches(state));
-        let Some(handler) = handler.filter(|_| state != SqlState::QUERY_CANCELED) else {
-            return Err(error);
+        let handler = match handler {
+            Some(handler) if state != SqlState::QUERY_CANCELED => handler,
+            _ => return Err(error),
         };
         if state == SqlState::FEATURE_NOT_SUPPORTED {
             // PostgreSQL might have run the statement, so this must not pass unseen.

@@ -131,7 +131,9 @@ impl Variables {
 
     /// Drops all variables after the given number.
     pub(super) fn keep(&mut self, count: usize) {
-        self.visible.take_if(|_| count < self.all.len());
+        if count < self.all.len() {
+            self.visible = None;
+        }
         self.all.truncate(count);
     }
 
@@ -143,7 +145,9 @@ impl Variables {
 
     pub(super) fn put(&mut self, slot: usize, (value, ty): Typed) {
         let variable = &mut self.all[slot];
-        self.visible.take_if(|_| variable.ty != ty);
+        if variable.ty != ty {
+            self.visible = None;
+        }
         variable.bytes = value.heap_bytes();
         (variable.value, variable.ty) = (value, ty);
     }
@@ -158,8 +162,9 @@ impl Variables {
             let collations = Vec::from_iter(
                 columns.filter_map(|it| Some((it.name.clone(), it.collation.of_column()?))),
             );
-            self.visible
-                .take_if(|_| self.all[slot].field_collations != collations);
+            if self.all[slot].field_collations != collations {
+                self.visible = None;
+            }
             self.all[slot].field_collations = collations;
         }
     }

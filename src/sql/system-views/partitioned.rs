@@ -69,7 +69,11 @@ fn origin(schema: &Schema, table: TableId, object: ObjectId) -> Option<u32> {
 fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
     let is_table = id.0 == table.id.0;
     let partitions = schema.partitions_of(table.id);
-    let bound = bound_text(schema, table.id, Io::stored()).filter(|_| is_table);
+    let bound = if is_table {
+        bound_text(schema, table.id, Io::stored())
+    } else {
+        None
+    };
     let has_partitions = partitions
         .iter()
         .any(|it| is_table || schema.heir(it.0, id).is_some());

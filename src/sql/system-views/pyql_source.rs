@@ -112,7 +112,10 @@ fn note_rows(view: &CatalogView) -> SparseRows {
 }
 
 fn verification_rows(view: &CatalogView) -> SparseRows {
-    let sources = view.schema.sources().filter(|_| is_owner(view));
+    if !is_owner(view) {
+        return SparseRows::new(&[], Vec::new());
+    }
+    let sources = view.schema.sources();
     let mut rows: Vec<Row> = Vec::new();
     for verification in sources.filter_map(|it| it.verification.as_ref()) {
         rows.extend(verification.tables.iter().map(|it| {

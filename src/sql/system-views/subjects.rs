@@ -180,7 +180,10 @@ impl<'q> SubjectSearch<'q> {
                 .filter(|it| it.relation == item.relation)
                 .count()
                 == 1;
-            let mut terms = item.terms.iter().filter(|_| is_single);
+            if !is_single {
+                return None;
+            }
+            let mut terms = item.terms.iter();
             Some((
                 item.relation,
                 terms.find_map(|it| self.by_term(item.relation, it))?,
@@ -273,7 +276,10 @@ impl<'q> SubjectSearch<'q> {
     }
 
     fn value(&self, expression: &Expression) -> Option<Value> {
-        kind_of(expression.ty.element()).filter(|_| is_known_early(expression))?;
+        kind_of(expression.ty.element())?;
+        if !is_known_early(expression) {
+            return None;
+        }
         evaluate(expression, self.parameters, self.context).ok()
     }
 }

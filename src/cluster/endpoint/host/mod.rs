@@ -128,7 +128,10 @@ impl Host {
     /// data clusters than fit must still start, or nobody could drop them.
     pub fn check_memory(&self, id: ReplicaId) -> Result<(), Error> {
         let open = self.replicas.len();
-        let Some(limits) = self.limits.get().filter(|_| open >= REPLICAS_MIN) else {
+        if open < REPLICAS_MIN {
+            return Ok(());
+        }
+        let Some(limits) = self.limits.get() else {
             return Ok(());
         };
         let fits = open < limits.process_bytes / REPLICA_BYTES
@@ -471,11 +474,10 @@ impl Host {
         // The leader sends only indexes, so this node's log must have reached them.
         let needed = order.upto;
         #[cfg(debug_assertions)]
-        let needed = order
-            .entries
-            .last()
-            .filter(|_| pyql_base::runtime::Rule::Skips.is_off())
-            .map_or(needed, |it| it.index);
+        let needed = match order.entries.last() {
+            Some(last) if pyql_base::runtime::Rule::Skips.is_off() => last.index,
+            _ => needed,
+        };
         self.reach(log, needed, order.committed)
             .await
             .map_err(Fault::Failed)?;
@@ -486,7 +488,9 @@ impl Host {
         let mut entries: Vec<Delivery> = Vec::with_capacity(order.entries.len());
         let mut from = order.entries.first().map(|entry| entry.index);
         let mut wanted = std::mem::take(&mut order.entries).into_iter().peekable();
-        while let Some(next) = from.filter(|_| wanted.peek().is_some()) {
+        while let Some(next) = from
+            && wanted.peek().is_some()
+        {
             let read = log.entries(next, DELIVERY_BYTES_MAX).await;
             let read = read.map_err(|error| Fault::Failed(error.to_string()))?;
             from = read.last().map(|last| Index(last.index.0 + 1));

@@ -271,14 +271,16 @@ impl WriterThread {
         let ours = request.cluster == self.config.cluster
             && request.incarnation == self.gate.incarnation()
             && request.term >= self.term;
-        let Some(writer) = self.writer.as_mut().filter(|_| ours) else {
+        if !ours {
+            return Ok(());
+        }
+        let Some(writer) = self.writer.as_mut() else {
             return Ok(());
         };
-        let known = self
-            .speculative
-            .as_ref()
-            .filter(|_| writer.has_speculative());
-        if known.is_some_and(|known| known.is_same(&request)) {
+        if let Some(known) = &self.speculative
+            && writer.has_speculative()
+            && known.is_same(&request)
+        {
             return Ok(());
         }
         self.speculative = None;

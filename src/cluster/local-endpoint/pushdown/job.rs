@@ -152,7 +152,11 @@ impl QueryJob<'_> {
         self.pinned = request.pinned.map(|id| runner.pinned.get(id)).transpose()?;
         let is_held = self.shared_snapshot().is_some();
         let admit = gate.admit(level, incarnation, request.schema, is_held);
-        let catalog = request.catalog.filter(|_| level == ReadLevel::Strong);
+        let catalog = if level == ReadLevel::Strong {
+            request.catalog
+        } else {
+            None
+        };
         let admit: Admit = Arc::new(move |snapshot| {
             admit(snapshot)?;
             gate.check_catalog(catalog)
@@ -286,8 +290,10 @@ impl QueryJob<'_> {
 
 impl DecodedQueries {
     fn get(&self, schema: SchemaVersion, bytes: &[u8]) -> Option<Arc<Query>> {
-        let found = self.queries.get(bytes).filter(|_| self.schema == schema);
-        found.cloned()
+        if self.schema != schema {
+            return None;
+        }
+        self.queries.get(bytes).cloned()
     }
 
     fn insert(&mut self, schema: SchemaVersion, bytes: &[u8], query: &Arc<Query>) {

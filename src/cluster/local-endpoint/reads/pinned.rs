@@ -157,7 +157,7 @@ impl PinnedSnapshots {
             snapshot.abandon_search().await.map_err(failed)?;
             let found = first_rows(&mut *snapshot, request, changes).await;
             let (mut fetched, left) = found.map_err(failed)?;
-            fetched.more = id.filter(|_| !left.is_empty());
+            fetched.more = if left.is_empty() { None } else { id };
             *slot = Some(PinnedSearch { snapshot, id, left });
             Ok(EndpointAnswer::Fetched(Fetched::Snapshot(fetched)))
         };

@@ -80,13 +80,15 @@ impl SnapshotChanges {
     ) -> SnapshotChanges {
         let mut changes = SnapshotChanges::default();
         // The history may no longer reach back to a pinned snapshot.
-        for table in request.known.iter().filter(|_| request.since != applied) {
-            let most = if request.partial.contains(table) {
-                CHANGES_MAX
-            } else {
-                usize::MAX
-            };
-            changes.add(*table, most, (request.since, applied), schema, recent);
+        if request.since != applied {
+            for table in request.known.iter() {
+                let most = if request.partial.contains(table) {
+                    CHANGES_MAX
+                } else {
+                    usize::MAX
+                };
+                changes.add(*table, most, (request.since, applied), schema, recent);
+            }
         }
         let asked = request.wanted.iter().map(|it| it.table);
         let tables = changes.wanted.iter().map(|it| it.table).chain(asked);

@@ -61,7 +61,7 @@ impl QuerySource for Readers {
             Err(answer) => {
                 // The server would notice a closed connection only with its next row.
                 let may_run = !matches!(answer, QueryAnswer::Error(_));
-                if let Some(cancellation) = run.cancellation.filter(|_| may_run) {
+                if may_run && let Some(cancellation) = run.cancellation {
                     let _ = self
                         .runtime
                         .timeout(CANCEL_MAX, cancellation.cancel())

@@ -107,7 +107,11 @@ impl SnapshotSource for Readers {
         self.pool.keep(reader);
         self.expect_unaltered(reached.schema, wanted.iter().map(|it| it.table))
             .ok()?;
-        found.filter(|_| schema.version == reached.schema)
+        if schema.version == reached.schema {
+            found
+        } else {
+            None
+        }
     }
 }
 

@@ -211,11 +211,13 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         }
         // Without a replacement a voter stays, unless another one remains and its node leaves, or
         // lacks a label while all that qualify are members.
-        for node in nodes_with(&unfit, Voter).filter(|_| role == Voter) {
-            let count = nodes_with(&roles, role).count();
-            let is_needed = !loads.catalog.is_leaving(node) && count < admitted;
-            if count < wanted && (count == 0 || is_needed) {
-                roles.insert(node, role);
+        if role == Voter {
+            for node in nodes_with(&unfit, Voter) {
+                let count = nodes_with(&roles, role).count();
+                let is_needed = !loads.catalog.is_leaving(node) && count < admitted;
+                if count < wanted && (count == 0 || is_needed) {
+                    roles.insert(node, role);
+                }
             }
         }
     }

@@ -55,7 +55,11 @@ impl Meter {
             .clusters
             .values()
             .any(|it| it.placement.read_replicas.maximum().is_some());
-        let asked = Vec::from_iter(catalog.nodes.keys().copied().filter(|_| has_range));
+        let asked = if has_range {
+            catalog.nodes.keys().copied().collect()
+        } else {
+            Vec::new()
+        };
         let calls = Vec::from_iter(asked.iter().map(|id| services.ask_load(*id)));
         let answers = join_all(calls).await;
         let before = self.last.take().map(|it| it.1).unwrap_or_default();

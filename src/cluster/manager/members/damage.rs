@@ -133,7 +133,9 @@ async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u6
         };
         let damage = damaged.get(&member.number);
         let (cluster, is_damaged) = (entry.id, damage.is_some());
-        if let Some(damage) = damage.filter(|_| announced.insert(member.number)) {
+        if let Some(damage) = damage
+            && announced.insert(member.number)
+        {
             announce(parts, entry, member.number, damage).await;
         }
         if is_damaged == entry.group.damaged.contains(&member) {
@@ -183,9 +185,8 @@ async fn keep_evidence(
         ..
     } = parts;
     // The only member outvotes nobody, so its operator may let it continue without the replicas.
-    if let Some(index) = damage
-        .lost_entry
-        .filter(|_| entry.group.members().count() > 1)
+    if let Some(index) = damage.lost_entry
+        && entry.group.members().count() > 1
     {
         logs.record_lost_entry(number, index).await?;
     }

@@ -380,7 +380,10 @@ impl LeaderFinder {
             let error = Error::unavailable("the nodes of the database were given up in a recovery");
             return Err(error.hint("Drop it, and restore it from a backup."));
         }
-        let voters = voters.filter(|_| hinted().is_none()).unwrap_or_default();
+        let voters = match voters {
+            Some(voters) if hinted().is_none() => voters,
+            _ => Default::default(),
+        };
         let reached = voters
             .iter()
             .filter(|it| !neighbours.is_missing(**it))

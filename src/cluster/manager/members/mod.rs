@@ -307,7 +307,7 @@ impl Groups {
             Some(serving)
                 if serving.log.member().number == number && !must_recover(&serving.log) =>
             {
-                if let Some(services) = serving.services().filter(|_| has_changed) {
+                if has_changed && let Some(services) = serving.services() {
                     services.group.note_directory_change();
                 }
                 return Ok(());
@@ -362,8 +362,11 @@ impl Groups {
             .serving(Some(cluster))
             .filter(|it| it.log.member().number == number)
         {
-            let led = self.parts().led(cluster).filter(|_| dropped_at.is_some());
-            if led.is_some_and(|it| !it.replicas.release_all()) && waits_for_release {
+            if dropped_at.is_some()
+                && let Some(led) = self.parts().led(cluster)
+                && !led.replicas.release_all()
+                && waits_for_release
+            {
                 return Ok(false);
             }
             self.stop_serving(&serving.log).await;

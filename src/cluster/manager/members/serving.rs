@@ -62,8 +62,10 @@ pub struct Serving {
 
 /// The role of a node that does not lead.
 fn following(now: Leadership) -> NodeRole {
-    let leader = now.leader.filter(|_| !now.leads);
-    leader.map_or(NodeRole::Unknown, NodeRole::Follows)
+    match now.leader {
+        Some(leader) if !now.leads => NodeRole::Follows(leader),
+        _ => NodeRole::Unknown,
+    }
 }
 
 impl Serving {

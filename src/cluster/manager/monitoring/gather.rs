@@ -93,10 +93,8 @@ impl GroupServices {
     }
 
     fn report(&self, has_details: bool) -> Option<(ClusterId, ClusterReport)> {
-        let manager = self
-            .manager()
-            .ok()
-            .filter(|_| self.group.check_term().is_ok())?;
+        let manager = self.manager().ok()?;
+        self.group.check_term().ok()?;
         let cluster = &manager.cluster;
         let state = cluster.definition().ok()?;
         let details = || ClusterDetails {
@@ -260,14 +258,22 @@ impl NodeServices {
     }
 
     async fn ask(&self, node: NodeId, request: ReportRequest) -> Option<NodeReport> {
-        let is_quiet = self.parts.logs.node.neighbours.is_quiet(node);
-        let peers = self.parts.peers.as_ref().filter(|_| !is_quiet)?;
+        if self.parts.logs.node.neighbours.is_quiet(node) {
+            return None;
+        }
+        let peers = self.parts.peers.as_ref()?;
         ask_node(&self.parts.runtime, peers, node, request).await
     }
 
     /// Interrupts the reads of a session on this node and, `with_session`, the session itself.
     async fn interrupt(&self, process: i32, how: Interrupt, with_session: bool) {
-        let session = || self.sessions.local(process).filter(|_| with_session);
+        let session = || {
+            if with_session {
+                self.sessions.local(process)
+            } else {
+                None
+            }
+        };
         for found in session().into_iter().chain(self.reads.local(process)) {
             (found.interrupt)(how);
         }

@@ -125,7 +125,8 @@ impl LiveState for NodeLiveState {
         };
         let shared = self
             .shown()
-            .filter_map(|(cluster, details)| details.filter(|_| is_shared(cluster)));
+            .filter(|(cluster, _)| is_shared(cluster))
+            .filter_map(|(_, details)| details);
         let open = shared.filter(|it| !it.has_privileges || actor.is_superuser);
         open.flat_map(|it| it.differences.clone()).collect()
     }

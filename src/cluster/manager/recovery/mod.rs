@@ -86,7 +86,11 @@ impl Remains<'_> {
                 version: recovery.version,
                 members: [(self.member, MemberRole::Voter)].into(),
             },
-            source: self.state.filter(|_| is_embedded).map(own_replica),
+            source: if is_embedded {
+                self.state.map(own_replica)
+            } else {
+                None
+            },
         }
     }
 

@@ -109,7 +109,11 @@ impl CommandMachine {
         self.term = term;
         let newest = self.fencing_entry.map(|entry| entry.index);
         #[cfg(debug_assertions)]
-        let fencing_index = fencing_index.filter(|_| !pyql_base::runtime::Rule::Fence.is_off());
+        let fencing_index = if pyql_base::runtime::Rule::Fence.is_off() {
+            None
+        } else {
+            fencing_index
+        };
         let result = match command {
             None => Ok(Answer::default()),
             // The command was evaluated under locks that ended with its fenced term.

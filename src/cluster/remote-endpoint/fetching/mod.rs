@@ -150,7 +150,9 @@ impl RowFetcher {
         request: Read,
     ) -> Result<QueryRows, ReadError> {
         let mut read = on_cache(&request);
-        if let Some(id) = request.snapshot.filter(|_| pinned.is_none()) {
+        if let Some(id) = request.snapshot
+            && pinned.is_none()
+        {
             let held = self.held(id)?;
             read.snapshot = Some(held.id);
             let keep = keep(&held.cache, held.schema);

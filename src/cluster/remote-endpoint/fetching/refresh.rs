@@ -226,7 +226,9 @@ impl Refresh<'_> {
             });
             (outdated, found) = match next.await.map_err(unanswered)? {
                 EndpointAnswer::FetchedMore(next) => {
-                    more = more.filter(|_| next.more);
+                    if !next.more {
+                        more = None;
+                    }
                     (Vec::new(), next.found)
                 }
                 _ => return unexpected().map_err(unanswered),

@@ -178,9 +178,12 @@ impl RemoteReads {
             adopted: Some(snapshot.id),
         };
         let pin = self.pins.open(request, None).await?;
-        let Some(schema) = pin.schema.clone().filter(|_| pin.index == snapshot.index) else {
-            self.pins.close(pin.id);
-            return Err(ReadError::CannotServe("it has another snapshot"));
+        let schema = match pin.schema.clone() {
+            Some(schema) if pin.index == snapshot.index => schema,
+            _ => {
+                self.pins.close(pin.id);
+                return Err(ReadError::CannotServe("it has another snapshot"));
+            }
         };
         Ok((pin.id, schema))
     }

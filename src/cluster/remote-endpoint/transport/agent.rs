@@ -138,7 +138,10 @@ impl AgentTransport {
         if let Some(agent) = target.in_process.get() {
             return Some(agent.clone());
         }
-        let found = in_process::find(&target.agent.token).filter(|_| !self.needs_network)?;
+        if self.needs_network {
+            return None;
+        }
+        let found = in_process::find(&target.agent.token)?;
         Some(target.in_process.get_or_init(|| found).clone())
     }
 

@@ -198,7 +198,10 @@ impl ChunkComparer<'_> {
         let peer = |handle: Arc<ReplicaHandle>, is_in_sync: bool| {
             let replica = definition.replicas.get(&handle.id)?;
             let status = handle.status();
-            let position = status.position.filter(|_| status.leaving.is_none())?;
+            if status.leaving.is_some() {
+                return None;
+            }
+            let position = status.position?;
             let incarnation = replica.incarnation;
             Some(ComparedReplica {
                 reporter: Reporter::of(&definition, replica, position.applied),

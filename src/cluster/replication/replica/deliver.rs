@@ -288,9 +288,11 @@ impl Sender {
     pub(super) async fn deliver(&self, position: &ReplicaPosition, replica: &Replica) -> bool {
         let replicas = &self.replicas;
         let source = self.source_first().source();
-        let held_since = source
-            .filter(|_| replica.state == ReplicaState::InSync)
-            .map(|it| it.1);
+        let held_since = if replica.state == ReplicaState::InSync {
+            source.map(|it| it.1)
+        } else {
+            None
+        };
 
         let (request, more) = match self.deliveries().build(position, replica).await {
             Ok(prepared) => prepared,

@@ -74,9 +74,12 @@ impl Leases<'_> {
                 && position.applied >= fencing_index.max(replica.since)
                 && status.leaving.is_none()
                 && status.leases_withheld == 0;
+            if !entitled {
+                return None;
+            }
             // The replica counts the lease from its own request, so a delayed grant cannot extend
             // it.
-            let asked = status.lease_request.filter(|_| entitled)?;
+            let asked = status.lease_request?;
             status.lease_granted_at = Some(replicas.runtime.now());
             Some(LeaseGrant {
                 asked,

@@ -202,11 +202,12 @@ impl InSyncSet<'_> {
 
     /// Returns the reason for the log, and keeps that of a source for its owner.
     pub(super) fn public_reason(self, replica: ReplicaId, reason: String) -> String {
-        let source = self
-            .replicas
-            .handle(replica)
-            .filter(|_| self.replicas.is_source(replica) && reason != PUBLIC_REASON);
-        let Some(source) = source else { return reason };
+        let Some(source) = self.replicas.handle(replica) else {
+            return reason;
+        };
+        if !self.replicas.is_source(replica) || reason == PUBLIC_REASON {
+            return reason;
+        }
         source.update(|status| status.private_reason = Some(reason));
         PUBLIC_REASON.to_owned()
     }

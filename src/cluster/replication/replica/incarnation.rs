@@ -56,9 +56,9 @@ impl IncarnationCheck<'_> {
         }
         #[cfg(debug_assertions)]
         handle.update(|status| {
-            status
-                .heard
-                .take_if(|_| pyql_base::runtime::Rule::RepeatAfterRestart.is_off())
+            if pyql_base::runtime::Rule::RepeatAfterRestart.is_off() {
+                status.heard = None;
+            }
         });
         let status = handle.status();
         let replayable = self.sender.positions().log_covers(position);

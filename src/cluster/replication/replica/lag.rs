@@ -258,7 +258,10 @@ impl<'a> LagDetector<'a> {
                     .position
                     .filter(|position| position.applied >= upto)
                     .is_some();
-                status.progressed_at.filter(|_| done).map(|moved| {
+                if !done {
+                    return None;
+                }
+                status.progressed_at.map(|moved| {
                     if source == Some(other.id) {
                         self.source_first().source_duration()
                     } else {

@@ -77,9 +77,11 @@ impl RepairProgress {
         RepairPace {
             rows: rows.map(|(done, _)| done),
             of_rows: rows.map(|(_, all)| all),
-            rows_per_second: rows
-                .filter(|_| copies)
-                .map(|(done, _)| done as f64 / seconds),
+            rows_per_second: if copies {
+                rows.map(|(done, _)| done as f64 / seconds)
+            } else {
+                None
+            },
             seconds_left: (done > 0).then(|| left as f64 * seconds / done as f64),
         }
     }

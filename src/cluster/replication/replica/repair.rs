@@ -229,7 +229,11 @@ impl Repair<'_> {
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let status = handle.status();
         // After a failed copy, prefer another source, since the fault may lie there.
-        let unlike = status.copied_from.filter(|_| status.failed_copies > 0);
+        let unlike = if status.failed_copies > 0 {
+            status.copied_from
+        } else {
+            None
+        };
         let source = in_sync
             .filter(|replica| replica.id != handle.id)
             .filter_map(|replica| Some((replica, replicas.handle(replica.id)?)))
@@ -389,8 +393,11 @@ impl Repair<'_> {
         if let Err(Fault::Tampered(_)) = checked {
             source.update(|it| (it.must_copy, it.save_differences) = (true, true));
         }
-        let went_back = || Fault::Tampered("the source went back".to_owned());
-        let there = (index >= stood).then_some(()).ok_or_else(went_back);
+        let there = if index >= stood {
+            Ok(())
+        } else {
+            Err(Fault::Tampered("the source went back".to_owned()))
+        };
         checked.and(there).and(self.still_leads().await)
     }
 
@@ -531,7 +538,9 @@ impl Repair<'_> {
             let unknown = || "its rows cannot be compared with the others'".to_owned();
             let check = replicas.verifier().check_copy(handle).await;
             let check = check.or(late.then(|| RowCheck::Different(unknown())));
-            if let Some(check) = check.filter(|_| is_same()) {
+            if let Some(check) = check
+                && is_same()
+            {
                 return handle.update(|status| status.row_check = check);
             }
             replicas.runtime.sleep(REPAIR_RETRY).await;

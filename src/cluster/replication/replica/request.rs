@@ -113,7 +113,11 @@ impl DeliveryBuilder<'_> {
     fn resume_index(self, position: &ReplicaPosition) -> Index {
         let heard = self.handle.status().heard;
         #[cfg(debug_assertions)]
-        let heard = heard.filter(|_| !pyql_base::runtime::Rule::Repeat.is_off());
+        let heard = if pyql_base::runtime::Rule::Repeat.is_off() {
+            None
+        } else {
+            heard
+        };
         // A delivery can be repeated only to the same incarnation, and only while the log has its
         // entries.
         let heard = heard.filter(|(incarnation, index)| {

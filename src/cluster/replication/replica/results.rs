@@ -127,10 +127,13 @@ impl ResultComparison {
     /// replica that is being taken out but may still answer reads.
     pub(crate) fn decide(&mut self, reporters: &[Reporter], hold: Option<Index>) -> Decision {
         let mut decision = Decision::default();
+        if reporters.is_empty() {
+            return decision;
+        }
 
         // An entry cannot be decided before the slowest replica has applied it.
         let applied = reporters.iter().map(|reporter| reporter.applied);
-        let Some(reached) = applied.chain(hold.filter(|_| !reporters.is_empty())).min() else {
+        let Some(reached) = applied.chain(hold).min() else {
             return decision;
         };
 

@@ -181,7 +181,11 @@ impl Skipper<'_> {
     pub(super) fn is_acknowledged(self, index: Index, in_doubt: bool) -> bool {
         let definition = self.replicas.definition();
         #[cfg(debug_assertions)]
-        let definition = definition.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
+        let definition = if pyql_base::runtime::Rule::SettledEntries.is_off() {
+            None
+        } else {
+            definition
+        };
         let settled = definition.as_ref().and_then(|it| it.settled);
         // A power loss may have taken the entry from replicas that were all reopened since. If
         // there is a source, its owner decides instead.

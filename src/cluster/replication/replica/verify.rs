@@ -282,7 +282,9 @@ impl Verifier<'_> {
         loop {
             // The last chunk's end means nothing under another key.
             let earlier = std::mem::replace(&mut key, self.key_of(subject));
-            after = after.filter(|_| earlier == key);
+            if earlier != key {
+                after = None;
+            }
             let asked = replicas.runtime.now();
             let stable = replicas.stable();
             let compared = self

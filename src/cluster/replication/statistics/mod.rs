@@ -147,7 +147,9 @@ impl Statistics {
         drop(sizes);
         let size = replicas.measure(stored)?;
         let took = replicas.runtime.now().since(began);
-        if let Some(size) = size.filter(|_| took > QUICK_MEASURE) {
+        if let Some(size) = size
+            && took > QUICK_MEASURE
+        {
             let until = began + took * SIZE_REUSE;
             self.sizes.lock().insert(stored, (size, until));
         }

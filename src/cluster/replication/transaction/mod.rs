@@ -481,9 +481,10 @@ impl OpenTransaction {
     /// is SERIALIZABLE and has read the table without seeing that change, it is 40001: a repetition
     /// would see the row. `mode` tells which changes of the key count.
     pub fn violation(&self, table: TableId, key: LockKey, mode: Mode, error: Error) -> Error {
-        let snapshot = self.snapshot_index();
-        let snapshot = snapshot.filter(|_| self.reads.has(table));
-        if snapshot.is_some_and(|index| self.cluster.locks.changed_since(key, mode, index)) {
+        if let Some(index) = self.snapshot_index()
+            && self.reads.has(table)
+            && self.cluster.locks.changed_since(key, mode, index)
+        {
             let message =
                 "could not serialize access due to read/write dependencies among transactions";
             return Error::new(SqlState::SERIALIZATION_FAILURE, message)

@@ -279,7 +279,11 @@ impl LockManager {
     pub fn release(&self, held: &HeldLocks, written: Option<Index>) {
         let mut state = self.state.lock();
         // Without an open snapshot, nobody will ask which keys have changed.
-        let written = written.filter(|_| state.changed.is_watched());
+        let written = if state.changed.is_watched() {
+            written
+        } else {
+            None
+        };
         match held {
             HeldLocks::Of(owner) => {
                 let Some(holding) = state.owners.remove(owner) else {

@@ -35,7 +35,10 @@ pub struct KeptRows {
 impl KeptRows {
     /// Returns a row if it was kept under this version of the schema.
     pub fn get(&self, schema: SchemaVersion, key: LockKey) -> Option<&KeptRow> {
-        self.rows.get(&key).filter(|_| self.schema == schema)
+        if self.schema != schema {
+            return None;
+        }
+        self.rows.get(&key)
     }
 
     /// Keeps a row if the user's memory allows it.

@@ -277,7 +277,8 @@ impl SpilledWrites {
             self.scratch.put(table, &key, row.as_ref(), number, known)?;
             match previous {
                 Some(version) => version.row.map(|row| encode::row_hash(&row)),
-                None => committed.filter(|_| !self.is_emptied(table)),
+                None if self.is_emptied(table) => None,
+                None => committed,
             }
         };
         self.note_uniques(rules, &key, row.as_ref())?;
@@ -427,7 +428,10 @@ impl SpilledWrites {
     }
 
     fn note_uniques(&mut self, rules: &Rules, key: &[Value], row: Option<&Row>) -> Result<()> {
-        let Some(row) = row.filter(|_| rules.uniques.len() > 1) else {
+        if rules.uniques.len() <= 1 {
+            return Ok(());
+        }
+        let Some(row) = row else {
             return Ok(());
         };
         for unique in rules.unique_keys(row)?.iter().filter(|it| !it.is_primary()) {

@@ -113,7 +113,10 @@ impl WriteSet {
 
     /// Returns the session's temporary objects if the table is one of them.
     pub fn temporary_with(&self, table: TableId) -> Option<&Temporary> {
-        self.temporary.as_deref().filter(|_| table.is_temporary())
+        if !table.is_temporary() {
+            return None;
+        }
+        self.temporary.as_deref()
     }
 
     fn overlay_of_stored(&mut self) -> Result<Option<Arc<Overlay>>> {
@@ -269,7 +272,8 @@ impl WriteSet {
         // transaction's earlier steps.
         let committed = match inherited {
             Some(inherited) => inherited.row.as_ref(),
-            None => committed.filter(|_| known.is_none_or(|known| !known.truncated)),
+            None if known.is_some_and(|known| known.truncated) => None,
+            None => committed,
         };
         let first = match self.before.entry((table, bytes.clone())) {
             Entry::Occupied(_) => false,
@@ -609,7 +613,11 @@ impl WriteSet {
         // Rows that were only loaded are not in this map.
         for ((table, bytes), before) in std::mem::take(&mut self.before) {
             // The TRUNCATE comes first in the log, so every remaining row is an insertion.
-            let before = before.filter(|_| !self.emptied.contains(&table));
+            let before = if self.emptied.contains(&table) {
+                None
+            } else {
+                before
+            };
             let written = tables.get_mut(&table).map(Arc::make_mut);
             // The row was written before its table was truncated.
             let Some(OverlayRow { key, row }) = written.and_then(|it| it.replace(bytes, None))

@@ -63,8 +63,9 @@ impl WriteSet {
             let mut parts = values.iter().zip(positions);
             parts.all(|(value, at)| value.has_form_of(&rules.table.columns[*at].ty))
         });
-        let Some(written) = written.filter(|_| has_own_types) else {
-            return Ok(self.rows(table).filter(equal).cloned().collect());
+        let written = match written {
+            Some(written) if has_own_types => written,
+            _ => return Ok(self.rows(table).filter(equal).cloned().collect()),
         };
         let rows = written
             .candidates(positions, values)

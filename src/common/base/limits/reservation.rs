@@ -40,7 +40,10 @@ impl Reservation {
     /// still counts until the caller drops the reservation.
     pub fn resize(&mut self, bytes: usize) -> Result<()> {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        let Some(node) = self.limits.node.as_ref().filter(|_| bytes != before) else {
+        if bytes == before {
+            return Ok(());
+        }
+        let Some(node) = self.limits.node.as_ref() else {
             return Ok(());
         };
         let mut session = self.limits.reserved.lock();

@@ -151,9 +151,10 @@ fn without_accents(letter: char) -> char {
         None => first = Some(part),
         Some(_) => has_accents = true,
     });
-    first
-        .filter(|_| has_accents && letter.is_alphabetic())
-        .unwrap_or(letter)
+    match first {
+        Some(first) if has_accents && letter.is_alphabetic() => first,
+        _ => letter,
+    }
 }
 
 #[cfg(test)]

@@ -100,9 +100,10 @@ impl Charset {
         let (result, _, length) =
             decoder.decode_to_utf8_without_replacement(bytes, &mut buffer, true);
         let mut decoded = str::from_utf8(&buffer[..length]).ok()?.chars();
-        let character = decoded
-            .next()
-            .filter(|_| result == DecoderResult::InputEmpty)?;
+        if result != DecoderResult::InputEmpty {
+            return None;
+        }
+        let character = decoded.next()?;
         let is_control = self.0 == ByteLayout::Windows && CONTROLS.contains(&character.into());
         let is_private = self.0 != ByteLayout::Gb18030 && PRIVATE_USE.contains(&character);
         (!is_control && !is_private && decoded.next().is_none()).then_some(character)

@@ -141,8 +141,9 @@ impl Encoding {
     }
 
     fn encode_with(self, out: &mut Vec<u8>, start: usize, replacement: Option<u8>) -> Result<()> {
-        let Some(charset) = self.charset().filter(|_| !out[start..].is_ascii()) else {
-            return Ok(());
+        let charset = match self.charset() {
+            Some(charset) if !out[start..].is_ascii() => charset,
+            _ => return Ok(()),
         };
         let mut encoded = Vec::with_capacity(out.len() - start);
         for character in utf8(&out[start..])?.chars() {

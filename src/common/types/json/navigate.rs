@@ -130,9 +130,8 @@ pub fn array_length(text: &str) -> Result<i64> {
 /// The elements of an array; nothing for other values.
 pub fn elements(text: &str) -> impl Iterator<Item = &str> {
     let is_array = kind(text) == JsonKind::Array;
-    JsonMembers::new(text)
-        .filter(move |_| is_array)
-        .map(|(_, value)| value)
+    let members = is_array.then(|| JsonMembers::new(text));
+    members.into_iter().flatten().map(|(_, value)| value)
 }
 
 /// The keys and values of an object in the order of the text; nothing for other

@@ -81,7 +81,10 @@ impl ShortDecimal {
     /// The number if it has no digits after the point and fits.
     #[inline]
     pub fn to_i64(self) -> Option<i64> {
-        i64::try_from(self.digits).ok().filter(|_| self.scale == 0)
+        if self.scale != 0 {
+            return None;
+        }
+        i64::try_from(self.digits).ok()
     }
 
     /// The digits of both numbers at the larger scale, and that scale.

@@ -168,7 +168,10 @@ fn number(bytes: &[u8]) -> u128 {
 }
 
 fn decimal(text: &str) -> Option<u8> {
-    text.parse().ok().filter(|_| !text.starts_with('+'))
+    if text.starts_with('+') {
+        return None;
+    }
+    text.parse().ok()
 }
 
 fn read(text: &str, kind: Kind) -> Option<Network> {

@@ -61,11 +61,10 @@ impl Subtype {
                 Some(Kind::Inet | Kind::Cidr | Kind::Macaddr | Kind::Money)
             )
             || Subtype::of(ty).is_some();
-        ty.oid()
-            .try_into()
-            .ok()
-            .filter(|_| is_scalar)
-            .map(Subtype::Own)
+        if !is_scalar {
+            return None;
+        }
+        ty.oid().try_into().ok().map(Subtype::Own)
     }
 
     /// The subtype of the ranges over a type, if there are any.
@@ -236,7 +235,9 @@ pub fn difference(left: &[Span], right: &[Span]) -> Result<Vec<Span>> {
     let mut gaps = Vec::new();
     let mut start = Some(all.lower);
     for Span { lower, upper } in right {
-        if let Some(start) = start.filter(|_| !lower.value.is_null()) {
+        if let Some(start) = start
+            && !lower.value.is_null()
+        {
             gaps.push(Span {
                 lower: start,
                 upper: lower.opposite(),

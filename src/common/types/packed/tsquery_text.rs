@@ -125,9 +125,10 @@ impl Parser<'_> {
                 };
                 let operator = distance.map(|it| Operator::phrase(it.into())).transpose()?;
                 let is_closed = reader.take('>') && !reader.rest.is_empty();
-                operator
-                    .filter(|_| is_closed)
-                    .ok_or_else(|| reader.syntax_error())?
+                match operator {
+                    Some(operator) if is_closed => operator,
+                    _ => return Err(reader.syntax_error()),
+                }
             }
             None => return Ok(None),
         };

@@ -518,9 +518,10 @@ impl Translator {
         }
         let count = self.offset - start;
         let is_complete = count == digits || (c == 'x' && count > 0);
-        char::from_u32(code)
-            .filter(|_| is_complete)
-            .ok_or_else(|| invalid("invalid escape \\ sequence"))
+        match char::from_u32(code) {
+            Some(character) if is_complete => Ok(character),
+            _ => Err(invalid("invalid escape \\ sequence")),
+        }
     }
 
     /// Translates a bracket expression after `[`.

@@ -176,7 +176,11 @@ impl Frames {
         if let Some((_, mut header)) = self.header.take().filter(|it| it.0 == start) {
             // Without a salt, SQLite computes the checksum at the commit, from the stored page.
             if header[FRAME_SALT] != [0; 8] {
-                let last = last.or(committed.filter(|_| header[FRAME_SALT] == self.salt));
+                let last = if header[FRAME_SALT] == self.salt {
+                    last.or(committed)
+                } else {
+                    last
+                };
                 self.salt.copy_from_slice(&header[FRAME_SALT]);
                 let mut stored = [0; SUM_BYTES];
                 if last.is_none() {
@@ -206,10 +210,10 @@ impl<T: FileLayer> FileLayer for Checked<T> {
         };
         let is_wal = flags & ffi::SQLITE_OPEN_WAL != 0;
         let name = path.map(CStr::to_bytes).unwrap_or_default();
-        let name = name
-            .strip_suffix(b"-wal")
-            .filter(|_| is_wal)
-            .unwrap_or(name);
+        let name = match name.strip_suffix(b"-wal") {
+            Some(database) if is_wal => database,
+            _ => name,
+        };
         OpenAction::Layered(Checked {
             inner,
             path: OsStr::from_bytes(name).into(),
@@ -284,7 +288,9 @@ impl<T: FileLayer> FileLayer for Checked<T> {
             }
             (Some(frames), Mode::On(_)) if is_page => {
                 // Otherwise nothing says when another connection may have written.
-                frames.last = frames.last.filter(|_| T::WATCHES_WRITE_LOCK);
+                if !T::WATCHES_WRITE_LOCK {
+                    frames.last = None;
+                }
                 bytes.clone_into(&mut self.page);
                 seal(&mut self.page);
                 return frames.write_page((&mut self.inner, below), &self.page, offset);
@@ -332,7 +338,9 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
         self.inner.sync(below, flags)?;
         // After frames, SQLite syncs the log only to commit them.
-        if let Some(frames) = self.frames.as_mut().filter(|_| T::WATCHES_WRITE_LOCK) {
+        if T::WATCHES_WRITE_LOCK
+            && let Some(frames) = self.frames.as_mut()
+        {
             frames.committed = frames.last;
         }
         Ok(())

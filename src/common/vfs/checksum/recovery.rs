@@ -190,7 +190,7 @@ fn corrected_header(
     if found.len() > 1 {
         found.retain(|it| is_continued(it));
     }
-    found.pop().filter(|_| found.is_empty())
+    if found.len() == 1 { found.pop() } else { None }
 }
 
 fn is_wal_header(head: &[u8]) -> bool {

@@ -60,7 +60,10 @@ impl Writer {
     pub async fn speculate(&mut self, batch: &ApplyBatch<'_>) {
         let is_idle = self.state == State::Ready && !self.is_damaged && self.speculation.is_none();
         let is_next = batch.after == self.log_position.applied && batch.is_in_order();
-        let Some(entry) = first_entry(batch).filter(|_| is_idle && is_next) else {
+        if !is_idle || !is_next {
+            return;
+        }
+        let Some(entry) = first_entry(batch) else {
             return;
         };
         self.state = State::InDoubt;

@@ -136,7 +136,10 @@ impl ReplicaKind {
     pub fn fenced_name(self, schema: &Schema, id: TableId) -> Option<ObjectName> {
         let is_fenced = matches!(self, ReplicaKind::Mirror(_))
             || !schema.views.contains_key(&id) && !schema.is_progress_table(id.0);
-        let table = schema.table(id).filter(|_| is_fenced)?;
+        if !is_fenced {
+            return None;
+        }
+        let table = schema.table(id)?;
         Some(self.table_name(table))
     }
 

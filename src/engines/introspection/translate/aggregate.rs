@@ -181,9 +181,8 @@ impl Scope<'_> {
             ("sum", true) => Ok(sum),
             ("sum", false) if value.kind == Kind::Integer => Ok(sum.cast(Kind::Integer)),
             ("sum", false) => {
-                if let Some(test) = value
-                    .integer_test()
-                    .filter(|_| value.digits.whole != Whole::Never)
+                if let Some(test) = value.integer_test()
+                    && value.digits.whole != Whole::Never
                 {
                     let test = format!("{value} IS NULL OR {test}");
                     sum.digits.whole = Whole::When(call.of("bool_and", &test));

@@ -258,8 +258,10 @@ impl Scope<'_> {
     pub(super) fn in_list(self, value: &Expr, list: &[Expr]) -> Translated<Term> {
         let mut list = self.terms(list)?;
         // In SQLite only the left operand decides how values are compared.
-        for member in list.iter_mut().filter(|_| !self.is_mysql()) {
-            (member.has_affinity, member.letters.rule) = (false, Rule::Unset);
+        if !self.is_mysql() {
+            for member in list.iter_mut() {
+                (member.has_affinity, member.letters.rule) = (false, Rule::Unset);
+            }
         }
         let pairs = self.pairs(&self.operand(value)?, "=", &list)?;
         let groups = pairs

@@ -178,10 +178,11 @@ impl Scope<'_> {
         let is_even = known().all(|it| it.digits.scale == scale && it.digits.unrounded.is_none());
         let digits = Digits {
             scale,
-            unrounded: known()
-                .map(Term::precise_scale)
-                .max()
-                .filter(|_| self.is_mysql() && !is_even),
+            unrounded: if self.is_mysql() && !is_even {
+                known().map(Term::precise_scale).max()
+            } else {
+                None
+            },
             whole: match kind {
                 _ if self.is_mysql() => Whole::Never,
                 Kind::Float

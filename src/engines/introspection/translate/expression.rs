@@ -279,7 +279,9 @@ impl Scope<'_> {
             return Ok(chosen);
         }
         // A view returns a choice between booleans as 0 or 1.
-        chosen.column_type.take_if(|_| chosen.kind == Kind::Bool);
+        if chosen.kind == Kind::Bool {
+            chosen.column_type = None;
+        }
         if chosen.digits.whole == Whole::Unknown
             && let Some(tests) = results
                 .iter()

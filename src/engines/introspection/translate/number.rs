@@ -272,12 +272,9 @@ impl Scope<'_> {
         base: &str,
         target: &str,
     ) -> Translated<Option<Term>> {
-        let Some(number) = self
-            .number(value)
-            .ok()
-            .filter(|_| value.kind != Kind::Text || value.letters.are_digits)
-        else {
-            return Ok(None);
+        let number = match self.number(value) {
+            Ok(number) if value.kind != Kind::Text || value.letters.are_digits => number,
+            _ => return Ok(None),
         };
         let wide = number.widened(number.kind);
         Ok(match (self.is_mysql(), base, number.kind) {

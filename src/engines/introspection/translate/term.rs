@@ -342,11 +342,10 @@ impl Term {
 
     /// The value of a small literal integer.
     pub(super) fn integer(&self) -> Option<i32> {
-        self.constant
-            .as_ref()
-            .filter(|_| self.kind == Kind::Integer)?
-            .parse()
-            .ok()
+        if self.kind != Kind::Integer {
+            return None;
+        }
+        self.constant.as_ref()?.parse().ok()
     }
 }
 

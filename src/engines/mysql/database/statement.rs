@@ -95,17 +95,20 @@ pub(super) fn received(row: &mysql_async::Row, types: &[Type]) -> Row {
 fn value(bytes: &[u8], ty: &Type) -> Value {
     let is_invalid = matches!(ty, Type::Json | Type::Jsonb)
         && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_err();
-    column_types::read(bytes, ty)
-        .filter(|_| !is_invalid)
-        .unwrap_or_else(|| {
-            let json = match std::str::from_utf8(bytes) {
-                Ok(text) => text
-                    .parse()
-                    .map_or_else(|_| text.into(), serde_json::Value::Number),
-                Err(_) => {
-                    base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes).into()
-                }
-            };
-            Value::Json(json.to_string().into())
-        })
+    let value = if is_invalid {
+        None
+    } else {
+        column_types::read(bytes, ty)
+    };
+    value.unwrap_or_else(|| {
+        let json = match std::str::from_utf8(bytes) {
+            Ok(text) => text
+                .parse()
+                .map_or_else(|_| text.into(), serde_json::Value::Number),
+            Err(_) => {
+                base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes).into()
+            }
+        };
+        Value::Json(json.to_string().into())
+    })
 }

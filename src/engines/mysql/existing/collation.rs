@@ -34,7 +34,10 @@ fn carried(
     field: &ListedColumn,
 ) -> Option<Collation> {
     let is_text = field.base.ends_with("char") || field.base.ends_with("text");
-    let locale = locale(&field.collation).filter(|_| is_text)?;
+    if !is_text {
+        return None;
+    }
+    let locale = locale(&field.collation)?;
     let has_field = |names: &[String]| names.iter().any(|it| it.eq_ignore_ascii_case(&field.name));
     let mut references = catalog
         .tables

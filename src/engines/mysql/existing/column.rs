@@ -60,10 +60,9 @@ impl SourceColumn<'_> {
             column.identity = self.numbering(&column, found);
         }
         // In a key, this value takes the place of the zero date.
-        if let Some(limit) = mapped
-            .limit
-            .as_mut()
-            .filter(|_| field.is_date() && self.table.is_in_primary_key(field))
+        if let Some(limit) = mapped.limit.as_mut()
+            && field.is_date()
+            && self.table.is_in_primary_key(field)
         {
             limit.condition += &format!(" OR {} = '-infinity'", quote(&field.name));
         }
@@ -164,7 +163,11 @@ impl SourceColumn<'_> {
                 )
             }
             Some(ListedDefault::Expression(sql)) => (
-                translate::default(sql, Dialect::Mysql, ty).filter(|_| is_complete(sql)),
+                if is_complete(sql) {
+                    translate::default(sql, Dialect::Mysql, ty)
+                } else {
+                    None
+                },
                 sql.clone(),
             ),
         };

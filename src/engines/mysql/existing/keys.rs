@@ -76,9 +76,9 @@ pub(super) fn add_indexes(
 }
 
 fn indexed(key: &ListedKey, part: &ListedKeyPart) -> String {
-    match part.prefix.filter(|_| key.is_unique) {
-        Some(length) => format!("substr({}, 1, {length})", quote(&part.column)),
-        None => quote(&part.column),
+    match part.prefix {
+        Some(length) if key.is_unique => format!("substr({}, 1, {length})", quote(&part.column)),
+        _ => quote(&part.column),
     }
 }
 

@@ -37,7 +37,10 @@ fn literal(sql: &str) -> Option<(String, &str)> {
 /// bytes as a character.
 pub(super) fn expression(printed: &str, is_mariadb: bool) -> String {
     let quoted = format!("'{printed}'");
-    let Some((text, "")) = literal(&quoted).filter(|_| !is_mariadb) else {
+    if is_mariadb {
+        return printed.to_owned();
+    }
+    let Some((text, "")) = literal(&quoted) else {
         return printed.to_owned();
     };
     let bytes: Option<Vec<u8>> = text.chars().map(|it| u8::try_from(it).ok()).collect();

@@ -80,7 +80,11 @@ pub(super) async fn values(
             }),
             flaw(table, field).map(|it| it.condition),
         ];
-        let own = own.map(|it| it.filter(|_| column.is_none()));
+        let own = if column.is_none() {
+            own
+        } else {
+            Default::default()
+        };
         asked.push((field, column, own.each_ref().map(Option::is_some)));
         conditions.extend(own.into_iter().flatten());
     }

@@ -131,7 +131,7 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
             .ty
             .as_ref()
             .and_then(|ty| translate::generated(sql, Dialect::Mysql, &plain, ty));
-        column.generated = translated.filter(|_| is_complete(sql));
+        column.generated = if is_complete(sql) { translated } else { None };
         if column.generated.is_none() {
             found.note(
                 &listed.object("generated column", &field.name),
@@ -155,12 +155,12 @@ fn constraints(
     for check in &listed.checks {
         let object = listed.object("constraint", &check.name);
         let sql = &check.condition;
-        match translate::condition(sql, Dialect::Mysql, table).filter(|_| is_complete(sql)) {
+        match translate::condition(sql, Dialect::Mysql, table) {
             _ if !check.is_enforced => found.note(&object, "ignored", "it is not enforced"),
-            Some(condition) => {
+            Some(condition) if is_complete(sql) => {
                 constraints.push((check.name.clone(), Constraint::check(&condition)))
             }
-            None => found.omit(
+            _ => found.omit(
                 &object,
                 &format!("its condition {sql} may differ in PostgreSQL"),
             ),

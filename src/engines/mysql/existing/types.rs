@@ -308,9 +308,11 @@ pub(super) fn text_limit(field: &ListedColumn) -> Option<ValueLimit> {
     let name = quote(&field.name);
     let is_text = field.base.ends_with("char") || field.base.ends_with("text");
     let trimmed = (field.base == "char").then(|| format!("ascii(right({name}, 1)) <> 32"));
-    let characters = Charset::of(&field.collation)
-        .condition(&name)
-        .filter(|_| is_text);
+    let characters = if is_text {
+        Charset::of(&field.collation).condition(&name)
+    } else {
+        None
+    };
     let conditions = Vec::from_iter(trimmed.into_iter().chain(characters));
     (!conditions.is_empty()).then(|| ValueLimit {
         prefix: TEXT_LIMIT,

@@ -84,7 +84,10 @@ impl Digits {
             least_scale: least_scale.min(Digits::NULL.least_scale),
             scale: all.iter().map(|it| it.scale).sum(),
         };
-        product.fitting().filter(|_| words <= WORDS_MAX)
+        if words > WORDS_MAX {
+            return None;
+        }
+        product.fitting()
     }
 
     /// The digits of the aggregate `sum`.

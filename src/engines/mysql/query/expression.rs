@@ -281,9 +281,9 @@ impl Translator<'_> {
     fn operate(&mut self, name: Name, operands: &[Term], ty: &Type) -> Result<Term> {
         let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
         let class = Class::of(ty);
-        let found = Operation::find(name, &classes).filter(|_| class != Class::Other);
-        let Some(operation) = found else {
-            return refuse("an operation on these types");
+        let operation = match Operation::find(name, &classes) {
+            Some(operation) if class != Class::Other => operation,
+            _ => return refuse("an operation on these types"),
         };
         // An adopted column may be unsigned, and would then overflow at other values.
         let may_be_unsigned = operation.can_fail && self.layouts.is_source();
@@ -351,8 +351,9 @@ impl Translator<'_> {
             refuse(format!("aggregate {}({types})", call.function.name))
         };
         let is_plain = call.arguments.len() <= 1 && call.order_by.is_empty();
-        let Some(intrinsic) = intrinsic.filter(|_| is_plain) else {
-            return unknown();
+        let intrinsic = match intrinsic {
+            Some(intrinsic) if is_plain => intrinsic,
+            _ => return unknown(),
         };
         let keys = self.level.having_keys.take();
         let mut argument = self.nested(|it| it.aggregated(call))?;

@@ -176,7 +176,8 @@ impl<'a> Translator<'a> {
             Value::Null => Some(Digits::NULL),
             Value::Numeric(number) => Digits::of(number),
             Value::Float(number) if *number == 0.0 && number.is_sign_negative() => None,
-            _ => Some(Digits::INTEGER).filter(|_| Native::of(&ty).nearest(&value, &ty).1),
+            _ if Native::of(&ty).nearest(&value, &ty).1 => Some(Digits::INTEGER),
+            _ => None,
         };
         let Some(digits) = digits else {
             return refuse("a value that the server's types cannot hold");

@@ -398,10 +398,10 @@ impl Translator<'_> {
             && index.predicate.is_none()
             && !index.nulls_not_distinct
             && !index.options.deferrable;
-        let columns = index
-            .plain_columns()
-            .filter(|_| is_plain)
-            .ok_or("this kind of index")?;
+        let columns = match index.plain_columns() {
+            Some(columns) if is_plain => columns,
+            _ => return Err("this kind of index".to_owned()),
+        };
         let is_loose = |id: &ColumnId| {
             self.listed(self.table)
                 .zip(self.table.column(*id))

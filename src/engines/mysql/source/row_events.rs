@@ -160,8 +160,9 @@ impl RowDecoder {
     ) -> Result<(), SourceError> {
         let database = statement.database.as_deref().unwrap_or(current);
         let found = self.tables.get(&self.names.key(&statement.table));
-        let Some((id, table)) = found.filter(|_| self.names.is_database(database)) else {
-            return Ok(());
+        let (id, table) = match found {
+            Some(found) if self.names.is_database(database) => found,
+            _ => return Ok(()),
         };
         let reason = format!("the columns of table {} have changed", statement.table);
         let needs_copy = || SourceError::Outdated(vec![*id], reason.clone());
@@ -199,7 +200,11 @@ impl RowDecoder {
                 _ => return Err(needs_copy()),
             }
         }
-        is_confirmed.then_some(()).ok_or_else(needs_columns)
+        if is_confirmed {
+            Ok(())
+        } else {
+            Err(needs_columns())
+        }
     }
 
     /// The number of the heartbeat that an event writes, which is the last value of its row.

@@ -142,7 +142,7 @@ pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
                 .and_then(|it| column_types::read(it, ty));
             valid.or_else(|| match invalid {
                 AS_NULL => Some(Value::Null),
-                AS_INFINITY => input("-infinity").filter(|_| bytes.starts_with(b"0000-00-00")),
+                AS_INFINITY if bytes.starts_with(b"0000-00-00") => input("-infinity"),
                 _ => None,
             })
         }

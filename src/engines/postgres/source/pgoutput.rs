@@ -196,7 +196,9 @@ impl<'a> Decoder<'a> {
             let (flags, column) = (input.byte()?, input.name()?);
             input.take::<8>()?;
             let position = table.column_named(&column).map(|(position, _)| position);
-            key.extend(position.filter(|_| flags & 1 != 0));
+            if flags & 1 != 0 {
+                key.extend(position);
+            }
             positions.push(position);
             names.push(column);
         }

@@ -131,7 +131,13 @@ impl<'a> Translator<'a> {
     /// The collation in which an index may find texts that equal this expression, unless it is "C".
     /// Equality is the same in all deterministic collations, so a wrong guess only costs time.
     pub(super) fn search_collation(&self, expression: &Expression) -> Option<&'a str> {
-        let own = |it: &'a ColumnLayout| it.collation.as_deref().filter(|_| it.is_deterministic);
+        let own = |it: &'a ColumnLayout| {
+            if it.is_deterministic {
+                it.collation.as_deref()
+            } else {
+                None
+            }
+        };
         match &expression.kind {
             _ if !is_collatable(&expression.ty) => None,
             Kind::Cast { operand, .. } => self.search_collation(operand),
@@ -156,9 +162,13 @@ impl<'a> Translator<'a> {
     ) -> Translated<[String; 2]> {
         let tests_equality = matches!(symbol, "=" | "<>" | "@>" | "<@" | "&&")
             && operands.iter().all(|it| is_collatable(&it.ty));
-        let collation = operands.iter().find_map(|it| self.search_collation(it));
+        let collation = if tests_equality {
+            operands.iter().find_map(|it| self.search_collation(it))
+        } else {
+            None
+        };
         let sql = [self.expression(operands[0])?, self.expression(operands[1])?];
-        Ok(sql.map(|it| in_collation(it, collation.filter(|_| tests_equality))))
+        Ok(sql.map(|it| in_collation(it, collation)))
     }
 
     /// Translates `=` or IN with constants, if the column is an enum or `citext` in the server.

@@ -268,7 +268,11 @@ impl Translator<'_> {
         }
         let mut left = Vec::with_capacity(operands.len());
         for operand in operands {
-            let collation = self.search_collation(operand).filter(|_| symbol == "=");
+            let collation = if symbol == "=" {
+                self.search_collation(operand)
+            } else {
+                None
+            };
             left.push(in_collation(self.expression(operand)?, collation));
         }
         let (operands, query) = (left.join(", "), self.query(query)?);

@@ -47,10 +47,11 @@ const DIFFERENCES: &str = "translations of views and triggers can differ from th
 
 /// SQLite has no stream, so nobody has to derive its cascades.
 fn cascades(table: &Table, dialect: Dialect) -> Vec<Cascade> {
-    table
-        .cascades()
-        .filter(|_| dialect == Dialect::Mysql)
-        .collect()
+    if dialect == Dialect::Mysql {
+        table.cascades().collect()
+    } else {
+        Vec::new()
+    }
 }
 
 /// A cascade as a part of [`Definition::version`]. The log has hashes of this text, and a leader copies

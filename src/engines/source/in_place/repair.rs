@@ -153,11 +153,11 @@ async fn overwrite(
     // A wrong row whose key is in the copy is updated, so that it keeps what pyql does not know of
     // it.
     let key = |row: &Row| encode_key(&key_of(table, row));
-    let keys: HashSet<_> = surplus
-        .iter()
-        .filter(|_| !is_keyless(table))
-        .map(key)
-        .collect();
+    let keys = if is_keyless(table) {
+        HashSet::new()
+    } else {
+        surplus.iter().map(key).collect()
+    };
     let mut updated = Vec::new();
     while !keys.is_empty()
         && let Some(rows) = next_rows(copy, table, &mut after)?

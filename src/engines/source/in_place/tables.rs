@@ -187,7 +187,8 @@ impl Tables {
 
     /// The layout of a table whose rows can be read from the table itself.
     pub(super) async fn keyed_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
-        let layout = self.layout(table).await?.filter(|_| !is_keyless(table));
+        let layout = self.layout(table).await?;
+        let layout = if is_keyless(table) { None } else { layout };
         (self.reads_copies, self.reads_managed) = (layout.is_none(), None);
         Ok(layout)
     }

@@ -367,9 +367,11 @@ impl Writer {
                     .await?;
             }
             // A row without a key is found by the values of its old copy, which lacks the new value.
-            let known = unfilled
-                .filter(|_| is_keyless(table))
-                .map(|it| rows::first_columns(&layout, it));
+            let known = if is_keyless(table) {
+                unfilled.map(|it| rows::first_columns(&layout, it))
+            } else {
+                None
+            };
             return rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await;
         }
 
@@ -499,9 +501,13 @@ impl WriteConnection for Writer {
 
     async fn store_cluster(&mut self, cluster: ClusterId) -> Result<()> {
         let is_claimed = self.load_cluster().await? == Some(cluster);
-        is_claimed
-            .then_some(())
-            .ok_or_else(|| StorageError::failed("the database is no source of the data cluster"))
+        if is_claimed {
+            Ok(())
+        } else {
+            Err(StorageError::failed(
+                "the database is no source of the data cluster",
+            ))
+        }
     }
 
     async fn load_outcomes(&mut self, index: Index) -> Result<Option<Vec<u8>>> {

@@ -148,12 +148,12 @@ impl Translator<'_> {
                 let has_one_row = self.row_count(query.limit.as_ref())? == Some(1)
                     || matches!(&query.body, Body::Select(it) if it.grouped && it.group_by.is_empty());
                 let (sql, mut columns) = self.query(query, Output::Value)?;
-                return match columns.pop().filter(|_| has_one_row) {
-                    Some(column) => Ok(Term {
+                return match columns.pop() {
+                    Some(column) if has_one_row => Ok(Term {
                         name: format!("({sql})"),
                         ..column
                     }),
-                    None => refuse("a subquery that may return several rows"),
+                    _ => refuse("a subquery that may return several rows"),
                 };
             }
             Kind::AnyQuery {

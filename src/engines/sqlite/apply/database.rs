@@ -198,7 +198,10 @@ impl ApplyConnection {
     #[cfg(test)]
     fn before(&self, sql: &str) -> rusqlite::Result<Option<rusqlite::Error>> {
         let mut injection = self.injection.borrow_mut();
-        let Some(pending) = injection.as_mut().filter(|_| sql != "ROLLBACK") else {
+        if sql == "ROLLBACK" {
+            return Ok(None);
+        }
+        let Some(pending) = injection.as_mut() else {
             return Ok(None);
         };
         if pending.after > 0 {

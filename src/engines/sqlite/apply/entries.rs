@@ -370,8 +370,8 @@ impl StoredEntries {
 
     fn within(&self, limits: &Arc<Limits>, row: &[Value]) -> Option<Vec<Row>> {
         let scope = limits.enter(None);
-        let entries = self.definition.entries(row, &self.context).ok();
-        entries.filter(|_| scope.ended().is_none())
+        let entries = self.definition.entries(row, &self.context).ok()?;
+        scope.ended().is_none().then_some(entries)
     }
 }
 

@@ -32,7 +32,10 @@ impl PostponedIndexes {
         chunks_left: usize,
     ) -> rusqlite::Result<Vec<TableId>> {
         let mut small = Vec::new();
-        for write in writes.iter().filter(|_| database.is_embedded()) {
+        if !database.is_embedded() {
+            return Ok(small);
+        }
+        for write in writes {
             match write {
                 Write::Insert { table, rows } => {
                     if let Some(stored) = schema.table(*table).filter(|it| !it.indexes.is_empty())

@@ -110,15 +110,19 @@ pub(super) fn of_change(
     }
     for key in table.table.valid_foreign_keys() {
         let positions = positions(&table.table, key);
-        let is_kept = kept(&positions);
-        let resolved = before.filter(|_| unresolved);
-        for row in after.into_iter().chain(resolved).filter(|_| !is_kept) {
+        if kept(&positions) {
+            continue;
+        }
+        let resolved = if unresolved { before } else { None };
+        for row in after.into_iter().chain(resolved) {
             parent(searches, schema, key, pick(row, &positions));
         }
     }
     for (child, key) in &table.children {
         let positions = parent_positions(&table.table, key);
-        if let Some(before) = before.filter(|_| !kept(&positions)) {
+        if let Some(before) = before
+            && !kept(&positions)
+        {
             children(searches, child, key, &pick(before, &positions));
         }
     }

@@ -468,8 +468,10 @@ impl<'a> TransactionApplier<'a> {
         before: Option<Row>,
         after: Option<&Row>,
     ) -> StepResult<()> {
-        for entries in table.entry_tables.iter().filter(|_| after.is_some()) {
-            entries.change(self.database, before.as_ref(), after)?;
+        if after.is_some() {
+            for entries in table.entry_tables.iter() {
+                entries.change(self.database, before.as_ref(), after)?;
+            }
         }
         if table.has_references() {
             self.touched.push(WrittenRow {

@@ -220,9 +220,12 @@ impl SchemaReader<'_> {
                     "BINARY"
                 })
             };
-            let named: Option<Vec<String>> = parts.iter().map(|(name, ..)| name.clone()).collect();
-            let Some(columns) = named.filter(|_| parts.iter().all(is_usual) && !index.partial)
-            else {
+            let named: Option<Vec<String>> = if parts.iter().all(is_usual) && !index.partial {
+                parts.iter().map(|(name, ..)| name.clone()).collect()
+            } else {
+                None
+            };
+            let Some(columns) = named else {
                 let definition = if index.origin == "c" {
                     self.definition("index", &index.name)?
                 } else {

@@ -95,9 +95,12 @@ fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), 
             IndexKey::Expression(..) => None,
         });
         let columns: Option<Vec<String>> = columns.collect();
-        let Some(columns) = columns.filter(|_| !index.unique && !index.is_exclusion()) else {
-            tracing::warn!(index = index.name, table = old.name, "an index is left out");
-            continue;
+        let columns = match columns {
+            Some(columns) if !index.unique && !index.is_exclusion() => columns,
+            _ => {
+                tracing::warn!(index = index.name, table = old.name, "an index is left out");
+                continue;
+            }
         };
         let index = quote(&free_name(connection, &index.name)?);
         let columns = columns.join(", ");

@@ -75,7 +75,10 @@ impl Writer {
         };
         self.discard()?;
         let stored = self.schema.table(table).cloned();
-        let Some(stored) = stored.filter(|_| version == self.schema.version) else {
+        if version != self.schema.version {
+            return Ok(BuildState::Declined);
+        }
+        let Some(stored) = stored else {
             return Ok(BuildState::Declined);
         };
         if self.builds.slot(id).is_none() && !goal.suits(&self.database, &stored)? {

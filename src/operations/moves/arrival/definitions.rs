@@ -151,10 +151,10 @@ pub(crate) async fn keep_order(
         return Ok(None);
     }
     let fits = |it: &Collation| {
-        let found = schema.collation_definition(*it).filter(|_| !it.is_basic());
-        found.is_some_and(|it| {
-            it.collator == wanted && locale.is_none_or(|own| own.provider() == it.provider())
-        })
+        !it.is_basic()
+            && schema.collation_definition(*it).is_some_and(|it| {
+                it.collator == wanted && locale.is_none_or(|own| own.provider() == it.provider())
+            })
     };
     let known = Collation::built_in().find(fits);
     let (mut collation, mut undo) = (known.unwrap_or(Collation::C), None);

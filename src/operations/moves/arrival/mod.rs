@@ -252,7 +252,9 @@ impl Migration {
         let mut work = ImportTransaction::begin(&self.site).await?;
         drop_hidden(&mut work).await?;
         let arrival = work.source.share.arrival.clone();
-        work.source_mut().share.arrival.take_if(|_| !goes_on);
+        if !goes_on {
+            work.source_mut().share.arrival = None;
+        }
         work.commit().await?;
         Ok(arrival)
     }

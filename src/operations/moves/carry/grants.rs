@@ -178,7 +178,11 @@ impl Mapping<'_> {
             view.is_some_and(|it| !it.is_materialized() && !it.has_option("security_invoker"));
         let gains = reads_as_owner && !self.roles.contains_key(&object.owner)
             || self.lost_definer(oid, object).is_some();
-        self.schema.privilege_kind(oid).filter(|_| gains)
+        if gains {
+            self.schema.privilege_kind(oid)
+        } else {
+            None
+        }
     }
 
     /// Names a routine that would gain privileges, because its owner is not carried.
@@ -224,7 +228,11 @@ impl Mapping<'_> {
     }
 
     fn privileges(&self, oid: u32, object: &ObjectAccess) -> ObjectPrivileges {
-        let kind = self.schema.privilege_kind(oid).filter(|_| !object.is_usual);
+        let kind = if object.is_usual {
+            None
+        } else {
+            self.schema.privilege_kind(oid)
+        };
         let of_public = (oid == Namespace::Public.oid()).then_some(Role::DatabaseOwner);
         let mut found = ObjectPrivileges {
             owner: self.owner_of(object).map(Role::User).or(of_public),

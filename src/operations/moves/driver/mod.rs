@@ -136,7 +136,7 @@ impl Driver {
             loop {
                 let is_followed = site.source().is_ok_and(|it| it.phase == Phase::Following);
                 let seconds = lag.lock().seconds(runtime.now());
-                manager.source.status.lock().lag_seconds = seconds.filter(|_| is_followed);
+                manager.source.status.lock().lag_seconds = if is_followed { seconds } else { None };
                 runtime.sleep(LAG_PAUSE).await;
             }
         }

@@ -366,9 +366,11 @@ impl AgentReplica {
         if is_released && self.source.take_leaves_no_trace() {
             self.forget_identity(&SequenceValues::default()).await?;
         }
-        is_released
-            .then_some(())
-            .ok_or_else(|| Fault::Failed("the agent's log says why".to_owned()))
+        if is_released {
+            Ok(())
+        } else {
+            Err(Fault::Failed("the agent's log says why".to_owned()))
+        }
     }
 
     fn note_release(&self) {

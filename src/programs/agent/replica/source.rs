@@ -127,9 +127,11 @@ impl AgentReplica {
         let is_released = emptied.is_ok() && mirror.release(SequenceValues::default()).await;
         mirror.close().await;
         emptied?;
-        let failed =
-            || Fault::Failed("the mirror was not ended; the agent's log says why".to_owned());
-        is_released.then_some(()).ok_or_else(failed)
+        if !is_released {
+            let reason = "the mirror was not ended; the agent's log says why";
+            return Err(Fault::Failed(reason.to_owned()));
+        }
+        Ok(())
     }
 
     /// Gives the database back if it is a source, of this data cluster or with `None` of any. Returns

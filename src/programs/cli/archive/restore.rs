@@ -111,8 +111,10 @@ impl Restore {
             chosen => chosen,
         };
         // Only the cluster that writes an archive can say what is in its future.
-        let now = target.time.filter(|_| archive.group == target.group);
-        if let Some(now) = now.filter(|now| self.wanted.at > Some(*now) && at.occurrence.is_none())
+        if archive.group == target.group
+            && let Some(now) = target.time
+            && self.wanted.at > Some(now)
+            && at.occurrence.is_none()
         {
             let now = shown_time(now);
             return Err(invalid_argument(format!(
@@ -325,10 +327,11 @@ impl Restoring<'_> {
         let (runtime, at) = (&self.node.runtime, self.flags.point_in_time());
         let is_own = self.archive.group == self.target.group;
         // Without --at, an archive that has stopped would silently set its own cluster back.
-        let needed = self
-            .flags
-            .at
-            .or(self.target.time.filter(|_| is_own && overwrites));
+        let needed = if is_own && overwrites {
+            self.flags.at.or(self.target.time)
+        } else {
+            self.flags.at
+        };
         let is_dropped = self.old.dropped_unobserved.contains(&cluster.id);
         let may_catch_up = is_own && self.target.is_archived && !is_dropped;
         loop {

@@ -91,7 +91,7 @@ impl BackupRun {
         };
         say(&summary(&head));
         print(&format!("{folder}\n"));
-        if let Some(keep) = self.keep.filter(|_| is_restorable) {
+        if is_restorable && let Some(keep) = self.keep {
             shelf::prune(store, &head, keep).await?;
         }
         Ok(is_restorable)
@@ -256,8 +256,11 @@ impl BackupRun {
 }
 
 fn expect_restorable(is_restorable: bool) -> Result<()> {
-    let refused = || invalid_argument("the backup was written, but this version cannot restore it");
-    is_restorable.then_some(()).ok_or_else(refused)
+    if !is_restorable {
+        let message = "the backup was written, but this version cannot restore it";
+        return Err(invalid_argument(message));
+    }
+    Ok(())
 }
 
 fn summary(head: &Head) -> String {

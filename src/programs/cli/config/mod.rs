@@ -105,9 +105,9 @@ fn report(
             (Some(ValueSource::CommandLine), _) => "flag".to_owned(),
             (Some(ValueSource::EnvVariable), Some(name)) => name.to_string_lossy().into_owned(),
             _ if is_given(flag, effective) => "file".to_owned(),
-            _ => match original::origin(id).filter(|_| command.get_name() == "node") {
-                Some(name) => format!("default from {name}"),
-                None => "default".to_owned(),
+            _ => match original::origin(id) {
+                Some(name) if command.get_name() == "node" => format!("default from {name}"),
+                _ => "default".to_owned(),
             },
         };
         if is_given(flag, given) && file.has(flag) {

@@ -48,7 +48,7 @@ impl Doctor {
     pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
         // Beside `pyql agent`, the variable is set for that agent.
         let is_inherited = self.db == variable("PYQL_DB") && !self.url.is_empty();
-        if let Some(url) = self.db.filter(|_| !is_inherited) {
+        if !is_inherited && let Some(url) = self.db {
             let mut free = None;
             if !self.url.is_empty()
                 && let Some(login) = self.login.read()?

@@ -261,7 +261,9 @@ impl Endpoints {
             node_namespace: namespace_of(&self.pyqlclustersvc),
         };
         let mut objects = workload.objects();
-        if let Some(max) = self.max_replicas.filter(|_| workload.set.has_sidecar) {
+        if workload.set.has_sidecar
+            && let Some(max) = self.max_replicas
+        {
             objects.push(autoscaler(ENDPOINTS, name, [REPLICAS, max], CPU_PERCENT));
         }
         Ok(Manifest {

@@ -201,9 +201,9 @@ impl Setup<'_> {
             .source
             .as_ref()
             .is_some_and(|it| it.phase == Phase::Serving);
-        match known_replica(&state, endpoint).filter(|_| serves) {
-            Some(replica) => manager.joins.set_weight(&state, replica.id, 1).await,
-            None => {
+        match known_replica(&state, endpoint) {
+            Some(replica) if serves => manager.joins.set_weight(&state, replica.id, 1).await,
+            _ => {
                 manager.source.order(Order::Detach(Some(endpoint))).await?;
                 let error = refused(format!("{} was not taken over", self.source.name));
                 Err(error
@@ -216,12 +216,9 @@ impl Setup<'_> {
     /// Follows a change of the password in the URL, once the database has accepted it.
     async fn update_password(&self, node: &Node, id: ClusterId) -> Result<()> {
         let login = self.source.location.login()?;
-        let Some((name, password)) = login
-            .user
-            .zip(login.password)
-            .filter(|_| self.source.applicant().is_some())
-        else {
-            return Ok(());
+        let (name, password) = match login.user.zip(login.password) {
+            Some(credentials) if self.source.applicant().is_some() => credentials,
+            _ => return Ok(()),
         };
         let progress = Progress::read(&self.config.data)?;
         if progress

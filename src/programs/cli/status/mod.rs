@@ -67,7 +67,8 @@ impl Status {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         // A container's health check inherits the authority, but its address is in no certificate.
         let is_local_probe = self.ready && self.url == [URL];
-        let roots = self.trust.roots()?.filter(|_| !is_local_probe);
+        let roots = self.trust.roots()?;
+        let roots = if is_local_probe { None } else { roots };
         let nodes = Nodes::new(&self.url, roots, &runtime)?;
         if self.ready {
             nodes.ask("/cluster/pyql/ready", None).await?;

@@ -57,7 +57,7 @@ where
 }
 
 pub(super) fn require(holds: bool, flaw: &str) -> Verdict {
-    holds.then_some(()).ok_or_else(|| flaw.to_owned())
+    if holds { Ok(()) } else { Err(flaw.to_owned()) }
 }
 
 fn begin_write(world: &Arc<World>, node: u64, way: WriteMethod) -> Task<Effect> {

@@ -64,8 +64,9 @@ impl<'a> WriteExecutor<'a> {
         for _ in 0..2 {
             let (index, row) = self.row_to_lock(&wanted, mode, contended).await?;
             let result = self.result_for(&wanted, row.as_ref());
-            let Some(row) = row.filter(|_| result.as_ref().is_some_and(|it| !it.is_empty())) else {
-                return Ok(result);
+            let row = match row {
+                Some(row) if result.as_ref().is_some_and(|it| !it.is_empty()) => row,
+                _ => return Ok(result),
             };
             let lock = self.transaction.lock(
                 wanted.lock,
@@ -111,7 +112,10 @@ impl<'a> WriteExecutor<'a> {
         let is_current = self.snapshot.is_none()
             && self.transaction.rows().frozen().is_none()
             && self.transaction.draft().changes().is_empty();
-        self.plan.filter(|_| is_current)?.key_access()
+        if !is_current {
+            return None;
+        }
+        self.plan?.key_access()
     }
 
     fn wanted_row(&self) -> Option<WantedRow<'a>> {
@@ -186,7 +190,9 @@ impl<'a> WriteExecutor<'a> {
 
         // If the row has been deleted meanwhile, the statement must not keep the lock on its key.
         let (index, mut rows) = self.stored(lookup, &wanted.key).await?;
-        if let Some(mark) = mark.filter(|_| rows.is_empty()) {
+        if let Some(mark) = mark
+            && rows.is_empty()
+        {
             self.transaction.cluster.locks.release_after(owner, mark);
         }
         Ok((index, rows.pop()))

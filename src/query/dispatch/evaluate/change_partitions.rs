@@ -176,7 +176,8 @@ impl WriteExecutor<'_> {
 
         // For the transition tables of the partitioned table, the deletion and the insertion are
         // one update.
-        let mut stored = (old, new.filter(|_| stays));
+        let staying = if stays { new } else { None };
+        let mut stored = (old, staying);
         self.fired.is_moving = !stays;
         self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
             .await?;

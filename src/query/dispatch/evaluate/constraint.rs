@@ -121,7 +121,9 @@ impl WriteExecutor<'_> {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).into());
         }
         // The steps of a statement all run before foreign-key actions do.
-        if let Some(snapshot) = self.snapshot.as_mut().filter(|_| depth == 0) {
+        if depth == 0
+            && let Some(snapshot) = self.snapshot.as_mut()
+        {
             snapshot.note_changed(rules, changes);
             return Ok(());
         }

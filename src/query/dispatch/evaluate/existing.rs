@@ -147,9 +147,10 @@ impl WriteExecutor<'_> {
         (name, nulls_not_distinct): (&str, bool),
     ) -> Result<(), StatementError> {
         let from = vec![from_table(table, relation)];
-        let known = columns.iter().filter(|_| !nulls_not_distinct);
-        let mut conditions: Vec<Expression> =
-            known.map(|column| not(is_null(column.clone()))).collect();
+        let mut conditions = Vec::new();
+        if !nulls_not_distinct {
+            conditions.extend(columns.iter().map(|column| not(is_null(column.clone()))));
+        }
         conditions.extend(filter.cloned());
         let shown = Vec::from_iter(
             columns

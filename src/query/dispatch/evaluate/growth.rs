@@ -52,7 +52,10 @@ impl WriteExecutor<'_> {
             .collect();
 
         // Without a limit, or without stored rows that could grow, there is nothing to count.
-        let Some(room) = storage.room().filter(|_| !tables.is_empty()) else {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let Some(room) = storage.room() else {
             return Ok(());
         };
 

@@ -226,7 +226,11 @@ impl WriteExecutor<'_> {
             asked,
             &mut |part| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.has_effects),
         );
-        let effects = self.context.effects.clone().filter(|_| has_effects);
+        let effects = if has_effects {
+            self.context.effects.clone()
+        } else {
+            None
+        };
         let start = effects.map(|it| (it.mark(), it));
         let attempts = if has_effects {
             EXACT_ATTEMPTS_MAX

@@ -112,8 +112,9 @@ impl WriteExecutor<'_> {
         change: &SchemaChange,
     ) -> Result<Option<bool>, StatementError> {
         let has_room = self.transaction.has_room_to_build();
-        let Some(planned) = self.planned(change).filter(|_| has_room) else {
-            return Ok(None);
+        let planned = match self.planned(change) {
+            Some(planned) if has_room => planned,
+            _ => return Ok(None),
         };
         // A server's build would wait for this transaction's snapshot, and knows only committed names.
         let asks_servers = self.transaction.snapshot().is_none()
@@ -136,7 +137,10 @@ impl WriteExecutor<'_> {
     fn planned(&self, change: &SchemaChange) -> Option<PlannedChange> {
         let stored = self.transaction.stored_schema(&self.schema);
         let id = change.table()?;
-        stored.table(id).filter(|_| !stored.is_partitioned(id))?;
+        stored.table(id)?;
+        if stored.is_partitioned(id) {
+            return None;
+        }
         let is_unwritten = !self.transaction.write_set().holds(id);
         // Replicas resolve the names in a conversion with the schema that they have.
         let keeps_names = |it: &SchemaChange| match it {

@@ -52,10 +52,8 @@ impl WriteExecutor<'_> {
 
     /// Records that a row has had an effect on the statement.
     pub(super) fn note_row_read(&mut self, table: &Arc<Table>, key: &[Value]) {
-        if let Some(reads) = self
-            .transaction
-            .reads()
-            .filter(|_| !table.id.is_temporary())
+        if let Some(reads) = self.transaction.reads()
+            && !table.id.is_temporary()
         {
             reads.add_range(table, Condition::all_equal(&table.key_positions(), key));
         }

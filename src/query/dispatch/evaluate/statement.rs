@@ -120,10 +120,8 @@ impl WriteExecutor<'_> {
     ) -> Result<(), StatementError> {
         self.refuse_discarding("TRUNCATE", |_, table| tables.contains(&table))?;
         for id in tables {
-            if let Some(table) = self
-                .schema
-                .table(*id)
-                .filter(|_| self.schema.triggers.contains_key(id))
+            if let Some(table) = self.schema.table(*id)
+                && self.schema.triggers.contains_key(id)
             {
                 let rules = self.rules(table)?;
                 self.lock_table(*id, Mode::Update).await?;

@@ -69,8 +69,11 @@ impl WriteExecutor<'_> {
         events: &[Event],
         set: &[usize],
     ) -> Result<()> {
+        if rules.triggers.is_empty() {
+            return Ok(());
+        }
         let later = self.fired.statements.len();
-        for &event in events.iter().filter(|_| !rules.triggers.is_empty()) {
+        for &event in events {
             if self.fired.begun.contains(&(rules.table.id, event)) {
                 continue;
             }

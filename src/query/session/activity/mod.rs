@@ -311,7 +311,11 @@ impl ActivityReporter<'_> {
         };
         let now = self.env.now();
         let block = &self.env.block;
-        let began = block.time().filter(|_| block.is_explicit());
+        let began = if block.is_explicit() {
+            block.time()
+        } else {
+            None
+        };
         let mut activity = registration.entry.activity.lock();
         activity.changed_at = now;
         activity.block = began.map(|began| (began, block.is_failed()));

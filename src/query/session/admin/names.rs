@@ -30,8 +30,10 @@ impl Administration<'_> {
     /// for that admin, and for other admins unless it already resolves to an existing one.
     pub(super) async fn reuse_name(&mut self, id: ClusterId) -> Result<()> {
         let catalog = self.env.catalog();
-        let may_rebind = self.need_admin().is_ok();
-        let Some(cluster) = catalog.cluster(id).filter(|_| may_rebind) else {
+        if self.need_admin().is_err() {
+            return Ok(());
+        }
+        let Some(cluster) = catalog.cluster(id) else {
             return Ok(());
         };
         let admins = catalog.users.values().filter(|user| is_admin(user));

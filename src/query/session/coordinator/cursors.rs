@@ -26,9 +26,9 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<()> {
         self.cursors.check_new(&declared, &plan)?;
-        let (extended, keys) = match cursor::with_keys(&plan).filter(|_| self.env.block.is_open()) {
-            Some((extended, keys)) => (Arc::new(extended), keys),
-            None => (plan.clone(), Vec::new()),
+        let (extended, keys) = match cursor::with_keys(&plan) {
+            Some((extended, keys)) if self.env.block.is_open() => (Arc::new(extended), keys),
+            _ => (plan.clone(), Vec::new()),
         };
         // COMMIT reads the remaining rows of these cursors, and cannot make calls.
         let may_be_held = declared.hold || declared.is_of_loop && self.env.calls.may_commit();
@@ -82,12 +82,16 @@ impl Session {
     fn deferred_calls(&self, plan: &Plan, parameters: &Arc<[Value]>) -> Option<DeferredCalls> {
         let identity = &self.env.identity;
         // The calls of a SECURITY DEFINER routine must not run later with its caller's settings.
-        let role = identity
-            .actor()
-            .role()
-            .filter(|_| !identity.acts_as_owner())?;
+        if identity.acts_as_owner() {
+            return None;
+        }
+        let role = identity.actor().role()?;
+        let calls = FetchCalls::of(plan)?;
+        if !plan.is_for(identity.actor()) {
+            return None;
+        }
         Some(DeferredCalls {
-            calls: FetchCalls::of(plan).filter(|_| plan.is_for(identity.actor()))?,
+            calls,
             parameters: parameters.clone(),
             role,
             authors: identity.authors().clone(),

@@ -95,8 +95,11 @@ impl Session {
             .transaction()
             .and_then(|it| it.offer_snapshot())
             .unzip();
+        if !block.is_explicit() {
+            return None;
+        }
         Some(CarriedBlock {
-            time: block.time().filter(|_| block.is_explicit())?,
+            time: block.time()?,
             steps: block.steps.clone(),
             has_queried: block.has_queried(),
             is_failed: block.is_failed(),
@@ -120,7 +123,9 @@ impl Session {
     /// of a role that it has set, or if its snapshot is gone, the block can only be rolled back.
     pub async fn continue_block(&mut self, carried: &CarriedBlock) {
         let mut repeated = self.repeat_steps(carried);
-        if let Some(snapshot) = carried.snapshot.filter(|_| repeated.is_ok()) {
+        if let Some(snapshot) = carried.snapshot
+            && repeated.is_ok()
+        {
             self.env.open_transaction();
             if let Some(transaction) = self.env.block.transaction_mut() {
                 repeated = Box::pin(adopt_snapshot(transaction, snapshot)).await;

@@ -265,8 +265,10 @@ impl Session {
     /// Returns the inbox for notifications, if the session listens and is between two
     /// transactions.
     pub fn inbox(&self) -> Option<Arc<Inbox>> {
-        let inbox = self.listener.inbox();
-        inbox.filter(|_| !self.env.block.is_open()).cloned()
+        if self.env.block.is_open() {
+            return None;
+        }
+        self.listener.inbox().cloned()
     }
 
     /// Returns the notifications to send now. After an error the session must end.

@@ -14,13 +14,18 @@ impl Session {
     /// waiting. Returns `None` if it cannot, for any reason: then use
     /// [`Session::execute`], which also returns the errors.
     pub fn read_now(&mut self, plan: &Plan, parameters: &[Value]) -> Option<Reply> {
-        let query = plan.plain_query().filter(|_| plan.partitions.is_empty())?;
+        if !plan.partitions.is_empty() {
+            return None;
+        }
+        let query = plan.plain_query()?;
         let env = &mut self.env;
         if env.settings.parsed().replica.is_some() {
             // The replica may be in another process.
             return None;
         }
-        env.services.group.log.node.lease.is_valid().then_some(())?;
+        if !env.services.group.log.node.lease.is_valid() {
+            return None;
+        }
         env.check_access().ok()?;
         if !plan.is_for(env.identity.actor()) {
             return None;

@@ -117,6 +117,9 @@ impl Session {
             error.state(),
             SqlState::INVALID_SAVEPOINT_SPECIFICATION | SqlState::INVALID_CURSOR_NAME
         );
-        self.env.block.revoked().filter(|_| is_missing).cloned()
+        if !is_missing {
+            return None;
+        }
+        self.env.block.revoked().cloned()
     }
 }

@@ -124,7 +124,7 @@ impl InSession<'_> {
             }
             _ => {}
         }
-        let chained = env.block.modes().filter(|_| and_chain);
+        let chained = if and_chain { env.block.modes() } else { None };
         session.cursors.hold_loops(&env.control.token()).await?;
         // The idempotency record of this transaction must not pass for that of the whole request.
         session.request.end_part();

@@ -177,7 +177,11 @@ impl Session {
             }
             warn_of_no_transaction(&mut self.env);
         }
-        let chained = self.env.block.modes().filter(|_| and_chain);
+        let chained = if and_chain {
+            self.env.block.modes()
+        } else {
+            None
+        };
         // As in PostgreSQL, COMMIT of a failed block is no error, and answers ROLLBACK.
         let commits = commits && !self.env.block.is_failed();
         if commits {

@@ -75,8 +75,9 @@ impl Session {
         for _ in 0..WAITS_MAX {
             let reply = self.run_to_end(plan, parameters.clone()).await;
             let env = &self.env;
-            let Some(lock) = env.effects.take_blocked().filter(|_| reply.is_err()) else {
-                return reply;
+            let lock = match env.effects.take_blocked() {
+                Some(lock) if reply.is_err() => lock,
+                _ => return reply,
             };
             let transaction = env.block.transaction().map(|open| open.owner());
             env.effects

@@ -30,7 +30,10 @@ impl ChannelListener {
 
     /// Returns the position from which another leader can continue to deliver notifications.
     pub(crate) fn notified_upto(&self, effects: &SessionEffects) -> Option<Turn> {
-        self.notified_upto.filter(|_| effects.logs_signals())
+        if !effects.logs_signals() {
+            return None;
+        }
+        self.notified_upto
     }
 
     /// Whether the channels have changed since the last call.

@@ -243,10 +243,12 @@ impl Failover<'_> {
             return true;
         }
         let cluster = self.env.database.cluster();
-        let Some(received) = received.filter(|_| cluster.replicas.readers().has_current_log())
-        else {
+        let Some(received) = received else {
             return false;
         };
+        if !cluster.replicas.readers().has_current_log() {
+            return false;
+        }
         let end = Turn(Index(u64::MAX), u64::MAX);
         let later = cluster.log.with_signals(|it| it.between(received, end));
         later.is_some_and(|all| all.iter().all(|it| !state.channels.contains(&it.channel)))

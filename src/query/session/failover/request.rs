@@ -280,7 +280,10 @@ impl ClientRequest {
                 result.statement = recorded.client.map(|_| fingerprint(plan, parameters));
             } else {
                 let changed = schema_change_result(plan, rows);
-                result = changed.filter(|_| !env.database.has_temporary())?;
+                if env.database.has_temporary() {
+                    return None;
+                }
+                result = changed?;
             }
             Some((result, bytes))
         };
@@ -297,8 +300,11 @@ impl ClientRequest {
     /// Notes the end of a COPY FROM. Its rows are not compared, so only a node may repeat it.
     pub(crate) fn record_copy(&mut self, rows: u64, has_temporary: bool) {
         let recorded = &mut self.recorded;
-        let result = WriteResult::beside(recorded.bytes, Some(rows), &[])
-            .filter(|_| recorded.client.is_none() && !has_temporary);
+        let result = if recorded.client.is_none() && !has_temporary {
+            WriteResult::beside(recorded.bytes, Some(rows), &[])
+        } else {
+            None
+        };
         recorded.add(result.map(|(result, bytes)| (result.of_copy(), bytes)));
     }
 
@@ -398,8 +404,12 @@ impl ClientRequest {
             // With a request id, the results of an open transaction begin with those of earlier
             // requests.
             let are_own = !env.block.is_open() || logged.record.client.is_none();
-            let results = logged.record.results.iter().filter(|_| are_own);
-            let results = results.map(|result| WriteResult {
+            let results = if are_own {
+                &logged.record.results[..]
+            } else {
+                &[]
+            };
+            let results = results.iter().map(|result| WriteResult {
                 rows: result.rows.or(Some(rows)),
                 ..result.clone()
             });

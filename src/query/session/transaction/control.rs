@@ -140,14 +140,16 @@ impl TransactionControl<'_> {
 
         let committed = self.commit_block().await;
         // LISTEN takes effect before the delivery, so the session gets its own notifications.
-        for action in actions.into_iter().filter(|_| committed.is_ok()) {
-            let effects = &self.env.effects;
-            match action {
-                ChannelAction::Listen(channel) => self.listener.listen(effects, channel),
-                ChannelAction::Unlisten(channel) => {
-                    self.listener.unlisten(effects, channel.as_deref())
+        if committed.is_ok() {
+            for action in actions {
+                let effects = &self.env.effects;
+                match action {
+                    ChannelAction::Listen(channel) => self.listener.listen(effects, channel),
+                    ChannelAction::Unlisten(channel) => {
+                        self.listener.unlisten(effects, channel.as_deref())
+                    }
+                    ChannelAction::Notify(_) => {}
                 }
-                ChannelAction::Notify(_) => {}
             }
         }
         ticket.finish(&committed);

@@ -132,13 +132,9 @@ pub(crate) async fn check_unnamed(services: &GroupServices, id: UserId) -> Resul
     let catalog = services.catalog();
     // The system group refuses to drop the owner of a data cluster.
     let owns_none = catalog.clusters.values().all(|it| it.owner != id);
-    let Some(name) = catalog
-        .users
-        .get(&id)
-        .filter(|_| owns_none)
-        .map(|it| &it.name)
-    else {
-        return Ok(Vec::new());
+    let name = match catalog.users.get(&id) {
+        Some(user) if owns_none => &user.name,
+        _ => return Ok(Vec::new()),
     };
     let answers = services.node_services.gather_dependents(id).await;
     let mut warnings = Vec::new();

@@ -227,10 +227,12 @@ async fn run_pyql(
         results,
     )
     .await?;
-    results.translated(
-        statement.sql,
-        statement.keys.into_iter().filter(|_| !request.explain),
-    );
+    let keys = if request.explain {
+        Vec::new()
+    } else {
+        statement.keys
+    };
+    results.translated(statement.sql, keys.into_iter());
     Ok(())
 }
 

@@ -133,7 +133,7 @@ pub(super) fn replicas(
             continue;
         }
         let is_reported = replica.is_some_and(is_explained);
-        if let Some(error) = source.error.as_ref().filter(|_| !is_reported) {
+        if !is_reported && let Some(error) = source.error.as_ref() {
             findings.push(Finding::problem(
                 format!("the source of database {} fails: {error}", source.cluster),
                 "The move makes no progress.",

@@ -254,7 +254,10 @@ pub(super) async fn other_job_rows(services: &GroupServices) -> Vec<Row> {
             text(json!({"done": job.done, "total": job.total, "unit": job.unit})),
             Value::Null,
             Value::Null,
-            job.note.filter(|_| recurs).map_or(Value::Null, text),
+            match job.note {
+                Some(note) if recurs => text(note),
+                _ => Value::Null,
+            },
         ]
     });
     rows.collect()

@@ -77,7 +77,11 @@ impl CopyParser {
             CopyDirection::Out { .. } => String::new(),
         };
         // As in PostgreSQL, the option has no effect on the binary format.
-        let option = copy.encoding.filter(|_| copy.format != CopyFormat::Binary);
+        let option = if copy.format == CopyFormat::Binary {
+            None
+        } else {
+            copy.encoding
+        };
         CopyParser {
             encoding: option.unwrap_or(of_client),
             incomplete: Vec::new(),

@@ -122,7 +122,10 @@ impl Conversation {
         if matches!(self.from_leader.partial_tag(), Some(SESSION_UPDATE | AHEAD)) {
             (self.from_leader, self.answered) = Default::default();
         }
-        let ahead = self.ahead.take().filter(|_| !self.explained)?;
+        let ahead = self.ahead.take()?;
+        if self.explained {
+            return None;
+        }
         let question = Resumption {
             since: ahead.after,
             asks_about_ahead: true,
@@ -218,7 +221,9 @@ impl Conversation {
         }
         self.from_leader = frames;
         bytes.truncate(kept);
-        if let Some(at) = block_end.filter(|_| !self.notifications.is_empty()) {
+        if let Some(at) = block_end
+            && !self.notifications.is_empty()
+        {
             let rest = bytes.split_off(at);
             bytes.extend_from_slice(&std::mem::take(&mut self.notifications));
             bytes.extend_from_slice(&rest);

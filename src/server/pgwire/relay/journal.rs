@@ -157,8 +157,9 @@ impl ResumeJournal {
         self.requests
             .advance(self.requests.len().saturating_sub(unanswered));
         self.count_memory();
-        let Some(progress) = progress.filter(|_| !self.is_incomplete) else {
-            return self.statements.clear();
+        let progress = match progress {
+            Some(progress) if !self.is_incomplete => progress,
+            _ => return self.statements.clear(),
         };
         self.is_free = !progress.is_bound;
         self.modes = progress.modes;

@@ -190,7 +190,13 @@ impl LocalSession {
         let own = self.connection.statements.get(name);
         let is_changed =
             self.unshared.contains(name) || self.replaced.iter().any(|(other, _)| other == name);
-        let at_leader = || journal.statements.get(name).filter(|_| !is_changed);
+        let at_leader = || {
+            if is_changed {
+                None
+            } else {
+                journal.statements.get(name)
+            }
+        };
         if matches!(tag, b'B' | b'D') {
             if own.is_some() {
                 return Ok(());
@@ -226,11 +232,14 @@ impl LocalSession {
             }
         }
         self.block = connection.session.carried_block();
-        let portals = connection.portals.iter().filter(|_| self.block.is_some());
+        self.portals.clear();
+        if self.block.is_none() {
+            return;
+        }
+        let portals = connection.portals.iter();
         let portals = portals.filter(|(_, it)| !matches!(it.state, PortalState::Spent));
         let block = connection.session.block();
         let portals = portals.map(|(name, it)| (name.to_owned(), block.depth_of(it.mark)));
-        self.portals.clear();
         self.portals.extend(portals);
     }
 

@@ -192,7 +192,9 @@ impl MemberReads {
             if is_needed && !may_be_local(&found?.sql) {
                 return None;
             }
-            if let Some(found) = found.filter(|_| is_needed || !name.is_empty()) {
+            if let Some(found) = found
+                && (is_needed || !name.is_empty())
+            {
                 used.push((name.to_owned(), Some(found.clone())));
             }
         }
@@ -391,7 +393,11 @@ impl Link {
         let outdated = self.outdated.drain(..).map(|name| (name, None));
         GuestRequest {
             length,
-            state: conversation.state.as_ref().filter(|_| !knew_state).cloned(),
+            state: if knew_state {
+                None
+            } else {
+                conversation.state.clone()
+            },
             stable: conversation.stable,
             is_bound: !conversation.journal.is_free(),
             statements: outdated.chain(used).collect(),

@@ -29,12 +29,10 @@ impl Binder<'_> {
     ) -> Result<(Statement, Vec<OutputColumn>)> {
         self.check_argument_names(call)?;
         // pgJDBC gives this type to the arguments of outputs.
-        for ty in self
-            .parameters
-            .iter_mut()
-            .filter(|_| self.variables.is_none())
-        {
-            ty.take_if(|it| *it == Type::Void);
+        if self.variables.is_none() {
+            for ty in self.parameters.iter_mut() {
+                ty.take_if(|it| *it == Type::Void);
+            }
         }
         self.only_plain(call, &crate::dotted(&call.name), location)?;
         self.scopes.push(Scope {

@@ -36,8 +36,10 @@ impl<'a> Binder<'a> {
     /// The candidate routines for a path. Temporary ones are found only by a qualified name.
     pub fn routines(&self, path: &[Name]) -> Result<Vec<&'a Arc<Routine>>> {
         let schema = &**self.binding.schema;
-        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.routines.is_empty())
-        else {
+        if schema.routines.is_empty() {
+            return Ok(Vec::new());
+        }
+        let Some((name, qualifiers)) = path.split_last() else {
             return Ok(Vec::new());
         };
         if let Some(id) = stored_id(&name.text) {
@@ -85,8 +87,10 @@ impl<'a> Binder<'a> {
         }
         let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
         let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
-        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
-        else {
+        if routines.is_empty() {
+            return Ok(None);
+        }
+        let Some((name, qualifiers)) = call.name.split_last() else {
             return Ok(None);
         };
         let schema = &**self.binding.schema;
@@ -146,8 +150,10 @@ impl<'a> Binder<'a> {
         arguments: &[Expression],
         location: Location,
     ) -> Result<Option<(Fit<'a>, Chosen)>> {
-        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
-        else {
+        if routines.is_empty() {
+            return Ok(None);
+        }
+        let Some((name, qualifiers)) = call.name.split_last() else {
             return Ok(None);
         };
         let mut fits: Vec<_> = routines.iter().filter_map(|it| Fit::of(it, call)).collect();

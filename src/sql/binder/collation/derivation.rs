@@ -57,9 +57,10 @@ impl Binder<'_> {
             K::Checked { operand, guard } => {
                 let own = self.derive(operand)?;
                 let of_domain = self.binding.schema.type_collation(&guard.declared);
-                return Ok(of_domain
-                    .filter(|_| !own.is_explicit)
-                    .map_or(own, Derivation::implicit));
+                return Ok(match of_domain {
+                    Some(collation) if !own.is_explicit => Derivation::implicit(collation),
+                    _ => own,
+                });
             }
             K::Record(fields) => {
                 let fields = fields.iter().map(|it| self.derive(it));
@@ -184,7 +185,10 @@ impl Binder<'_> {
                 .map(|it| declared(it.ty).unwrap_or_else(|| of_arguments.clone()));
             return Ok(Some(Derivation::of_row(outputs)));
         }
-        Ok(declared(routine.result).filter(|_| call.ty.is_record() || texts.next().is_none()))
+        let Some(derivation) = declared(routine.result) else {
+            return Ok(None);
+        };
+        Ok((call.ty.is_record() || texts.next().is_none()).then_some(derivation))
     }
 
     /// Each field of a variable is a variable of its own, whose path has one more name.

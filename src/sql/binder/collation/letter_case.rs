@@ -50,9 +50,12 @@ impl Binder<'_> {
             } => (operator, vec![&mut **operand, &mut **array]),
             _ => return Ok(()),
         };
-        let Some(usage) = letter_use(*function).filter(|_| operands[0].ty.is_string()) else {
+        let Some(usage) = letter_use(*function) else {
             return Ok(());
         };
+        if !operands[0].ty.is_string() {
+            return Ok(());
+        }
         if !self.knows_only_ascii(
             self.common_derivation(operands.iter().map(|it| &**it))?
                 .collation,

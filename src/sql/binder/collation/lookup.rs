@@ -70,9 +70,10 @@ impl Binder<'_> {
         strength: Strength,
         location: Location,
     ) -> Result<Option<Expression>> {
-        let Some((operand, collation)) = collated::as_clause(value)
-            .filter(|_| value.ty == Type::Unknown && *to != Type::Unknown)
-        else {
+        if value.ty != Type::Unknown || *to == Type::Unknown {
+            return Ok(None);
+        }
+        let Some((operand, collation)) = collated::as_clause(value) else {
             return Ok(None);
         };
         let typed = self.coerce(operand.clone(), to, strength, location)?;

@@ -33,8 +33,9 @@ impl Binder<'_> {
         let key = positions.map(|at| Some(item.columns.get(at)?.expression.clone()));
         let key = key.collect::<Option<Vec<_>>>().unwrap_or_default();
         let is_possible = !key.is_empty() && !self.as_written && !table.includes_partitions();
-        let Some(there) = presence_in(table, relation).filter(|_| is_possible) else {
-            return self.unsupported("the system column ctid at this place", name.location);
+        let there = match presence_in(table, relation) {
+            Some(there) if is_possible => there,
+            _ => return self.unsupported("the system column ctid at this place", name.location),
         };
         let is_shown = is_returned || !self.identifies_rows;
         let expression = match (&key[..], registry::named("pyql_row_address").next()) {

@@ -49,15 +49,15 @@ impl Binder<'_> {
         if let Some(variable) = self.numbered_variable(number) {
             return Ok(variable);
         }
-        let Some(index) = (number as usize)
-            .checked_sub(1)
-            .filter(|_| self.variables.is_none())
-        else {
-            return Err(self.error(
-                SqlState::UNDEFINED_PARAMETER,
-                location,
-                format!("there is no parameter ${number}"),
-            ));
+        let index = match (number as usize).checked_sub(1) {
+            Some(index) if self.variables.is_none() => index,
+            _ => {
+                return Err(self.error(
+                    SqlState::UNDEFINED_PARAMETER,
+                    location,
+                    format!("there is no parameter ${number}"),
+                ));
+            }
         };
         if self.parameters.len() <= index {
             self.parameters.resize(index + 1, None);

@@ -273,7 +273,7 @@ impl Binder<'_> {
         let visible_name = alias.map_or(name, |alias| &alias.name.text).to_owned();
         // If there is only one column, it is named after the alias of the
         // relation.
-        let alone = alias.filter(|_| bound.len() == 1);
+        let alone = if bound.len() == 1 { alias } else { None };
         let mut columns = Vec::new();
         for (call, name) in &bound {
             let own = match self.output_name(call) {
@@ -630,11 +630,11 @@ pub(crate) fn row_columns(
     name: &str,
     alias: Option<&Alias>,
 ) -> Vec<OutputColumn> {
-    let mut columns = call
-        .ty
-        .fields()
-        .filter(|_| call.is_spread())
-        .map(|it| &**it);
+    let mut columns = if call.is_spread() {
+        call.ty.fields().map(|it| &**it)
+    } else {
+        None
+    };
     if let ExpressionKind::Call { function, .. } = &call.kind
         && let Returns::Columns(own) = &function.result
     {

@@ -77,8 +77,9 @@ impl<'a> Binder<'a> {
             let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
             return Err(error.hint("Use the REFRESH MATERIALIZED VIEW command."));
         }
-        let Some(view) = view.filter(|_| is_read) else {
-            return Ok(Some((self.rows_to_read(table, relation, alias)?, item)));
+        let view = match view {
+            Some(view) if is_read => view,
+            _ => return Ok(Some((self.rows_to_read(table, relation, alias)?, item))),
         };
         let (rows, types) = self.rows_of_view((view, &table), relation, &alias)?;
         for (column, ty) in item.columns.iter_mut().zip(types) {

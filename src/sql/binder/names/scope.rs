@@ -242,7 +242,7 @@ impl Item {
         let column = |(position, column): (usize, &pyql_catalog::schema::Column)| ItemColumn {
             name: column.name.clone(),
             expression: Expression::column(relation, position, column.ty.clone()),
-            origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
+            origin: (user || table.id.0 != 0).then_some((table.id.0, column.id.0)),
             domain: column.domain.clone(),
             collation: Derivation::implicit(
                 column

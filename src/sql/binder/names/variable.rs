@@ -119,9 +119,10 @@ impl Binder<'_> {
     /// The fields that `record.*` stands for, if a variable has this name and no table.
     pub(crate) fn variable_fields(&self, path: &Path) -> Option<Vec<ItemColumn>> {
         let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
-        let record = self
-            .variable(&names)
-            .filter(|_| self.qualified_item(path, path).is_err())?;
+        let record = self.variable(&names)?;
+        if self.qualified_item(path, path).is_ok() {
+            return None;
+        }
         let fields = record.ty.fields()?.iter().map(|(name, _)| {
             Some(ItemColumn {
                 name: name.clone(),
@@ -242,10 +243,10 @@ impl Binder<'_> {
 
     /// The variables that are visible here: none in the text of a view or default.
     fn visible_variables(&self) -> &[VisibleVariable] {
-        self.variables
-            .as_deref()
-            .filter(|_| !self.stored)
-            .unwrap_or_default()
+        match &self.variables {
+            Some(variables) if !self.stored => variables,
+            _ => &[],
+        }
     }
 }
 

@@ -391,7 +391,10 @@ impl GroupingRewrite<'_> {
             }
             let mut is_own = true;
             visit::columns(subexpression, &mut |it, _| is_own &= self.own.contains(&it));
-            let split = split(subexpression).filter(|_| is_own)?;
+            let split = split(subexpression)?;
+            if !is_own {
+                return None;
+            }
             *subexpression = split.total;
             for partial in split.partial {
                 if !columns.contains(&partial) {

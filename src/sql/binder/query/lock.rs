@@ -35,7 +35,7 @@ impl Binder<'_> {
                 }
             }
             for path in &lock.of {
-                let Some(alias) = path.last().filter(|_| path.len() == 1) else {
+                let [alias] = &path[..] else {
                     return Err(self.error(
                         SqlState::SYNTAX_ERROR,
                         lock.location,

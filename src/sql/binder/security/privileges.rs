@@ -96,8 +96,8 @@ impl Binder<'_> {
 
     /// Checks a column whose value the statement reads.
     pub(crate) fn read_column(&self, column: &ItemColumn) -> Result<()> {
-        match column.origin.filter(|_| self.checked.has_closed_columns) {
-            Some((table @ FIRST_USER_OID.., id)) => {
+        match column.origin {
+            Some((table @ FIRST_USER_OID.., id)) if self.checked.has_closed_columns => {
                 let opened = self.checked.open(TableId(table));
                 self.need_on(&opened, [ColumnId(id)], Privileges::SELECT)
             }

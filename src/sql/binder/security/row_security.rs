@@ -232,8 +232,11 @@ impl<'a> Binder<'a> {
         for policy in &self.binding.schema.privileges_of(table.id.0).policies {
             let applies = policy.command.is_none_or(|it| it == command)
                 && policy.roles.iter().any(|it| opened.actor.acts_as(*it));
-            let condition = policy.check.as_ref().filter(|_| is_new);
-            let Some(condition) = condition.or(policy.using.as_ref()).filter(|_| applies) else {
+            if !applies {
+                continue;
+            }
+            let check = if is_new { policy.check.as_ref() } else { None };
+            let Some(condition) = check.or(policy.using.as_ref()) else {
                 continue;
             };
             let bound = self.policy((policy, condition), table, relation)?;

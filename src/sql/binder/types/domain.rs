@@ -18,8 +18,10 @@ impl Binder<'_> {
     /// Finds the type, or array of one, that the data cluster defines under a name.
     pub fn defined_type(&self, path: &[String], location: Location) -> Result<Option<Type>> {
         let schema = self.binding.schema;
-        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.types.is_empty())
-        else {
+        if schema.types.is_empty() {
+            return Ok(None);
+        }
+        let Some((name, qualifiers)) = path.split_last() else {
             return Ok(None);
         };
         if self.stored && qualifiers.is_empty() {

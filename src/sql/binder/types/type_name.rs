@@ -125,7 +125,10 @@ impl Binder<'_> {
             [word] => word.as_str(),
             [schema, word] if schema == "pg_catalog" => word.as_str(),
             path => {
-                let found = information_schema::domain(path).filter(|_| name.modifiers.is_empty());
+                if !name.modifiers.is_empty() {
+                    return Err(unknown());
+                }
+                let found = information_schema::domain(path);
                 return found.map(|it| it.0).ok_or_else(unknown);
             }
         };

@@ -270,9 +270,9 @@ impl Binder<'_> {
                 .position(|target| *target == position);
             let overridden = table.columns[position].identity.is_some()
                 && insert.overriding == Some(Overriding::User);
-            columns.push(match supplied.filter(|_| !overridden) {
-                Some(at) => InsertColumn::Result(at),
-                None => InsertColumn::Default(self.default_of(table, position)?),
+            columns.push(match supplied {
+                Some(at) if !overridden => InsertColumn::Result(at),
+                _ => InsertColumn::Default(self.default_of(table, position)?),
             });
         }
         let results = self.relation();

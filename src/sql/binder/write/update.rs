@@ -131,7 +131,9 @@ impl Binder<'_> {
             relations: vec![relation],
             ..Scope::default()
         };
-        if let Some(merge) = self.scopes.last().filter(|_| merged.is_some()) {
+        if merged.is_some()
+            && let Some(merge) = self.scopes.last()
+        {
             scope.items.extend(merge.items.iter().skip(1).cloned());
             scope.nullable.clone_from(&merge.nullable);
         }

@@ -236,7 +236,12 @@ impl Binder<'_> {
             if let Some(stored) = position(column).map(|at| &mut named.columns[at]) {
                 (stored.name, stored.hidden) = (own.name.clone(), false);
                 // Only an INSERT falls back on the default of the relation below.
-                let below = stored.default.take().filter(|_| written.verb != "update");
+                let below = stored.default.take();
+                let below = if written.verb == "update" {
+                    None
+                } else {
+                    below
+                };
                 // As in PostgreSQL, the default of a domain counts as a default of the view.
                 let of_domain = self.binding.schema.default_of(stored).cloned();
                 stored.default = own
@@ -304,7 +309,10 @@ impl Written {
     /// of those twice, it gets the name that is used here.
     pub(crate) fn assign<'n>(&mut self, names: impl IntoIterator<Item = &'n Name>) -> Result<()> {
         let mut assigned: Vec<(usize, &str)> = Vec::new();
-        for name in names.into_iter().filter(|_| self.is_view) {
+        if !self.is_view {
+            return Ok(());
+        }
+        for name in names {
             if let Some(column) = self.item.visible().find(|it| it.name == name.text) {
                 let at = position(column).ok_or_else(|| self.computed(column))?;
                 if assigned

@@ -96,7 +96,11 @@ impl<'a> Rewriter<'a> {
                 self.type_of(operand)
             } else {
                 let is_shown = shows_casts && self.style == Style::Complete;
-                self.notes.casts.get(&key(operand)).filter(|_| is_shown)
+                if is_shown {
+                    self.notes.casts.get(&key(operand))
+                } else {
+                    None
+                }
             };
             self.expression(operand)?;
             if let Some(ty) = cast {
@@ -277,11 +281,13 @@ impl<'a> Rewriter<'a> {
                 },
                 _,
             ) if !matches!(operand.node, Node::Row(_)) => {
-                for item in list.iter_mut().filter(|_| is_varchar) {
-                    if let Node::Cast { operand, ty } = &mut item.node
-                        && matches!(operand.node, Node::String(_))
-                    {
-                        *ty = self.type_name(&Type::Varchar(None))?;
+                if is_varchar {
+                    for item in list.iter_mut() {
+                        if let Node::Cast { operand, ty } = &mut item.node
+                            && matches!(operand.node, Node::String(_))
+                        {
+                            *ty = self.type_name(&Type::Varchar(None))?;
+                        }
                     }
                 }
                 let mut array = node(Node::Array(std::mem::take(list)));

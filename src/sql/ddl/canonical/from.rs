@@ -44,10 +44,11 @@ impl Rewriter<'_> {
             FromItem::Subquery { alias, .. } => (None, alias),
         };
         let noted = noted.ok_or_else(unresolved)?;
-        let chosen = unused(
-            own.filter(|_| alias.is_none()).unwrap_or(&noted.alias),
-            &mut self.aliases,
-        );
+        let wanted = match own {
+            Some(own) if alias.is_none() => own,
+            _ => &noted.alias,
+        };
+        let chosen = unused(wanted, &mut self.aliases);
         let renamed = alias.as_ref().map_or(0, |it| it.columns.len());
         let mut taken = HashSet::new();
         let mut list = Vec::new();

@@ -158,11 +158,11 @@ impl<'r> AnalysedStatement<'r> {
 fn numbered(variable: &VisibleVariable, position: usize, input: &Type) -> Expr {
     let parameter = node(Node::Parameter(position as u32 + 1));
     // No type contains itself, so a field has another type than the input.
-    match variable.path.last().filter(|_| variable.ty != *input) {
-        Some(field) => node(Node::Field {
+    match variable.path.last() {
+        Some(field) if variable.ty != *input => node(Node::Field {
             operand: Box::new(parameter),
             field: Some(name(field)),
         }),
-        None => parameter,
+        _ => parameter,
     }
 }

@@ -95,10 +95,10 @@ impl DdlPlanner<'_> {
 
     /// A replica in PostgreSQL cannot drop the index on which a foreign key relies.
     pub(crate) fn expect_unreferenced(&self, table: &Table, index: &Index) -> Result<()> {
-        let columns = index
-            .plain_columns()
-            .filter(|_| index.unique)
-            .unwrap_or_default();
+        let columns = match index.plain_columns() {
+            Some(columns) if index.unique => columns,
+            _ => Vec::new(),
+        };
         let mut keys = self.schema.children_of(table.id).map(|(_, key)| key);
         match keys.find(|key| key.parent_columns.iter().all(|it| columns.contains(it))) {
             Some(key) => Err(Error::unsupported(

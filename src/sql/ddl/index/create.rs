@@ -62,7 +62,9 @@ impl DdlPlanner<'_> {
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
         let entries = EntryTable::of(&index, &table, &self.schema, self.binding.context.binder)?;
         self.explain_method(&index, entries.is_some());
-        if let Some(entries) = entries.filter(|_| !index.unique) {
+        if !index.unique
+            && let Some(entries) = entries
+        {
             self.check_computable(&table, &entries)?;
         }
         if index.unique {

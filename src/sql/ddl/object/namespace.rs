@@ -115,7 +115,7 @@ impl DdlPlanner<'_> {
         if let Some(prefix) = ["pg_", "_pyql_", KEPT_SCHEMA, large_object::STORAGE]
             .iter()
             .find(|it| name.starts_with(**it))
-            .filter(|_| name != large_object::STORAGE || !self.actor().is_database_owner())
+            && (name != large_object::STORAGE || !self.actor().is_database_owner())
         {
             let error = Error::new(
                 SqlState::RESERVED_NAME,

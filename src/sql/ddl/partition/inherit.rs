@@ -45,10 +45,12 @@ impl DdlPlanner<'_> {
                 .checks
                 .iter()
                 .find(|it| it.name == check.name && !self.is_new(it.id));
-            let Some(constraint) = own.map(|it| it.id).filter(|_| self.is_passed_on(check.id))
-            else {
+            let Some(constraint) = own.map(|it| it.id) else {
                 continue;
             };
+            if !self.is_passed_on(check.id) {
+                continue;
+            }
             match new.checks.iter().find(|it| it.id == check.id) {
                 None => self.change(SchemaChange::DropConstraint {
                     table: id,
@@ -277,9 +279,8 @@ impl DdlPlanner<'_> {
             .triggers_of(parent.id)
             .iter()
             .find(|it| it.id == model.id);
-        if let Some(own) = own
-            .as_ref()
-            .filter(|_| earlier.is_some_and(|it| **it == *model))
+        if let Some(own) = own.as_ref()
+            && earlier.is_some_and(|it| **it == *model)
         {
             return Ok(own.id);
         }
@@ -308,11 +309,10 @@ impl DdlPlanner<'_> {
                 .condition
                 .as_ref()
                 .map(|sql| table.expression_like(sql, parent)),
-            enabled: own
-                .as_ref()
-                .filter(|_| !is_switched)
-                .unwrap_or(model)
-                .enabled,
+            enabled: match &own {
+                Some(own) if !is_switched => own.enabled,
+                _ => model.enabled,
+            },
             comment: own.and_then(|it| it.comment),
             ..model.clone()
         });

@@ -182,7 +182,11 @@ fn fits(given: &Type, wanted: &Type) -> bool {
 /// The oid of a result, with the polymorphic type of the inputs instead of [`STAND_IN`].
 fn declared_result((ty, is_polymorphic): &(Type, bool), inputs: &[u32]) -> u32 {
     let family = inputs.iter().find_map(|it| pseudo_type_name(*it));
-    let family = family.filter(|_| *is_polymorphic && *ty.element() == STAND_IN);
+    let family = if *is_polymorphic && *ty.element() == STAND_IN {
+        family
+    } else {
+        None
+    };
     let name = family.map(
         |it| match (it.starts_with("anycompatible"), *ty == STAND_IN) {
             (true, true) => "anycompatible",

@@ -553,7 +553,10 @@ pub(crate) fn check_heading(routine: &Routine) -> Result<()> {
 /// needs a range or multirange, since several can have the same subtype.
 fn has_undetermined_type(routine: &Routine) -> bool {
     let family = |oid: u32| {
-        let name = pseudo_type_name(oid).filter(|_| oid != TRIGGER);
+        if oid == TRIGGER {
+            return None;
+        }
+        let name = pseudo_type_name(oid);
         name.map(|it| (it.starts_with("anycompatible"), it.ends_with("range")))
     };
     let mut needed = routine.types().filter_map(family);

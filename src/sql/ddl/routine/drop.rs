@@ -164,9 +164,12 @@ impl DdlPlanner<'_> {
                 .types()
                 .find(is_gone)
                 .and_then(|it| before.type_with(it));
-            let Some(ty) = gone.filter(|_| self.schema.routines.contains_key(&routine.id)) else {
+            let Some(ty) = gone else {
                 continue;
             };
+            if !self.schema.routines.contains_key(&routine.id) {
+                continue;
+            }
             let name = self.type_display_name(ty.element());
             let routine_name = self.routine_display_name(routine);
             if !cascade {

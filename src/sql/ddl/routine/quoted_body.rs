@@ -36,7 +36,10 @@ impl DdlPlanner<'_> {
             .types()
             .map(|it| self.schema.type_with(it).map(|it| it.base()))
             .collect();
-        let Some(mut types) = types.filter(|_| routine.options.settings.is_empty()) else {
+        if !routine.options.settings.is_empty() {
+            return Ok(());
+        }
+        let Some(mut types) = types else {
             return Ok(());
         };
         let result = types.pop().unwrap_or(Type::Void);

@@ -329,9 +329,9 @@ impl DdlPlanner<'_> {
     /// The tables and views that had triggers: `all`, or those that the statement may have changed.
     fn tables_with_triggers(&self, all: bool) -> Vec<(TableId, Arc<Table>)> {
         let before = self.binding.schema;
-        let ids = match before.touched_by(&self.changes).filter(|_| !all) {
-            Some(oids) => Vec::from_iter(oids.into_iter().map(TableId)),
-            None => before.triggers.keys().copied().collect(),
+        let ids = match before.touched_by(&self.changes) {
+            Some(oids) if !all => Vec::from_iter(oids.into_iter().map(TableId)),
+            _ => before.triggers.keys().copied().collect(),
         };
         let ids = ids
             .into_iter()

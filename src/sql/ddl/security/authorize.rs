@@ -116,7 +116,8 @@ impl<'a> DdlPlanner<'a> {
             return Ok(());
         }
         let is_named = before.relation_with(oid).is_some();
-        let (kind, name) = match before.describe(owned.filter(|_| !is_named).unwrap_or(oid)) {
+        let described = if is_named { oid } else { owned.unwrap_or(oid) };
+        let (kind, name) = match before.describe(described) {
             (kind @ ("function" | "type"), name, Some(it)) => {
                 (kind, self.relation_display_name(it, &name))
             }

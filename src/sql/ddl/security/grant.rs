@@ -206,8 +206,10 @@ impl DdlPlanner<'_> {
             let privileges = named(word, kind.privileges(), kind.word())?;
             add(None, privileges, word == "all");
             let columns = self.schema.privileges_of(oid).columns.keys();
-            for column in columns.filter(|_| grant.is_revoke) {
-                add(Some(*column), privileges & Privileges::OF_COLUMN, true);
+            if grant.is_revoke {
+                for column in columns {
+                    add(Some(*column), privileges & Privileges::OF_COLUMN, true);
+                }
             }
         }
         parts.retain(|it| !it.privileges.is_empty());
@@ -244,9 +246,10 @@ impl DdlPlanner<'_> {
             Some(column) => actor.on_column(schema, TableId(oid), column).0,
             None => actor.privileges(schema, oid, kind).0,
         };
-        let (grantor, allowed) = best
-            .filter(|_| !held.is_empty())
-            .ok_or_else(|| denied(schema, oid))?;
+        let (grantor, allowed) = match best {
+            Some(best) if !held.is_empty() => best,
+            _ => return Err(denied(schema, oid)),
+        };
         if allowed.is_empty() || allowed != part.privileges && !part.is_implied {
             let column = part
                 .column
@@ -358,7 +361,11 @@ impl DdlPlanner<'_> {
         oid: Option<u32>,
         kind: Option<Kind>,
     ) -> ObjectPrivileges {
-        let kind = kind.filter(|_| !self.schema.default_grants.is_empty());
+        let kind = if self.schema.default_grants.is_empty() {
+            None
+        } else {
+            kind
+        };
         let grants = kind.and_then(|kind| {
             let of = |namespace| self.defaults(owner, namespace, kind).map(|it| &it.1.grants);
             let mut grants = of(None).cloned().unwrap_or_else(|| kind.usual_grants());

@@ -110,10 +110,10 @@ impl DdlPlanner<'_> {
         let actor = self.actor();
         let before = self.binding.schema;
         // Default privileges would give away all large objects.
-        let Some(user) = actor
-            .role()
-            .filter(|_| self.namespace.name() != large_object::STORAGE)
-        else {
+        if self.namespace.name() == large_object::STORAGE {
+            return Ok(());
+        }
+        let Some(user) = actor.role() else {
             return Ok(());
         };
         let objects: BTreeSet<u32> = self.changes.iter().flat_map(defined).collect();

@@ -160,11 +160,14 @@ impl DdlPlanner<'_> {
             for mut policy in std::mem::take(&mut privileges.policies) {
                 let description = format!("policy {} on {table}", policy.name);
                 let is_old = old.policies.contains(&policy);
-                match policy
-                    .conditions()
-                    .filter(|_| is_old)
-                    .find_map(|it| self.dropped_dependency(&it.query, &it.uses, &it.types))
-                {
+                let dropped = if is_old {
+                    policy
+                        .conditions()
+                        .find_map(|it| self.dropped_dependency(&it.query, &it.uses, &it.types))
+                } else {
+                    None
+                };
+                match dropped {
                     Some(_) if cascade => {
                         self.notices
                             .push(StatementNotice::Cascade(description.clone()));
@@ -178,13 +181,10 @@ impl DdlPlanner<'_> {
                     }
                     None => {}
                 }
-                for condition in policy
-                    .using
-                    .iter_mut()
-                    .chain(&mut policy.check)
-                    .filter(|_| is_old)
-                {
-                    self.retype_condition(condition, &description)?;
+                if is_old {
+                    for condition in policy.using.iter_mut().chain(&mut policy.check) {
+                        self.retype_condition(condition, &description)?;
+                    }
                 }
                 privileges.policies.push(policy);
             }

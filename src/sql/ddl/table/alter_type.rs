@@ -318,7 +318,10 @@ pub(crate) fn widening(
     value: &Expression,
 ) -> Option<SchemaChange> {
     let is_itself = source(value, Type::widens_to) == table.position(column.id);
-    SchemaChange::widening(table, column.id, ty).filter(|_| is_itself)
+    if !is_itself {
+        return None;
+    }
+    SchemaChange::widening(table, column.id, ty)
 }
 
 /// The position of the column that an expression consists of, apart from allowed casts.

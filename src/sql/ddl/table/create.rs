@@ -407,10 +407,11 @@ impl DdlPlanner<'_> {
                 id: ColumnId(draft.table.next_column),
                 default: None,
                 identity: None,
-                generated: original
-                    .generated
-                    .clone()
-                    .filter(|_| options.contains(&LikeOption::Generated)),
+                generated: if options.contains(&LikeOption::Generated) {
+                    original.generated.clone()
+                } else {
+                    None
+                },
                 ..original.clone()
             };
             draft.edit().next_column += 1;

@@ -249,12 +249,10 @@ impl DdlPlanner<'_> {
     }
 
     fn check_guard(&mut self, table: TableId, value: Expression, guard: TypeConstraints) {
-        let Some(stored) = self
-            .binding
-            .schema
-            .table(table)
-            .filter(|_| !guard.parts.is_empty())
-        else {
+        if guard.parts.is_empty() {
+            return;
+        }
+        let Some(stored) = self.binding.schema.table(table) else {
             return;
         };
         // The condition is always true. Its column keeps it from being evaluated without a row.

@@ -26,7 +26,9 @@ impl DdlPlanner<'_> {
             }
         }
         let is_alone = |ty: &&Type| ty.own_range().is_some_and(|range| !types.contains(range));
-        if let Some(multirange) = types.iter().find(is_alone).filter(|_| !drop.cascade) {
+        if !drop.cascade
+            && let Some(multirange) = types.iter().find(is_alone)
+        {
             let [name, range] = [multirange, multirange.own_range().unwrap_or(multirange)]
                 .map(|it| self.type_display_name(it));
             let message = format!("cannot drop type {name} because type {range} requires it");

@@ -129,7 +129,10 @@ impl DdlPlanner<'_> {
     /// Moves a view that is not materialized to the current namespace.
     pub(crate) fn move_view(&mut self, heading: &Table) -> Result<()> {
         let view = self.schema.views.get(&heading.id);
-        let Some(view) = view.filter(|_| heading.namespace != self.namespace) else {
+        if heading.namespace == self.namespace {
+            return Ok(());
+        }
+        let Some(view) = view else {
             return Ok(());
         };
         self.expect_free(&heading.name)?;

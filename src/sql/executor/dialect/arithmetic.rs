@@ -65,7 +65,10 @@ impl Arithmetic {
                         .is_some_and(|it| it <= own)
                 };
                 let keeps_value = part.ty == Type::Numeric(None) || largest.is_some_and(is_wider);
-                return Arithmetic::number(operand, depth).filter(|_| keeps_value);
+                if !keeps_value {
+                    return None;
+                }
+                return Arithmetic::number(operand, depth);
             }
             _ => {}
         }

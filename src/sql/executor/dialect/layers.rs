@@ -504,7 +504,10 @@ fn is_volatile_after_grouping(part: &Expression) -> bool {
 /// The volatile arguments by which aggregates also sort their rows, as all ordered-set aggregates do.
 fn sorted_arguments(select: &Select, query: &Query) -> Vec<Expression> {
     let mut found = Vec::new();
-    for part in parts_above(select, query).filter(|_| select.grouped) {
+    if !select.grouped {
+        return found;
+    }
+    for part in parts_above(select, query) {
         visit::any(part, &mut |part| {
             if let ExpressionKind::Aggregate(aggregate) = &part.kind {
                 let keys = aggregate.order_by.iter().map(|(key, ..)| key);

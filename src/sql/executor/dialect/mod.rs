@@ -248,11 +248,10 @@ pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
 /// Like [`render`], with the optimizer's plans.
 pub(crate) fn render_optimized(optimized: &Optimized, overlaid: &Overlaid) -> Result<Rendered> {
     with_sorting(|hashes| {
-        let form = optimized
-            .fallback
-            .as_deref()
-            .filter(|_| !hashes)
-            .unwrap_or(optimized);
+        let form = match optimized.fallback.as_deref() {
+            Some(fallback) if !hashes => fallback,
+            _ => optimized,
+        };
         render_with(
             &form.query,
             overlaid,

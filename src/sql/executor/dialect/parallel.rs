@@ -61,7 +61,10 @@ impl Renderer<'_> {
         let keeps_order = loops
             .iter()
             .all(|it| it.item.on.is_none() || it.step.is_hashed);
-        let first = loops.first().filter(|_| keeps_order)?;
+        if !keeps_order {
+            return None;
+        }
+        let first = loops.first()?;
         let (
             From::Table {
                 relation, table, ..

@@ -152,9 +152,12 @@ impl<'a> Renderer<'a> {
         else {
             return Ok(None);
         };
-        let Some(relation) = relation_of(right).filter(|_| is_independent(right)) else {
+        let Some(relation) = relation_of(right) else {
             return Ok(None);
         };
+        if !is_independent(right) {
+            return Ok(None);
+        }
         let mut others = conjuncts(on);
         let keys = others
             .extract_if(.., |it| hash_key(it, relation).is_some())

@@ -106,7 +106,9 @@ impl Scans<'_> {
         }
         for outermost in select.projection.iter().chain(&select.filter) {
             visit::any(outermost, &mut |part| {
-                if let Some(inner) = visit::subquery(part).filter(|_| !is_correlated(part)) {
+                if let Some(inner) = visit::subquery(part)
+                    && !is_correlated(part)
+                {
                     count +=
                         self.in_query(inner, !matches!(part.kind, ExpressionKind::Exists { .. }));
                 }

@@ -80,8 +80,8 @@ impl Renderer<'_> {
             parts.push(format!("ORDER BY {}", keys.join(", ")));
         }
         if let Some(frame) = &window.frame {
-            let key = window.order_by.first().filter(|_| measured);
-            let is_scaled = key.is_some_and(|(key, ..)| is_scaled(&key.ty));
+            let key = window.order_by.first();
+            let is_scaled = measured && key.is_some_and(|(key, ..)| is_scaled(&key.ty));
             parts.push(self.frame(frame, is_scaled)?);
         }
         let sql = format!("{sql} OVER ({})", parts.join(" "));

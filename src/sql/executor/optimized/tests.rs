@@ -448,9 +448,8 @@ impl Statistics for Exaggerated<'_> {
     }
 
     fn column(&self, table: &Table, position: usize) -> Option<Arc<ColumnSample>> {
-        self.0
-            .column(table, position)
-            .filter(|_| self.1.below(4) > 0)
+        let sample = self.0.column(table, position)?;
+        (self.1.below(4) > 0).then_some(sample)
     }
 
     fn entry_tables(&self, table: &Arc<Table>) -> Vec<Arc<EntryTable>> {

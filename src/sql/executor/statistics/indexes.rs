@@ -44,11 +44,11 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
         return None;
     }
     // A primary key without an index is the rowid.
-    let rowid = table
-        .key_positions()
-        .first()
-        .copied()
-        .filter(|_| !listed.iter().any(|it| it.is_primary_key));
+    let rowid = if listed.iter().any(|it| it.is_primary_key) {
+        None
+    } else {
+        table.key_positions().first().copied()
+    };
     let key_name = match &table.key {
         PrimaryKey::Declared { name, .. } => name,
         _ => &table.name,
@@ -110,8 +110,10 @@ fn list(connection: &Connection, table: &Table) -> Option<(Vec<ListedIndex>, boo
     let name = table.storage_name();
     let mut listed = pragma(connection, "index_list", &name, listed_index)?;
     let is_heap = Layout::stored(connection, table).ok()? == Layout::Heap;
-    for index in listed.iter_mut().filter(|_| is_heap) {
-        index.is_primary_key = index.name == key_index_name(table);
+    if is_heap {
+        for index in listed.iter_mut() {
+            index.is_primary_key = index.name == key_index_name(table);
+        }
     }
     Some((listed, is_heap))
 }

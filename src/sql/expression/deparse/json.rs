@@ -16,9 +16,11 @@ impl Deparser<'_> {
         let Some(form) = number(0).and_then(JsonForm::unpacked) else {
             return self.push("?");
         };
-        let column = number(1)
-            .filter(|_| form.is_column)
-            .and_then(|at| ty.field(at as usize));
+        let column = if form.is_column {
+            number(1).and_then(|at| ty.field(at as usize))
+        } else {
+            None
+        };
         let mut names = Vec::from_iter(column.map(|it| identifier(&it.0)));
         let mut parts = Vec::new();
         for argument in arguments.iter().skip(1 + names.len()) {

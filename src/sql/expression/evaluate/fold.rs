@@ -49,5 +49,6 @@ fn computed(expression: &Expression, context: &Context) -> Option<Value> {
     context
         .folding_units
         .store(entered.units_left(), Ordering::Relaxed);
-    value.ok().filter(|_| entered.ended().is_none())
+    let value = value.ok()?;
+    entered.ended().is_none().then_some(value)
 }

@@ -34,7 +34,11 @@ impl Types {
             other => type_oid(&other.to_string()),
         };
         let mut arguments: Vec<u32> = function.arguments.iter().map(parameter).collect();
-        let variadic = arguments.last().copied().filter(|_| function.variadic);
+        let variadic = if function.variadic {
+            arguments.last().copied()
+        } else {
+            None
+        };
         if let (Some(last), Some(ty)) = (arguments.last_mut(), variadic.and_then(Type::from_oid)) {
             *last = ty.element().array_oid();
         }

@@ -169,9 +169,9 @@ fn set_field(call: &Call<'_>, record: &Value, new: &Value, number: &Value) -> Re
     let fits = ty
         .field(index)
         .is_some_and(|(_, ty)| ty.same_base(call.argument_type(1)));
-    *values
-        .get_mut(index)
-        .filter(|_| fits)
-        .ok_or_else(|| refused("no such field"))? = new.clone();
+    match values.get_mut(index) {
+        Some(field) if fits => *field = new.clone(),
+        _ => return Err(refused("no such field")),
+    }
     Ok(Value::Record(values.into()))
 }

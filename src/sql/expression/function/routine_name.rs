@@ -27,7 +27,9 @@ pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
             .routines_named(context.schema.namespace_named(schema).as_slice(), name),
         _ => Vec::new(),
     };
-    if let Some(types) = types.filter(|_| !found.is_empty()) {
+    if !found.is_empty()
+        && let Some(types) = types
+    {
         let oid = |name| type_names::oid(name, context);
         let types = types.map(oid).collect::<Result<Vec<_>>>()?;
         found.retain(|it| it.signature() == types);

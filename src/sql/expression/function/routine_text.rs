@@ -79,9 +79,9 @@ fn parameter(parameter: &Parameter, with_default: bool, context: &Context) -> St
         text += &(quote_identifier(&parameter.name) + " ");
     }
     text += &type_names::of_oid(parameter.ty.into(), context);
-    match default(parameter, context).filter(|_| with_default) {
-        Some(default) => format!("{text} DEFAULT {default}"),
-        None => text,
+    match default(parameter, context) {
+        Some(default) if with_default => format!("{text} DEFAULT {default}"),
+        _ => text,
     }
 }
 

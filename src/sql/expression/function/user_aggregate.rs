@@ -86,9 +86,9 @@ fn fold(call: &Call<'_>, arguments: &[Value], finishes: bool) -> Result<Value> {
         if step.is_strict() && row.iter().any(Value::is_null) {
             continue;
         }
-        state = match row.first().filter(|_| std::mem::take(&mut takes_first)) {
-            Some(first) => first.clone(),
-            None => step.call(
+        state = match row.first() {
+            Some(first) if std::mem::take(&mut takes_first) => first.clone(),
+            _ => step.call(
                 call,
                 once(state).chain(row.iter().cloned()).collect(),
                 &types,
@@ -96,7 +96,10 @@ fn fold(call: &Call<'_>, arguments: &[Value], finishes: bool) -> Result<Value> {
             )?,
         };
     }
-    let Some(finish) = aggregate.finish.as_ref().filter(|_| finishes) else {
+    if !finishes {
+        return Ok(state);
+    }
+    let Some(finish) = aggregate.finish.as_ref() else {
         return Ok(state);
     };
     let types = if aggregate.has_extra {

@@ -191,7 +191,11 @@ impl<'a> NamedRange<'a> {
     /// Writes the item. Like PostgreSQL, it lists the columns if some do not have their own names.
     fn push(&self, out: &mut String) {
         push_path(out, self.path);
-        let table = self.heading.filter(|_| !self.entry.unqualified.is_empty());
+        let table = if self.entry.unqualified.is_empty() {
+            None
+        } else {
+            self.heading
+        };
         let columns = || table.into_iter().flat_map(Table::visible);
         let is_listed = columns().any(|(_, own)| self.column(own.id) != own.name.as_str());
         let has_own_name = self.path.is_some_and(|(_, name)| name == self.alias);

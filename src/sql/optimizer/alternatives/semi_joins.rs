@@ -118,7 +118,9 @@ impl Keys {
                 (right, left)
             };
             let is_inner = relations(inner).is_some_and(|it| !it.is_empty() && it.is_subset(&own));
-            (is_inner && is_outer(outer) && inner.ty != Type::Char(None)).then_some(())?;
+            if !is_inner || !is_outer(outer) || inner.ty == Type::Char(None) {
+                return None;
+            }
             let values = if symbol == "=" {
                 keys.select.group_by.push(inner.clone());
                 vec![inner.clone()]

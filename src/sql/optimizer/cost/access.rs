@@ -101,8 +101,10 @@ pub(super) fn paths(item: &ItemModel, outer: OuterLoops, methods: Methods) -> Ve
             fixed: None,
         }));
     }
-    for path in paths.iter_mut().filter(|_| item.has_written_rows) {
-        (path.cost, path.fixed) = (WRITTEN_SEARCH + path.cost * WRITTEN_FACTOR, None);
+    if item.has_written_rows {
+        for path in paths.iter_mut() {
+            (path.cost, path.fixed) = (WRITTEN_SEARCH + path.cost * WRITTEN_FACTOR, None);
+        }
     }
     paths
 }

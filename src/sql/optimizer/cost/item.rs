@@ -371,7 +371,11 @@ pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
         } => {
             let mut pairs = operands.iter().zip(&query.columns).zip(operators);
             let is_native = pairs.all(|((operand, column), it)| equates(*it, operand, &column.ty));
-            operands.iter().filter(|_| is_native).collect()
+            if is_native {
+                operands.iter().collect()
+            } else {
+                Vec::new()
+            }
         }
         _ => {
             let is_plain =

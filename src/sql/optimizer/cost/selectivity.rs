@@ -161,7 +161,11 @@ impl Estimator<'_> {
                 _ => false,
             }
         });
-        found.filter(|_| is_cheap && parts <= TESTED_PARTS_MAX)
+        if is_cheap && parts <= TESTED_PARTS_MAX {
+            found
+        } else {
+            None
+        }
     }
 
     fn by_sample(

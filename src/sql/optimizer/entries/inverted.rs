@@ -46,11 +46,10 @@ impl EntrySearches<'_, '_> {
     pub(super) fn by_tokens(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
         let open = terms.iter().filter(|it| !self.has_tree_for(it, index));
         let tests = Vec::from_iter(open.filter_map(|it| self.token_test(it, index)));
-        let rows = self
-            .statistics
-            .table(&index.table)
-            .filter(|_| !tests.is_empty())?
-            .rows;
+        let rows = self.statistics.table(&index.table)?.rows;
+        if tests.is_empty() {
+            return None;
+        }
         let limits = std::iter::successors(Some(FIRST_COUNT_MAX), |it| {
             ((*it as f64) < rows / ROWS_PART).then_some(it * COUNT_GROWTH)
         });

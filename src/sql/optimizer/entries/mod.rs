@@ -140,7 +140,9 @@ impl EntrySearches<'_, '_> {
 
     /// Puts tests for candidates before a condition.
     fn narrow(&mut self, condition: &mut Option<Expression>, tables: &[TableItem]) {
-        if let Some(written) = condition.as_ref().filter(|_| !tables.is_empty()) {
+        if !tables.is_empty()
+            && let Some(written) = condition.as_ref()
+        {
             let tests = self.candidate_tests(&conjuncts(written), tables, &[]);
             prepend(tests, condition);
         }

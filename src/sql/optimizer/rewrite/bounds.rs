@@ -90,8 +90,10 @@ fn across_types(
     };
     if !place.is_exact {
         as_column(column)?;
-        let lower = bound(">=", place.floor).filter(|_| !symbol.starts_with('<'));
-        let upper = bound("<=", place.ceiling).filter(|_| !symbol.starts_with('>'));
+        let lower = bound(">=", place.floor);
+        let upper = bound("<=", place.ceiling);
+        let lower = if symbol.starts_with('<') { None } else { lower };
+        let upper = if symbol.starts_with('>') { None } else { upper };
         return Some(all_of(lower.into_iter().chain(upper).chain([term.clone()])));
     }
     match symbol {
@@ -203,7 +205,10 @@ fn among_times(value: &Value, from: &Type, to: &Type, context: &Context) -> Opti
 /// Adds the range of texts that `LIKE 'ann%'` and `starts_with` can match.
 fn text_range(term: &Expression, values: &mut KnownValues<'_>) -> Option<Expression> {
     let (function, column, pattern) = term.as_binary_call()?;
-    as_column(column).filter(|_| matches!(column.ty, Type::Text | Type::Varchar(_)))?;
+    as_column(column)?;
+    if !matches!(column.ty, Type::Text | Type::Varchar(_)) {
+        return None;
+    }
     let Value::Text(pattern) = values.get(pattern)? else {
         return None;
     };

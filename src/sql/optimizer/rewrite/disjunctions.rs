@@ -50,11 +50,10 @@ pub(crate) fn restrictions(arms: &[Vec<&Expression>], values: &KnownValues<'_>) 
         let own = own.map(|it| Some(it).filter(|it| !it.is_empty()));
         own.collect::<Option<_>>().map(any_of)
     };
-    relations
-        .iter()
-        .filter(|_| relations.len() > 1)
-        .filter_map(restriction)
-        .collect()
+    if relations.len() <= 1 {
+        return Vec::new();
+    }
+    relations.iter().filter_map(restriction).collect()
 }
 
 /// The relation whose column a term compares with known values. Such a term cannot fail.

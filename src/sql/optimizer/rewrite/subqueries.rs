@@ -128,7 +128,9 @@ pub(super) fn pull_up(query: &mut Query) {
                 }
             });
             visit::each_item_mut(item, &mut |item| {
-                if let Some(joined) = joined.take_if(|_| relation_of(item) == Some(relation)) {
+                if relation_of(item) == Some(relation)
+                    && let Some(joined) = joined.take()
+                {
                     *item = joined;
                 }
             });

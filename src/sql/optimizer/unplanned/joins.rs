@@ -79,7 +79,11 @@ impl JoinRewrite<'_> {
         for item in &select.from {
             self.leaves(item, true, &mut leaves);
         }
-        let outermost = self.sorted_first(&select.from).filter(|_| is_join(&select));
+        let outermost = if is_join(&select) {
+            self.sorted_first(&select.from)
+        } else {
+            None
+        };
         // The outermost loop is never searched, so the other side of its equalities must be.
         if let Some(leaf) = leaves
             .first_mut()
@@ -154,7 +158,10 @@ impl JoinRewrite<'_> {
         // The executor joins the set-returning functions of the select list.
         let has_set_call = |it| visit::any(it, &mut Expression::is_set_call);
         let is_joined = is_join(select) || select.projection.iter().any(has_set_call);
-        let Some(relation) = self.sorted_first(&select.from).filter(|_| is_joined) else {
+        if !is_joined {
+            return;
+        }
+        let Some(relation) = self.sorted_first(&select.from) else {
             return;
         };
         let mut leaves = Vec::new();

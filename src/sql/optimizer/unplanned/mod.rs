@@ -140,7 +140,9 @@ impl JoinRewrite<'_> {
     fn expression(&mut self, part: &mut Expression, outcome: &mut Result<()>) {
         each_child(part, &mut |it| self.expression(it, outcome));
         let is_exists = matches!(part.kind, ExpressionKind::Exists { .. });
-        if let Some(query) = visit::subquery_mut(part).filter(|_| outcome.is_ok()) {
+        if outcome.is_ok()
+            && let Some(query) = visit::subquery_mut(part)
+        {
             *outcome = if is_exists {
                 self.exists(query)
             } else {

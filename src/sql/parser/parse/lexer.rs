@@ -497,7 +497,9 @@ impl Lexer<'_> {
         while let Some(at) = rest.find(escape) {
             out.push_str(&rest[..at]);
             rest = &rest[at + 1..];
-            if let Some(after) = rest.strip_prefix(escape).filter(|_| high.is_none()) {
+            if high.is_none()
+                && let Some(after) = rest.strip_prefix(escape)
+            {
                 out.push(escape);
                 rest = after;
                 continue;

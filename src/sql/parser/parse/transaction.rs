@@ -420,7 +420,7 @@ impl Parser<'_> {
     fn fetch_count(&mut self) -> Result<FetchCount> {
         // A cursor can have the same name as a direction, as in FETCH next.
         let named = matches!(self.token(1), Token::End) || self.mark_ahead(1, ";");
-        let direction = self.word(0).filter(|_| !named);
+        let direction = if named { None } else { self.word(0) };
         let fixed = match direction {
             Some("next") => FetchCount::Rows(1),
             Some("prior") => FetchCount::Rows(-1),

@@ -106,15 +106,17 @@ pub(super) fn lookup_in_entries(table: &Arc<Table>, index: &EntryTable) -> Resul
             0,
             Expression::constant(Value::Bool(is_computed), Type::Bool),
         )];
-        for (number, key) in index.keys.iter().enumerate().filter(|_| is_computed) {
-            let kind = ExpressionKind::Parameter(number);
-            equal.push((
-                1 + number,
-                Expression {
-                    kind,
-                    ty: key.ty.clone(),
-                },
-            ));
+        if is_computed {
+            for (number, key) in index.keys.iter().enumerate() {
+                let kind = ExpressionKind::Parameter(number);
+                equal.push((
+                    1 + number,
+                    Expression {
+                        kind,
+                        ty: key.ty.clone(),
+                    },
+                ));
+            }
         }
         equal.extend((1 + index.keys.len()..).zip(index.row_key.iter().map(|it| row[*it].clone())));
         let terms = equal

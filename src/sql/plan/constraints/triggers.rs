@@ -43,9 +43,10 @@ impl EnabledTrigger {
         let schema = binding.schema;
         let armed = |trigger: &Arc<Trigger>| {
             let routine = schema.routines.get(&trigger.routine);
-            let row_type = (table.row_type())
-                .filter(|_| routine.is_some() || trigger.calls_built_in())
-                .ok_or_else(|| Error::internal("a trigger without a function"))?;
+            let row_type = match table.row_type() {
+                Some(row_type) if routine.is_some() || trigger.calls_built_in() => row_type,
+                _ => return Err(Error::internal("a trigger without a function")),
+            };
             let text = trigger.condition.as_ref();
             Ok(Arc::new(EnabledTrigger {
                 trigger: trigger.clone(),

@@ -71,7 +71,10 @@ fn joined(table_use: &TableUse<'_>, known: &[TableUse<'_>]) -> Option<IndexedJoi
         let source = known
             .iter()
             .find_map(|source| Some((source, own_column(other, source.relation)?)));
-        let (source, key) = source.filter(|_| is_indexed)?;
+        if !is_indexed {
+            return None;
+        }
+        let (source, key) = source?;
         let ty = &source.table.columns[key].ty;
         may_search(table_use.table, column, ty).then(|| IndexedJoin {
             table: table_use.table.id,

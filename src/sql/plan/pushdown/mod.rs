@@ -141,7 +141,11 @@ impl Analyzer<'_> {
                 // Without an order the rows depend on what is cached. A query that calls routines runs
                 // several times, and must find the same ones.
                 let is_repeatable = select.grouped || !query.order_by.is_empty();
-                let own = own.filter(|_| is_repeatable || self.context.calling.replay.is_none());
+                let own = if is_repeatable || self.context.calling.replay.is_none() {
+                    own
+                } else {
+                    None
+                };
                 self.select(select, passed, own.as_ref().or(outer));
             }
             Body::Values(_) => {}

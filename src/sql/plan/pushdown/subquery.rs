@@ -23,8 +23,11 @@ pub(crate) fn passed_terms(
     };
     let mut is_plain = !select.grouped && select.distinct == Distinct::No && !has_limit(query);
     visit::own_expressions(query, &mut |it| is_plain &= !visit::contains_window(it));
+    if !is_plain {
+        return Vec::new();
+    }
     let is_column = |it: &Expression| matches!(it.kind, ExpressionKind::Column { .. });
-    let passed = terms.iter().filter(|_| is_plain).filter_map(|term| {
+    let passed = terms.iter().filter_map(|term| {
         let inner = select.projection.get(compared_column(term, relation)?);
         let inner = inner.filter(|it| is_column(it))?;
         let mut passed = (*term).clone();

@@ -62,7 +62,11 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
         let activity = &session.activity;
         let address = session.client.address;
         let time = |at: Option<i64>| at.map_or(Value::Null, Value::Timestamptz);
-        let running = activity.statement_at.filter(|_| activity.is_active);
+        let running = if activity.is_active {
+            activity.statement_at
+        } else {
+            None
+        };
         let (kind, event) = match waits.get(&session.id) {
             Some(WaitTarget::Table(..)) => Some(("Lock", "relation")),
             Some(WaitTarget::Advisory) => Some(("Lock", "advisory")),

@@ -403,10 +403,11 @@ pub(super) fn defaults(view: &CatalogView) -> SparseRows {
 /// PostgreSQL prints parentheses. A string type needs one for the type and one for the length.
 fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -> usize {
     let binding = view.binding();
-    let table = view
-        .schema
-        .heading(table.id)
-        .filter(|_| text.starts_with('('));
+    let table = if text.starts_with('(') {
+        view.schema.heading(table.id)
+    } else {
+        None
+    };
     let bound = table.and_then(|it| binding::canonical_expression(text, it, &binding).ok());
     let to = column.declared();
     match bound.map(|it| it.0.ty) {

@@ -102,8 +102,8 @@ fn session_value(part: &Expression, parameters: &[Value], context: &Context) -> 
         return None;
     }
     let entered = scope::enter_brief(SESSION_VALUE_UNITS);
-    let value = evaluate(part, parameters, context);
-    value.ok().filter(|_| entered.ended().is_none())
+    let value = evaluate(part, parameters, context).ok()?;
+    entered.ended().is_none().then_some(value)
 }
 
 /// Encodes a query that was bound with this schema. Fails if only a node can run it.
@@ -237,21 +237,19 @@ impl SentContext {
     /// Extracts what an agent needs from the context of a statement.
     pub fn of(context: &Context) -> SentContext {
         let variable = |name: &str| Some((name.to_owned(), context.variables.get(name)?));
-        let has_trigrams = context.schema.extensions.contains_key("pg_trgm");
-        let thresholds = THRESHOLDS.into_iter().filter(|_| has_trigrams);
-        let may_approximate =
-            context.schema.extensions.contains_key("vector") && owner_allows_approximation(context);
-        let of_vectors = INDEX_SETTINGS.into_iter().chain([APPROXIMATE_SEARCH]);
+        let mut names = VARIABLES.to_vec();
+        if context.schema.extensions.contains_key("pg_trgm") {
+            names.extend(THRESHOLDS);
+        }
+        if context.schema.extensions.contains_key("vector") && owner_allows_approximation(context) {
+            names.extend(INDEX_SETTINGS);
+            names.push(APPROXIMATE_SEARCH);
+        }
         SentContext {
             settings: context.settings.clone(),
             transaction_time: context.transaction_time,
             statement_time: context.statement_time,
-            variables: VARIABLES
-                .into_iter()
-                .chain(thresholds)
-                .chain(of_vectors.filter(|_| may_approximate))
-                .filter_map(variable)
-                .collect(),
+            variables: names.into_iter().filter_map(variable).collect(),
             statement_bytes: context.limits.statement_bytes() as u64,
             temporary_bytes: context.limits.temporary_bytes(),
             user: None,

@@ -271,9 +271,11 @@ impl CatalogMachine {
         let node = old.node;
         self.check_stays(node)?;
         let group = &self.cluster(id)?.group;
-        let role = group.assignment.members.get(&old).copied();
-        let role = role.filter(|_| group.damaged.contains(&old) && group.recovery.is_none());
-        let role = role.ok_or_else(|| refused(format!("node {node} has no member to replace")))?;
+        let is_replaceable = group.damaged.contains(&old) && group.recovery.is_none();
+        let role = match group.assignment.members.get(&old) {
+            Some(role) if is_replaceable => *role,
+            _ => return Err(refused(format!("node {node} has no member to replace"))),
+        };
         let new = self.new_member(node);
         let group = self.group_mut(id)?;
         group.assignment.members.remove(&old);

@@ -41,7 +41,9 @@ impl CatalogMachine {
             ));
         }
         let nodes = &mut Arc::make_mut(&mut self.catalog).nodes;
-        if let Some(new) = peer.as_ref().filter(|_| !nodes.contains_key(&id)) {
+        if let Some(new) = peer.as_ref()
+            && !nodes.contains_key(&id)
+        {
             let same = nodes
                 .values_mut()
                 .filter(|it| it.peer.as_ref().is_some_and(|it| it.address == new.address));

@@ -102,7 +102,11 @@ impl Group {
                         .size_limit
                         .is_some_and(|it| it.0 == from && call.body.len() > it.1);
                     let arrives = !isolated && !is_too_large && !links.keeps_back(&call);
-                    links.nodes.get(&to).filter(|_| arrives).cloned()
+                    if arrives {
+                        links.nodes.get(&to).cloned()
+                    } else {
+                        None
+                    }
                 };
                 let answer = target.ok_or_else(lost)?.receive(&call.body).await;
                 travel().await;

@@ -195,7 +195,9 @@ impl ApplyEndpoint for Fake {
                 }
                 _ => None,
             });
-        if let Some((index, transaction)) = changes.filter(|_| faults.chokes) {
+        if faults.chokes
+            && let Some((index, transaction)) = changes
+        {
             return Err(Fault::Poisoned {
                 index,
                 transaction,

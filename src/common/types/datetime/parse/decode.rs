@@ -211,7 +211,10 @@ impl<'a> TimeDecoder<'a> {
 
     /// Reads `040506-08`.
     fn time_with_offset(&mut self, text: &str) -> Result<(), Invalid> {
-        let start = text.find('-').filter(|_| self.time.is_none());
+        if self.time.is_some() {
+            return Err(Invalid::Format);
+        }
+        let start = text.find('-');
         let (time, offset) = text.split_at(start.ok_or(Invalid::Format)?);
         self.offset(offset)?;
         self.time_without_colons(time)

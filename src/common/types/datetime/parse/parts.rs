@@ -101,7 +101,11 @@ impl DateParts {
         for digits in parts.filter(is_number) {
             self.read_number(digits, order)?;
         }
-        self.is_complete().then_some(()).ok_or(Invalid::Format)
+        if self.is_complete() {
+            Ok(())
+        } else {
+            Err(Invalid::Format)
+        }
     }
 
     pub(super) fn name_month(&mut self, month: i32) -> Result<(), Invalid> {

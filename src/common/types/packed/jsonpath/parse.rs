@@ -61,9 +61,11 @@ impl Parser<'_> {
     }
 
     fn expect(&mut self, text: &str) -> Result<()> {
-        self.take(text)
-            .then_some(())
-            .ok_or_else(|| self.unexpected())
+        if self.take(text) {
+            Ok(())
+        } else {
+            Err(self.unexpected())
+        }
     }
 
     fn string(&mut self) -> Result<String> {

@@ -150,9 +150,10 @@ fn code(rest: &mut Chars<'_>, allowed: RangeInclusive<usize>) -> Result<u32> {
         .count();
     *rest = text[count..].chars();
     let found = u32::from_str_radix(&text[..count], 16).ok();
-    found
-        .filter(|_| allowed.contains(&count))
-        .ok_or_else(invalid_escape)
+    match found {
+        Some(code) if allowed.contains(&count) => Ok(code),
+        _ => Err(invalid_escape()),
+    }
 }
 
 fn character(code: u32) -> Result<char> {

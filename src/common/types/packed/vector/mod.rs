@@ -173,8 +173,10 @@ pub(super) fn parse(text: &str, kind: Kind) -> Result<Value> {
         }
         Ok(number)
     };
-    let words = list.split(',').filter(|_| !list.is_empty());
-    pack(kind, words.map(str::trim_ascii).map(read))
+    if list.is_empty() {
+        return pack(kind, std::iter::empty());
+    }
+    pack(kind, list.split(',').map(str::trim_ascii).map(read))
 }
 
 pub(super) fn receive(input: &mut &[u8], kind: Kind) -> Result<Value> {

@@ -325,7 +325,8 @@ impl TableChange<'_> {
     /// A type with the collation that a column has after the change. The server would reset it.
     fn collated(&self, column: ColumnId, ty: &Type) -> String {
         let collation = self.new.column(column).and_then(|it| it.collation);
-        let clause = collate_clause(collation.filter(|_| is_collatable(ty)), self.step.after);
+        let collation = if is_collatable(ty) { collation } else { None };
+        let clause = collate_clause(collation, self.step.after);
         format!("{ty}{clause}")
     }
 
@@ -358,9 +359,11 @@ impl TableChange<'_> {
             .table(self.old.id)
             .and_then(|it| it.column(column));
         let stays = last.map(|it| &it.default) == new.map(|it| &it.default);
-        let default = new
-            .filter(|_| stays)
-            .and_then(|it| definitions::default(self.context, it));
+        let default = if stays {
+            new.and_then(|it| definitions::default(self.context, it))
+        } else {
+            None
+        };
         self.alter(&format!("{dropped}ALTER {name} TYPE {conversion}"));
         if let Some(default) = default {
             self.alter(&format!("ALTER {name} SET DEFAULT {default}"));

@@ -225,10 +225,9 @@ impl Translator<'_> {
         right: &Type,
     ) -> Translated<(String, String)> {
         let symbol = self.native_operator(operator, &[&operand.ty, right], &Type::Bool)?;
-        let Some(symbol) =
-            symbol.filter(|_| !operand.ty.is_record() && !is_cast_for_calls(&operand.ty))
-        else {
-            return refuse(format_args!("ANY or ALL over type {}", operand.ty));
+        let symbol = match symbol {
+            Some(symbol) if !operand.ty.is_record() && !is_cast_for_calls(&operand.ty) => symbol,
+            _ => return refuse(format_args!("ANY or ALL over type {}", operand.ty)),
         };
         let left = if is_ordering(&symbol) {
             self.extreme_arguments(std::slice::from_ref(operand))?

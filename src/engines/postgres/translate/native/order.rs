@@ -84,8 +84,10 @@ impl Translator<'_> {
     /// Whether an expression has a text column whose collation passes a test. `None` stands for "C".
     pub(super) fn has_column_in(&self, value: &Expression, test: fn(Option<&str>) -> bool) -> bool {
         visit::any(value, &mut |part| {
-            let stored = self.stored(part).filter(|_| part.ty.element().is_string());
-            stored.is_some_and(|it| test(it.1.collation.as_deref()))
+            part.ty.element().is_string()
+                && self
+                    .stored(part)
+                    .is_some_and(|it| test(it.1.collation.as_deref()))
         })
     }
 

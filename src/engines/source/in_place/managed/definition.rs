@@ -235,9 +235,10 @@ fn with_names(engine: EngineKind, table: &Table) -> Table {
 fn indexes(engine: EngineKind, table: &Table, stored: &[StoredColumn]) -> BTreeMap<String, String> {
     let is_mysql = engine == EngineKind::Mysql;
     let whole = table.built_indexes().filter(|it| it.predicate.is_none());
-    let lists = table.primary_key().filter(|_| is_mysql).into_iter();
+    let key = if is_mysql { table.primary_key() } else { None };
     let mut indexes = BTreeMap::new();
-    for ids in lists
+    for ids in key
+        .into_iter()
         .chain(whole.filter_map(|it| it.plain_columns()))
         .take(INDEXES_MAX)
     {

@@ -198,9 +198,11 @@ impl ReadableTables {
                 state::number(connection, &format!("SELECT count(*) FROM {}", target.name)).await?;
             is_equal &= count.map(i64::unsigned_abs) == total;
         }
-        let changed =
-            || StorageError::tampered(format!("table {} was changed directly", table.flat_name()));
-        is_equal.then_some(()).ok_or_else(changed)
+        if !is_equal {
+            let message = format!("table {} was changed directly", table.flat_name());
+            return Err(StorageError::tampered(message));
+        }
+        Ok(())
     }
 
     fn is_complete(&self, table: TableId) -> bool {

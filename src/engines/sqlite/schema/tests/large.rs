@@ -104,7 +104,10 @@ impl File {
 
     /// Sweeps all loose trees and checks every page, row and index. Returns the number of steps.
     pub(super) fn settle(&mut self) -> usize {
-        let steps = std::iter::from_fn(|| self.writer.upkeep().unwrap().then_some(())).count();
+        let mut steps = 0;
+        while self.writer.upkeep().unwrap() {
+            steps += 1;
+        }
         assert!(!self.writer.needs_upkeep());
         assert_eq!(self.query("PRAGMA integrity_check"), ["ok"]);
         let loose = "SELECT name FROM sqlite_schema WHERE name GLOB '_pyql_loose*'";

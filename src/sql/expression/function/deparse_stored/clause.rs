@@ -194,7 +194,9 @@ impl Printer<'_> {
     pub(super) fn plain_call(&mut self, call: &Call) {
         let mut name = call.registered_name();
         let routine = stored_id(name).and_then(|id| self.context.schema.routines.get(&id));
-        if let Some(routine) = routine.filter(|_| self.form != Form::Stored) {
+        if self.form != Form::Stored
+            && let Some(routine) = routine
+        {
             self.push(&names::routine_prefix(routine, self.context));
             name = &routine.name;
         } else if self.form != Form::Stored && name == "pyql_random_uuid" {

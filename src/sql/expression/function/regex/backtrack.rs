@@ -167,25 +167,24 @@ impl Mark {
     /// What the group `g1` or `c0` of a translated expression stands for.
     fn named(name: &str, translated: &Translated, ignore_case: bool) -> Result<Mark> {
         let number = name[1..].parse().unwrap_or_default();
-        Ok(
-            match translated
-                .constraints
-                .get(number)
-                .filter(|_| name.starts_with('c'))
-            {
-                None => Mark::Group(number),
-                Some(Constraint::Reference(group)) => Mark::Reference(*group),
-                Some(Constraint::Lookaround {
-                    is_behind,
-                    is_negated,
-                    expression,
-                }) => Mark::Lookaround {
-                    is_behind: *is_behind,
-                    is_negated: *is_negated,
-                    expression: Box::new(Backtracker::new(expression, ignore_case)?),
-                },
+        let constraint = if name.starts_with('c') {
+            translated.constraints.get(number)
+        } else {
+            None
+        };
+        Ok(match constraint {
+            None => Mark::Group(number),
+            Some(Constraint::Reference(group)) => Mark::Reference(*group),
+            Some(Constraint::Lookaround {
+                is_behind,
+                is_negated,
+                expression,
+            }) => Mark::Lookaround {
+                is_behind: *is_behind,
+                is_negated: *is_negated,
+                expression: Box::new(Backtracker::new(expression, ignore_case)?),
             },
-        )
+        })
     }
 }
 
@@ -282,12 +281,12 @@ impl Search<'_> {
         let bytes = VISIT_BYTES + size_of_val(groups.as_slice()) + size_of_val(alternatives);
         spend(VISIT_UNITS + groups.len() + alternatives.len())?;
         check_allocation(self.visited.len().saturating_mul(bytes))?;
-        let Some((first, others)) = alternatives
-            .split_first()
-            .filter(|_| self.visited.insert((state, at, groups)))
-        else {
+        let Some((first, others)) = alternatives.split_first() else {
             return Ok(None);
         };
+        if !self.visited.insert((state, at, groups)) {
+            return Ok(None);
+        }
         self.tasks
             .extend(others.iter().rev().map(|next| Task::Continue(*next, at)));
         Ok(Some((*first, at)))

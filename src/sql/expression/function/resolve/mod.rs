@@ -577,10 +577,11 @@ impl Bound {
     }
 
     fn compatible_range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
-        let subtype = self
-            .compatible
-            .as_ref()
-            .filter(|_| !self.compatible_ranges.0.is_empty());
+        let subtype = if self.compatible_ranges.0.is_empty() {
+            None
+        } else {
+            self.compatible.as_ref()
+        };
         self.compatible_ranges.of_kind(kind, subtype)
     }
 

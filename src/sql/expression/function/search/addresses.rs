@@ -26,7 +26,7 @@ pub(super) fn mail(text: Text<'_>, at: usize) -> Option<usize> {
     let continues = text
         .mark(labels_end, "@")
         .is_some_and(|it| labels(text, it).1.is_some());
-    host_end.filter(|_| !continues)
+    if continues { None } else { host_end }
 }
 
 /// Returns the end of names that dots, hyphens and underscores join, and that of the longest

@@ -31,7 +31,10 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
     }
     let is_closing = text.has(at, "</");
     let start = at + 1 + usize::from(is_closing);
-    let end = name(text, start).filter(|_| !is_closing || text.at(start).is_ascii_alphabetic())?;
+    let end = name(text, start)?;
+    if is_closing && !text.at(start).is_ascii_alphabetic() {
+        return None;
+    }
     if text.has(end, "/>") {
         return Some(end + 2);
     }

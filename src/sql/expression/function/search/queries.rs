@@ -70,9 +70,10 @@ fn is_ignored(letter: char) -> bool {
 fn after_or(text: &str) -> Option<&str> {
     let (word, after) = text.split_at_checked(2)?;
     let is_apart = |it: char| !is_alphanumeric(it) && !"-_".contains(it);
-    let further = after
-        .strip_prefix(is_apart)
-        .filter(|_| word.eq_ignore_ascii_case("or"))?;
+    if !word.eq_ignore_ascii_case("or") {
+        return None;
+    }
+    let further = after.strip_prefix(is_apart)?;
     further.contains(|it| !is_space(it)).then_some(after)
 }
 

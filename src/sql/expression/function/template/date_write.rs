@@ -159,7 +159,10 @@ pub(super) fn iso_year_start(year: i32) -> i64 {
 /// Formats a value. The result is NULL if it is infinite or the template is
 /// empty.
 fn print(parts: Option<DateTimeParts>, template: &str) -> Result<Option<String>> {
-    let Some(parts) = parts.filter(|_| !template.is_empty()) else {
+    if template.is_empty() {
+        return Ok(None);
+    }
+    let Some(parts) = parts else {
         return Ok(None);
     };
     let mut out = String::new();

@@ -320,16 +320,18 @@ impl<'a> Writer<'a> {
             other => other,
         };
         let point = digits.iter().position(|digit| *digit == b'.');
-        let last_relevant = point
-            .filter(|_| template.fill && template.point)
-            .map(|point| {
+        let last_relevant = if template.fill && template.point {
+            point.map(|point| {
                 let last = digits.iter().rposition(|digit| *digit != b'0').unwrap_or(0);
                 let last = last.max(point);
                 match template.zero_end {
                     end if end > blanks => last.max((digits.len() - 1).min(end - blanks)),
                     _ => last,
                 }
-            });
+            })
+        } else {
+            None
+        };
         let mut places =
             template.before + template.after - usize::from(template.before + template.after > 0);
         if !sign_written && blanks == 0 {
