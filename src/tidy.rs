@@ -138,7 +138,7 @@ fn only_the_platform_module_depends_on_the_operating_system() {
         for line in text.lines().filter(|line| !line.contains(", ignore = ")) {
             if markers
                 .iter()
-                .any(|it| line.contains(it) && !is_allowed(it))
+                .any(|marker| line.contains(marker) && !is_allowed(marker))
             {
                 found.push(format!("{}: {}", path.display(), line.trim()));
             }
@@ -214,7 +214,7 @@ fn dependency_graph() -> BTreeMap<String, Vec<String>> {
     let crates = crate_manifests().into_iter().map(|(directory, manifest)| {
         let section = manifest
             .split("\n[")
-            .filter(|it| it.starts_with("dependencies"));
+            .filter(|section| section.starts_with("dependencies"));
         let needed = section.flat_map(str::lines).filter_map(name).collect();
         let own = directory.rsplit('/').next().unwrap_or_default();
         (own.trim_start_matches("pyql-").to_owned(), needed)
@@ -226,7 +226,12 @@ fn dependency_graph() -> BTreeMap<String, Vec<String>> {
 fn dependency_levels(graph: &BTreeMap<String, Vec<String>>, name: &str) -> Vec<BTreeSet<String>> {
     let first = BTreeSet::from_iter(graph[name].clone());
     let levels = std::iter::successors(Some(first), |level| {
-        Some(level.iter().flat_map(|it| graph[it].clone()).collect())
+        Some(
+            level
+                .iter()
+                .flat_map(|package| graph[package].clone())
+                .collect(),
+        )
     });
     levels.take_while(|level| !level.is_empty()).collect()
 }
@@ -251,7 +256,7 @@ fn dependency_graph_stays_wide() {
         assert!(graph.contains_key(used), "there is no crate {used}");
         let levels = dependency_levels(&graph, user);
         assert!(
-            !levels.iter().any(|it| it.contains(used)),
+            !levels.iter().any(|level| level.contains(used)),
             "{user} depends on {used}"
         );
     }
@@ -289,7 +294,7 @@ fn architecture_page_matches_the_tree() {
     let page = include_str!("../ARCHITECTURE.md");
     let paths = Vec::from_iter(
         page.split('`')
-            .filter(|it| it.starts_with("src/") && !it.contains("GROUP")),
+            .filter(|path| path.starts_with("src/") && !path.contains("GROUP")),
     );
     for path in &paths {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
@@ -313,14 +318,16 @@ fn public_types_compile_their_codec_once() {
     let exempt = ["common/base", "server/http", "programs"];
     let mut found = Vec::new();
     for (path, text) in sources() {
-        if is_test(&path) || exempt.iter().any(|it| path.starts_with(it)) {
+        if is_test(&path) || exempt.iter().any(|prefix| path.starts_with(prefix)) {
             continue;
         }
         for item in without_tests(&text).split("\n#[derive(").skip(1) {
             let (derives, rest) = item.split_once(")]\n").expect("the attribute ends");
-            let head = rest.lines().find(|it| it.starts_with(char::is_alphabetic));
+            let head = rest
+                .lines()
+                .find(|line| line.starts_with(char::is_alphabetic));
             let head = head
-                .and_then(|it| it.split(['(', '{']).next())
+                .and_then(|head| head.split(['(', '{']).next())
                 .unwrap_or_default();
             let is_encoded = derives.contains("Serialize") && derives.contains("Deserialize");
             if is_encoded

@@ -43,7 +43,7 @@ pub(crate) fn flags(directory: &Path, more: &[&str]) -> Vec<String> {
         "--archive-log-every=200ms".to_owned(),
     ];
     own.into_iter()
-        .chain(more.iter().map(|it| (*it).to_owned()))
+        .chain(more.iter().map(|flag| (*flag).to_owned()))
         .collect()
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn is_archived(nodes: &[Sandbox]) {
                 ];
                 if !names
                     .iter()
-                    .all(|it| page.contains(&format!("\npyql_{it} 0.0\n")))
+                    .all(|name| page.contains(&format!("\npyql_{name} 0.0\n")))
                 {
                     return false;
                 }
@@ -348,7 +348,7 @@ async fn archive_is_encrypted_and_damage_is_detected() {
     let mut catalogs = files(&store, "catalog");
     let last = catalogs
         .iter()
-        .rposition(|it| it.file_name() <= Some(&moment));
+        .rposition(|path| path.file_name() <= Some(&moment));
     std::fs::remove_file(catalogs.remove(last.expect("it is archived"))).expect("it exists");
     tool.fails(&verify, "is missing");
     tool.fails(&format!("{restore}_4 --at '{before}'"), "is missing");

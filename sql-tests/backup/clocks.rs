@@ -163,7 +163,7 @@ async fn restart_with_a_wrong_clock_keeps_history_and_makes_times_ambiguous() {
     let mut nodes = single_node(directory.path()).await;
     tool(&directory, &nodes[0]).backup("here");
     let mut history = files(&store, "");
-    history.retain(|it| it.extension().is_none());
+    history.retain(|path| path.extension().is_none());
     let mut at = String::new();
     for offset in ["+8d", "+0"] {
         restart_with_clock(&mut nodes[0], &clock, offset);
@@ -171,7 +171,10 @@ async fn restart_with_a_wrong_clock_keeps_history_and_makes_times_ambiguous() {
         run(&company, "INSERT INTO t VALUES (1)").await;
         at = real_time(&company).await;
         is_archived(&nodes).await;
-        assert!(history.iter().all(|it| it.exists()), "history was deleted");
+        assert!(
+            history.iter().all(|path| path.exists()),
+            "history was deleted"
+        );
         tool(&directory, &nodes[0]).fails(&restores("admin", &at)[0].1, "is ambiguous");
     }
     let tool = tool(&directory, &nodes[0]);

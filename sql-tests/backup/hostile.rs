@@ -31,7 +31,7 @@ async fn parts(sandbox: &Sandbox, tool: &Tool) -> Parts {
         let part = BackupPart::open(rest.split_off(..length).expect("it is whole"));
         parts.push((
             header,
-            part.and_then(|it| it.content()).expect("it is intact"),
+            part.and_then(|part| part.content()).expect("it is intact"),
         ));
     }
     parts
@@ -54,7 +54,7 @@ fn forge(tool: &Tool, parts: &Parts) -> &'static str {
 }
 
 fn table(schema: &mut Schema, name: &str, change: fn(&mut Table)) {
-    let found = schema.tables.values().find(|it| it.name == name);
+    let found = schema.tables.values().find(|table| table.name == name);
     schema.tables.update(found.expect("it is there").id, change);
 }
 
@@ -65,63 +65,69 @@ fn view(schema: &mut Schema) -> &mut View {
 type Forgery = (&'static str, fn(&mut Schema));
 
 const FORGERIES: [Forgery; 15] = [
-    ("cannot have the id", |it| {
-        table(it, "audit", |it| it.id.0 = u32::MAX);
+    ("cannot have the id", |schema| {
+        table(schema, "audit", |table| table.id.0 = u32::MAX);
     }),
-    ("cannot have the id", |it| {
-        view(it).rule = ObjectId(view(it).id.0)
+    ("cannot have the id", |schema| {
+        view(schema).rule = ObjectId(view(schema).id.0)
     }),
-    ("unknown schema", |it| {
-        table(it, "audit", |it| it.namespace = Namespace::PgCatalog);
-    }),
-    ("the table name", |it| {
-        table(it, "audit", |it| it.name = "_pyql_position".to_owned());
-    }),
-    ("no proper key", |it| {
-        table(it, "accounts", |it| it.key = PrimaryKey::None);
-    }),
-    ("is not valid", |it| {
-        table(it, "accounts", |it| {
-            it.columns[3].ty = Type::Char(Some(u32::MAX))
+    ("unknown schema", |schema| {
+        table(schema, "audit", |table| {
+            table.namespace = Namespace::PgCatalog
         });
     }),
-    ("unknown columns", |it| {
-        table(it, "accounts", |it| {
-            it.indexes[0].columns[0].key = IndexKey::Column(ColumnId(99))
+    ("the table name", |schema| {
+        table(schema, "audit", |table| {
+            table.name = "_pyql_position".to_owned()
         });
     }),
-    ("cannot compute", |it| {
-        table(it, "accounts", |it| {
-            it.indexes[0].columns[0].key =
+    ("no proper key", |schema| {
+        table(schema, "accounts", |table| table.key = PrimaryKey::None);
+    }),
+    ("is not valid", |schema| {
+        table(schema, "accounts", |table| {
+            table.columns[3].ty = Type::Char(Some(u32::MAX))
+        });
+    }),
+    ("unknown columns", |schema| {
+        table(schema, "accounts", |table| {
+            table.indexes[0].columns[0].key = IndexKey::Column(ColumnId(99))
+        });
+    }),
+    ("cannot compute", |schema| {
+        table(schema, "accounts", |table| {
+            table.indexes[0].columns[0].key =
                 IndexKey::Expression(StoredSql::verbatim("random()"), Type::Float8)
         });
     }),
-    ("syntax error", |it| {
-        table(it, "accounts", |it| {
-            it.checks[0].expression = StoredSql::verbatim("true); DROP TABLE x; --")
+    ("syntax error", |schema| {
+        table(schema, "accounts", |table| {
+            table.checks[0].expression = StoredSql::verbatim("true); DROP TABLE x; --")
         });
     }),
-    ("depends on itself", |it| {
-        let view = view(it);
+    ("depends on itself", |schema| {
+        let view = view(schema);
         view.uses.insert(view.id.0, Default::default());
     }),
-    ("damaged", |it| {
-        view(it).query = StoredSql::verbatim("SELECT id, balance FROM public.rich")
+    ("damaged", |schema| {
+        view(schema).query = StoredSql::verbatim("SELECT id, balance FROM public.rich")
     }),
-    ("other columns", |it| {
-        view(it).query = StoredSql::verbatim("SELECT 1")
+    ("other columns", |schema| {
+        view(schema).query = StoredSql::verbatim("SELECT 1")
     }),
-    ("does not fit", |it| {
-        let (id, root) = it.partitioning.iter_mut().next().expect("it is there");
+    ("does not fit", |schema| {
+        let (id, root) = schema.partitioning.iter_mut().next().expect("it is there");
         Arc::make_mut(root).parent = Some((*id, Bound::Default));
     }),
-    ("no valid sequence", |it| {
-        for id in it.sequences.clone().keys() {
-            it.sequences.update(*id, |it| it.increment = 0);
+    ("no valid sequence", |schema| {
+        for id in schema.sequences.clone().keys() {
+            schema
+                .sequences
+                .update(*id, |sequence| sequence.increment = 0);
         }
     }),
-    ("invalid input syntax", |it| {
-        table(it, "audit", |it| it.columns[0].ty = Type::Int4);
+    ("invalid input syntax", |schema| {
+        table(schema, "audit", |table| table.columns[0].ty = Type::Int4);
     }),
 ];
 
@@ -136,7 +142,10 @@ fn with_definitions(parts: &Parts, change: impl FnOnce(&mut Definitions)) -> Par
 /// Replaces a text in the rows by one of the same length.
 fn with_rows(parts: &Parts, old: &[u8], new: &[u8]) -> Parts {
     let mut parts = parts.clone();
-    for (_, content) in parts.iter_mut().filter(|it| it.0.kind == PartKind::Rows) {
+    for (_, content) in parts
+        .iter_mut()
+        .filter(|part| part.0.kind == PartKind::Rows)
+    {
         if let Some(at) = memchr::memmem::find(content, old) {
             content[at..at + new.len()].copy_from_slice(new);
         }
@@ -152,17 +161,19 @@ async fn forged_backups_are_refused() {
     let parts = parts(&sandbox, &tool).await;
     let before = dumped(&sandbox, "company");
     for (expected, change) in FORGERIES {
-        let forged = with_definitions(&parts, |it| change(Arc::make_mut(&mut it.schema)));
+        let forged = with_definitions(&parts, |definitions| {
+            change(Arc::make_mut(&mut definitions.schema))
+        });
         tool.fails(forge(&tool, &forged), expected);
     }
-    let of_admin = with_definitions(&parts, |it| {
-        let schema = Arc::make_mut(&mut it.schema);
+    let of_admin = with_definitions(&parts, |definitions| {
+        let schema = Arc::make_mut(&mut definitions.schema);
         let admin = UserId(uuid::Uuid::new_v4());
         let function = schema.routines.keys().next().expect("it is there").0;
         let mut privileges = schema.privileges_of(function).clone();
         privileges.owner = Some(Role::User(admin));
         schema.privileges.insert(function, Arc::new(privileges));
-        it.roles.insert(admin, "admin".to_owned());
+        definitions.roles.insert(admin, "admin".to_owned());
     });
     tool.fails(forge(&tool, &of_admin), "must be member of role \"admin\"");
     let second = b"2\0\0\0\x03101";

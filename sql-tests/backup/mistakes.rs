@@ -65,7 +65,7 @@ async fn archive_of_a_lost_cluster_does_not_overwrite_its_successor() {
 
     let choices = tool.fails(&replace, "choose one with --group");
     let [lost, own] =
-        ["another", "this"].map(|it| format!("{replace} --group {}", group_in(&choices, it)));
+        ["another", "this"].map(|word| format!("{replace} --group {}", group_in(&choices, word)));
     tool.fails(&lost, "is complete only up to");
     tool.says(&format!("{own} --dry-run"), "will overwrite admin/shop");
     assert_eq!(answer(&shop, "SELECT sum(a) FROM t").await, "6");

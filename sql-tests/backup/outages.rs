@@ -110,7 +110,7 @@ async fn gap_after_recovery_is_not_damage() {
     let new_backup = || {
         files(&store, "backup")
             .into_iter()
-            .find(|it| !old_backups.contains(it))
+            .find(|backup| !old_backups.contains(backup))
     };
     eventually("a new backup", async || new_backup().is_some()).await;
     is_archived(&group.nodes[..1]).await;
@@ -128,7 +128,7 @@ async fn gap_after_recovery_is_not_damage() {
 async fn last_writes_before_a_drop_are_archived() {
     let directory = directory();
     let mut flags = flags(directory.path(), &["--archive-log-every=1h"]);
-    flags.retain(|it| !it.ends_with("=200ms"));
+    flags.retain(|flag| !flag.ends_with("=200ms"));
     let nodes = [founder(&directory.path().join("data"), &flags)];
     let admin = as_admin(&nodes[0], "pyql").await;
     run(&admin, "CREATE DATABASE shop").await;
@@ -209,7 +209,7 @@ async fn frozen_leader_does_not_call_its_archive_complete_nightly() {
     let directory = directory();
     let path = |name: &str| directory.path().join(name);
     let first = [founder(&path("1"), &flags(directory.path(), &[]))];
-    let others = ["2", "3"].map(|it| Sandbox::node(&path(it), &join_flags(&first[0].url())));
+    let others = ["2", "3"].map(|name| Sandbox::node(&path(name), &join_flags(&first[0].url())));
     let admin = as_admin(&others[0], "pyql").await;
     let voters = "SELECT id FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
     becomes(&admin, voters, "1 2 3").await;

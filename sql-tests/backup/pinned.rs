@@ -29,7 +29,7 @@ async fn stalled_backup_copies_its_snapshot_only_after_many_writes() {
         let files = std::fs::read_dir(data.path().join("replicas")).expect("it exists");
         files
             .flatten()
-            .any(|it| it.path().to_string_lossy().contains(".copy-"))
+            .any(|entry| entry.path().to_string_lossy().contains(".copy-"))
     };
     let mut command = tool.command("backup --cluster company --to -");
     let mut backup = command.stdout(Stdio::piped()).spawn().expect("it starts");

@@ -15,7 +15,7 @@ async fn start(directory: &tempfile::TempDir, flags: &[&str]) -> (Sandbox, Tool)
         ["--replicas=1"]
             .iter()
             .chain(flags)
-            .map(|it| it.to_string()),
+            .map(|flag| flag.to_string()),
     );
     let sandbox = Sandbox::with(&directory.path().join("data"), &flags);
     let owner = Tool::new(&sandbox, "demo", "demo1234");

@@ -41,7 +41,7 @@ struct Bucket {
 impl Bucket {
     /// The number of files with a word in their paths.
     fn count(&self, word: &str) -> usize {
-        self.files.keys().filter(|it| it.contains(word)).count()
+        self.files.keys().filter(|key| key.contains(word)).count()
     }
 }
 
@@ -69,7 +69,7 @@ async fn serve(
             bucket.outages -= 1;
             return error(StatusCode::SERVICE_UNAVAILABLE, "SlowDown");
         }
-        Method::PUT if bucket.refused.is_some_and(|it| key.ends_with(it)) => {
+        Method::PUT if bucket.refused.is_some_and(|suffix| key.ends_with(suffix)) => {
             bucket.refusals += 1;
             return error(StatusCode::FORBIDDEN, "AccessDenied");
         }
@@ -83,7 +83,10 @@ async fn serve(
         Method::DELETE => drop(bucket.files.remove(key)),
         _ if key.is_empty() => return (StatusCode::OK, listing(&bucket, &query).into()),
         _ => {
-            let found = bucket.files.get(key).map(|it| (StatusCode::OK, it.clone()));
+            let found = bucket
+                .files
+                .get(key)
+                .map(|content| (StatusCode::OK, content.clone()));
             return found.unwrap_or_else(|| error(StatusCode::NOT_FOUND, "NoSuchKey"));
         }
     }
@@ -93,12 +96,12 @@ async fn serve(
 fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     let prefix = &query["prefix"];
     let after = query.get("continuation-token");
-    let below = bucket.files.keys().filter_map(|it| {
-        it.strip_prefix(prefix)
-            .map(|it| it.split_inclusive('/').next().unwrap_or(it))
+    let below = bucket.files.keys().filter_map(|key| {
+        key.strip_prefix(prefix)
+            .map(|rest| rest.split_inclusive('/').next().unwrap_or(rest))
     });
     let mut names =
-        Vec::from_iter(below.filter(|it| after.is_none_or(|after| *it > after.as_str())));
+        Vec::from_iter(below.filter(|name| after.is_none_or(|after| *name > after.as_str())));
     names.dedup();
     let mut xml =
         String::from("<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
@@ -217,9 +220,9 @@ async fn backup_to_the_archive_outlasts_its_leader_and_the_deletion_of_its_copy(
     let count = |word| bucket.lock().count(word);
     eventually("the first piece", async || bucket.lock().refusals > 0).await;
     // The removal of a replica, and its repair, delete its copies.
-    let stored = group.nodes.iter().flat_map(|it| files(it.data(), ""));
-    let copies = stored.filter(|it| {
-        let ending = it.extension().unwrap_or_default().to_string_lossy();
+    let stored = group.nodes.iter().flat_map(|node| files(node.data(), ""));
+    let copies = stored.filter(|path| {
+        let ending = path.extension().unwrap_or_default().to_string_lossy();
         ending.starts_with("copy-") || ending.starts_with("fetched-")
     });
     assert!(copies.flat_map(std::fs::remove_file).count() > 0);
@@ -278,7 +281,7 @@ async fn archive_gets_its_backups_although_s3_refuses_and_loses_files() {
     Tool::new(&node, "admin", PASSWORD).fails("doctor", "expired files are not deleted");
     // The first backup may still be due to the writes.
     for _ in 0..3 {
-        bucket.lock().files.retain(|it, _| !it.contains("/copy-"));
+        bucket.lock().files.retain(|key, _| !key.contains("/copy-"));
         eventually("another backup", async || bucket.lock().count("/copy-") > 0).await;
     }
 }

@@ -322,7 +322,7 @@ async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
             client
                 .execute(merge, &[])
                 .await
-                .map_or_else(|it| state(&it), |it| it.to_string())
+                .map_or_else(|error| state(&error), |count| count.to_string())
         }
         Way::Execute => answer(client, "EXECUTE p").await,
         Way::LastOfTransaction => answer(client, &format!("{insert}; COMMIT")).await,
@@ -351,7 +351,10 @@ async fn copy(client: &Client, row: String) -> String {
 
 /// The driver does not show an error that ends the connection while it sends.
 fn state(error: &tokio_postgres::Error) -> String {
-    error.code().map_or("57P01", |it| it.code()).to_owned()
+    error
+        .code()
+        .map_or("57P01", |state| state.code())
+        .to_owned()
 }
 
 /// Returns 1 for the answer of a success, and any other as it is.

@@ -128,7 +128,7 @@ pub(crate) async fn six_nodes_lose_two() {
     for node in &nodes.all {
         eventually("the node serves writes", async || {
             let login = node.client_as("admin", PASSWORD, "a").await;
-            let client = login.map_err(|it| format!("{it:?}"))?;
+            let client = login.map_err(|error| format!("{error:?}"))?;
             let found = values(&client, "UPDATE t SET n = 2 RETURNING n").await;
             if found == "2" { Ok(()) } else { Err(found) }
         })

@@ -52,7 +52,7 @@ impl Shop {
         let order = answer(&admin, &format!("SELECT node {members}")).await;
         let mut nodes = Vec::from_iter(('1'..).zip(group.nodes.drain(..)));
         nodes.sort_by_key(|(id, _)| order.find(*id).unwrap_or(usize::MAX));
-        group.nodes.extend(nodes.into_iter().map(|it| it.1));
+        group.nodes.extend(nodes.into_iter().map(|node| node.1));
         let owner = connect(&group.nodes[0]).await;
         run(&owner, &format!("{TABLES}; {CREATE}")).await;
         Shop { group, owner }
@@ -64,7 +64,7 @@ impl Shop {
         Vec::from_iter(
             found
                 .split(' ')
-                .map(|it| it.parse().expect("it is a number")),
+                .map(|number| number.parse().expect("it is a number")),
         )
     }
 
@@ -106,11 +106,11 @@ impl Shop {
 }
 
 fn each(range: RangeInclusive<u64>) -> impl Fn(&[u64]) -> bool {
-    move |reads| reads.iter().all(|it| range.contains(it))
+    move |reads| reads.iter().all(|count| range.contains(count))
 }
 
 fn on_one_replica(reads: &[u64]) -> bool {
-    reads.iter().filter(|it| **it > 0).count() == 1
+    reads.iter().filter(|count| **count > 0).count() == 1
 }
 
 async fn rest_reads(node: &Sandbox, count: usize) {
@@ -154,20 +154,20 @@ async fn load_and_weights_decide(shop: &Shop, node: &Sandbox) {
     let alone = async || costly_reads(&clients[..1]).await;
     shop.spreads("an idle node keeps its reads", alone, on_one_replica)
         .await;
-    let points = async || drop(join_all(clients.iter().map(|it| run(it, POINT))).await);
+    let points = async || drop(join_all(clients.iter().map(|client| run(client, POINT))).await);
     shop.spreads("cheap reads stay", points, on_one_replica)
         .await;
     let busy = async || costly_reads(&clients).await;
     shop.spreads("a busy node gets help", &busy, each(2..=u64::MAX))
         .await;
     for spared in [0_usize, 1, 2] {
-        shop.set_weights([0, 1, 2].map(|it| u32::from(it != spared)))
+        shop.set_weights([0, 1, 2].map(|replica| u32::from(replica != spared)))
             .await;
-        shop.spreads("weight 0 is spared", &busy, |it| it[spared] == 0)
+        shop.spreads("weight 0 is spared", &busy, |reads| reads[spared] == 0)
             .await;
     }
     shop.set_weights([0, 1, 3]).await;
-    let by_weight = |it: &[u64]| matches!(it, [0, 6..=14, 26..=34]);
+    let by_weight = |reads: &[u64]| matches!(reads, [0, 6..=14, 26..=34]);
     let sql = async || shop.read_latest(&clients[0], 40).await;
     shop.spreads("SQL obeys weights", sql, by_weight).await;
     shop.spreads(
@@ -215,7 +215,7 @@ async fn members_share_equally(shop: &Shop, node: &Sandbox) {
             for request in requests.split('|') {
                 found.push(answer(&client, request).await);
             }
-            found.retain(|it| !it.is_empty());
+            found.retain(|reads| !reads.is_empty());
             assert_eq!(found.join(" "), expected[3..], "{requests}");
             for _ in 0..3 {
                 run(&client, POINT).await;

@@ -128,7 +128,12 @@ async fn node_that_was_away_deletes_dropped_replicas() {
     let files = || {
         let entries = directory.read_dir().expect("it exists").flatten();
         entries
-            .filter(|it| it.path().extension().is_some_and(|it| it == "db"))
+            .filter(|entry| {
+                entry
+                    .path()
+                    .extension()
+                    .is_some_and(|extension| extension == "db")
+            })
             .count()
     };
     group.nodes[away].kill();
@@ -247,7 +252,7 @@ async fn learners_serve_and_are_promoted_nightly() {
 async fn node_without_its_disk_replaces_itself_nightly() {
     let group = Group::start(2).await;
     let free = TcpListener::bind(pyql_base::platform::testing::private_loopback(7))
-        .and_then(|it| it.local_addr())
+        .and_then(|listener| listener.local_addr())
         .expect("a port is free");
     let mut node = join(&group, "third", 0, &free.to_string());
     shows(&node, VOTERS, "1 2 3").await;
@@ -259,9 +264,9 @@ async fn node_without_its_disk_replaces_itself_nightly() {
             ("third/log third/replicas third/group.json", "1 2 6"),
         ] {
             node.kill();
-            let paths = lost.split(' ').map(|it| data(&group, it));
+            let paths = lost.split(' ').map(|name| data(&group, name));
             let removed = Command::new("rm").arg("-r").args(paths).status();
-            assert!(removed.is_ok_and(|it| it.success()));
+            assert!(removed.is_ok_and(|status| status.success()));
             node.restart();
             shows(&node, IDS, ids).await;
             shows(&node, VOTERS, ids).await;
@@ -282,7 +287,7 @@ async fn node_without_its_disk_replaces_itself_nightly() {
 async fn node_with_a_shortened_log_gets_a_new_id() {
     let group = Group::start(2).await;
     let free = TcpListener::bind(pyql_base::platform::testing::private_loopback(8))
-        .and_then(|it| it.local_addr());
+        .and_then(|listener| listener.local_addr());
     let free = free.expect("a port is free").to_string();
     let mut node = join(&group, "third", 0, &free);
     let shell = |script: &str| {
@@ -291,7 +296,7 @@ async fn node_with_a_shortened_log_gets_a_new_id() {
             .args(["-c", script])
             .current_dir(data(&group, "third"))
             .status();
-        assert!(ran.is_ok_and(|it| it.success()), "{script}");
+        assert!(ran.is_ok_and(|status| status.success()), "{script}");
     };
     let states = "SELECT state FROM pyql.replicas";
     shows(&node, VOTERS, "1 2 3").await;

@@ -59,8 +59,10 @@ async fn replica_file(nodes: &Nodes, id: usize, database: &str) -> PathBuf {
         .join("replicas")
         .read_dir()
         .expect("it exists");
-    let mut names = files.flatten().map(|it| it.path().display().to_string());
-    let found = names.find(|it| it.contains(&cluster) && it.ends_with(".db"));
+    let mut names = files
+        .flatten()
+        .map(|entry| entry.path().display().to_string());
+    let found = names.find(|name| name.contains(&cluster) && name.ends_with(".db"));
     found.expect("the node has a replica").into()
 }
 
@@ -69,7 +71,7 @@ async fn login_becomes(node: &Sandbox, database: &str, expected: Option<&str>) {
     let began = Instant::now();
     loop {
         let error = node.client_as("admin", PASSWORD, database).await.err();
-        let error = error.map(|it| format!("{it:?}").replace('\\', ""));
+        let error = error.map(|error| format!("{error:?}").replace('\\', ""));
         match (&error, expected) {
             (None, None) => return,
             (Some(error), Some(text)) if error.contains(text) => {
@@ -100,7 +102,7 @@ async fn is_rebuilt(nodes: &Nodes, database: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
 async fn members_that_are_damaged_at_the_start_are_rebuilt() {
-    let names = [&["intact", "ahead"][..], &DAMAGES.map(|it| it.0)].concat();
+    let names = [&["intact", "ahead"][..], &DAMAGES.map(|damage| damage.0)].concat();
     let mut nodes = Nodes::start(3, &names).await;
     for name in &names {
         add_row(&nodes, 3, name, "1").await;
@@ -130,7 +132,7 @@ async fn members_that_are_damaged_at_the_start_are_rebuilt() {
     reports(&nodes.all[0].url(), &kept);
     let directories = nodes.all[2].metric("pyql_damaged_directories").await;
     assert_eq!(directories, Some(names.len() as u64 - 1));
-    metric_becomes(&nodes.all[2], "pyql_damaged_members", |it| it == 0).await;
+    metric_becomes(&nodes.all[2], "pyql_damaged_members", |value| value == 0).await;
     // From here on, every write needs the vote of the new member.
     assert!(nodes.all[1].terminate());
     for name in &names {
@@ -143,7 +145,7 @@ async fn members_that_are_damaged_at_the_start_are_rebuilt() {
 async fn leader_that_is_damaged_during_hibernation_is_rebuilt() {
     let nodes = Nodes::start_with(3, &["a"], "--close-after=1s").await;
     add_row(&nodes, 1, "a", "1").await;
-    metric_becomes(&nodes.all[0], "pyql_clusters_open", |it| it == 0).await;
+    metric_becomes(&nodes.all[0], "pyql_clusters_open", |value| value == 0).await;
     damage(&nodes.all[0], 1, VOTE);
     add_row(&nodes, 1, "a", "2").await;
     is_rebuilt(&nodes, "a").await;
@@ -160,7 +162,7 @@ async fn running_leader_with_a_damaged_entry_is_rebuilt() {
     assert!(nodes.all[1].terminate());
     nodes.all[1].restart();
     nodes.add();
-    metric_becomes(&nodes.all[1], "pyql_ready", |it| it == 1).await;
+    metric_becomes(&nodes.all[1], "pyql_ready", |value| value == 1).await;
     nodes.admin("CALL pyql.move_leader(2, 'a')").await;
     nodes
         .has_members("a", "1:follower 2:leader 3:follower")
@@ -223,15 +225,20 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
     let directories = nodes.data(1).join("damaged").read_dir().expect("it exists");
     let files = directories
         .flatten()
-        .flat_map(|it| it.path().read_dir())
+        .flat_map(|entry| entry.path().read_dir())
         .flatten()
         .flatten();
-    let kept = files.filter(|it| it.path().extension().is_some_and(|it| it == "db"));
-    let mut kept = Vec::from_iter(kept.map(|it| it.path()));
+    let kept = files.filter(|entry| {
+        entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "db")
+    });
+    let mut kept = Vec::from_iter(kept.map(|entry| entry.path()));
     assert_eq!(kept.len(), 3, "both logs, and the dropped replica");
 
     // The replica has the rows that the backup lacks.
-    kept.retain(|it| !it.ends_with("log.db"));
+    kept.retain(|path| !path.ends_with("log.db"));
     nodes.run(
         1,
         &format!(

@@ -37,7 +37,7 @@ pub(crate) fn reports(urls: &str, expected: &[&str]) {
     let deadline = Instant::now() + REPORT_MAX;
     loop {
         let (is_fine, told) = run("doctor", urls, ("admin", PASSWORD));
-        if expected.iter().all(|it| told.contains(it)) {
+        if expected.iter().all(|text| told.contains(text)) {
             let has_findings = told.contains("WARNING") || told.contains("PROBLEM");
             return assert_eq!(is_fine, !has_findings, "{told}");
         }
@@ -118,7 +118,7 @@ async fn doctor_finds_cluster_faults() {
     reports(&urls, &hung);
     let (is_fine, told) = run("status", &urls, ("admin", PASSWORD));
     assert!(is_fine && told.contains("2 of 3, 2 needed"), "{told}");
-    assert!(hung.iter().all(|it| told.contains(it)), "{told}");
+    assert!(hung.iter().all(|text| told.contains(text)), "{told}");
     assert!(!told.contains("WARNING replicas"), "{told}");
 
     third.signal("-KILL");

@@ -88,7 +88,7 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
         Instant::now()
     );
     let named = values(&first, &once).await;
-    let sessions = join_all((0..SESSIONS.len()).map(|it| other(it).client())).await;
+    let sessions = join_all((0..SESSIONS.len()).map(|number| other(number).client())).await;
     for (number, (client, (before, _, expected))) in sessions.iter().zip(SESSIONS).enumerate() {
         if expected == "kept" {
             begin_on_follower(other(number), client, before).await;
@@ -96,14 +96,17 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
             values(client, before).await;
         }
     }
-    let writers = join_all((0..2 * WAYS).map(|it| other((it / WAYS) as usize).client())).await;
+    let writers =
+        join_all((0..2 * WAYS).map(|number| other((number / WAYS) as usize).client())).await;
     let is_done = AtomicBool::new(false);
-    let writing = join_all(
-        writers
-            .iter()
-            .zip(0..)
-            .map(|(client, it)| write(client, other((it / WAYS) as usize).url(), it, &is_done)),
-    );
+    let writing = join_all(writers.iter().zip(0..).map(|(client, number)| {
+        write(
+            client,
+            other((number / WAYS) as usize).url(),
+            number,
+            &is_done,
+        )
+    }));
     let listening = signals::hears_each_once(other(0), other(1), &is_done).await;
     let (written, heard, ()) = tokio::join!(writing, listening, async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -237,7 +240,7 @@ async fn write(
                     .json(&json!({"number": number}))
                     .send()
                     .await
-                    .is_ok_and(|it| it.status() == 200)
+                    .is_ok_and(|response| response.status() == 200)
             }
         };
         if !is_right {
@@ -268,7 +271,7 @@ pub(crate) async fn a_minority_refuses(group: &Group, is_leader: bool) -> Vec<St
     let node = &group.nodes[alone];
     let mut wrong = Differences::default();
     let clients = join_all((0..4).map(|_| node.client())).await;
-    let signal = |signal| [1, 2].map(|it| group.nodes[(alone + it) % 3].signal(signal));
+    let signal = |signal| [1, 2].map(|offset| group.nodes[(alone + offset) % 3].signal(signal));
     let write = "INSERT INTO stocks (qty) VALUES (1)";
     signal("-STOP");
     let began = Instant::now();

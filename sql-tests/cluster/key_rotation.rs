@@ -126,7 +126,7 @@ impl Mirror {
         let said = agent.log.text();
         let port = said
             .split_once("://127.0.0.1:")
-            .and_then(|(_, it)| it.split('/').next()?.parse().ok());
+            .and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
         self.proxy
             .diverted
             .store(port.expect("it prints its port"), SeqCst);
@@ -166,7 +166,7 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
     peers.learn(&disk.0.reachable());
     eventually("the certificate is refused", async || {
         let called = peers.call(NodeId(1), Service::Catalog, Vec::new()).await;
-        called.is_err_and(|it| says_removed(&it))
+        called.is_err_and(|error| says_removed(&error))
     })
     .await;
 

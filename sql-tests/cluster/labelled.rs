@@ -65,7 +65,7 @@ impl Nodes {
     pub(super) fn add_with(&mut self, extra: &[&str]) {
         let id = self.all.len() + 1;
         let first = self.all.first();
-        let role = first.map_or("--init".to_owned(), |it| format!("--join={}", it.url()));
+        let role = first.map_or("--init".to_owned(), |node| format!("--join={}", node.url()));
         let flags = format!(
             "{role} --peer=127.0.0.1:0 --admin-password={PASSWORD} --label=id={id} --replace-after=8s {}",
             self.flags
@@ -112,8 +112,12 @@ impl Nodes {
             let files = std::fs::read_dir(self.data(id).join("replicas"))
                 .into_iter()
                 .flatten();
-            let is_replica =
-                |it: &std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "db");
+            let is_replica = |entry: &std::fs::DirEntry| {
+                entry
+                    .path()
+                    .extension()
+                    .is_some_and(|extension| extension == "db")
+            };
             let found = files.flatten().filter(is_replica).count();
             if found == expected {
                 Ok(())

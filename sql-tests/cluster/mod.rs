@@ -65,8 +65,8 @@ pub(crate) fn status_is_shown(group: &Group) -> Vec<String> {
     // Nothing listens on the first port.
     let urls = format!("127.0.0.1:1,{}", group.nodes[1].url());
     let shown = status(&urls, &login).unwrap_or_else(|error| error);
-    let words = shown.split_whitespace().skip_while(|it| *it != "NODE");
-    let mut words: Vec<&str> = words.take_while(|it| *it != "JOB").collect();
+    let words = shown.split_whitespace().skip_while(|word| *word != "NODE");
+    let mut words: Vec<&str> = words.take_while(|word| *word != "JOB").collect();
     // Addresses and leases vary.
     words.retain(|word| !word.contains('.'));
     let expected = "NODE ADDRESS STATE BEHIND 1 leader 0 2 follower 0 \
@@ -187,7 +187,7 @@ async fn fetched_in_parts(client: &mut tokio_postgres::Client) -> String {
     assert!(transaction.query_portal(&older, 1).await.is_ok());
     let closed = transaction.query_portal(&younger, 1).await;
     let closed = closed.expect_err("it is closed");
-    assert_eq!(closed.code().map(|it| it.code()), Some("34000"));
+    assert_eq!(closed.code().map(|state| state.code()), Some("34000"));
     let chained = "ROLLBACK TO a; ROLLBACK AND CHAIN";
     transaction.batch_execute(chained).await.expect("it ends");
     assert!(transaction.query_portal(&older, 1).await.is_err());
@@ -209,7 +209,10 @@ async fn writes_commit_only_with_all_rows(client: &mut tokio_postgres::Client) {
         }
         let error = transaction.commit().await.err();
         assert_eq!(
-            error.as_ref().and_then(|it| it.code()).map(|it| it.code()),
+            error
+                .as_ref()
+                .and_then(|error| error.code())
+                .map(|state| state.code()),
             expected
         );
     }
@@ -315,7 +318,7 @@ pub(crate) async fn killed_leaders(group: &mut Group, rounds: usize) -> Vec<Stri
             let rows = client.query(&sql, &[]).await.expect("it runs");
             let found: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
             for (number, outcome) in &written {
-                let count = found.iter().filter(|it| *it == number).count();
+                let count = found.iter().filter(|stored| *stored == number).count();
                 let right = match outcome {
                     Outcome::Acknowledged => count == 1,
                     Outcome::Unknown => count <= 1,
@@ -331,7 +334,7 @@ pub(crate) async fn killed_leaders(group: &mut Group, rounds: usize) -> Vec<Stri
         wrong.extend(the_first_replica_answers(&group.nodes[0]).await);
         let acknowledged = written
             .iter()
-            .filter(|(_, it)| *it == Outcome::Acknowledged);
+            .filter(|(_, outcome)| *outcome == Outcome::Acknowledged);
         println!(
             "round {round}: {} of {} acknowledged",
             acknowledged.count(),
@@ -408,7 +411,7 @@ pub(crate) async fn a_leader_without_a_replica(group: &Group) -> Vec<String> {
     let replicas = group.directory.path().join(format!("{old}/replicas"));
     let files = std::fs::read_dir(&replicas).expect("there are replicas");
     for file in files.flatten().map(|file| file.path()) {
-        if file.extension().is_some_and(|it| it == "db") {
+        if file.extension().is_some_and(|extension| extension == "db") {
             // Nothing can be stored at the path of a directory.
             std::fs::remove_file(&file).expect("the file can be removed");
             std::fs::create_dir(&file).expect("a directory can be made");
@@ -438,7 +441,7 @@ async fn leader(group: &Group) -> usize {
             let text = answer.text().await.unwrap_or_default();
             if text.lines().any(|line| {
                 line.strip_prefix("pyql_clusters_led ")
-                    .is_some_and(|it| it != "0")
+                    .is_some_and(|count| count != "0")
             }) {
                 return number;
             }

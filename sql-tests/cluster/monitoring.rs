@@ -94,10 +94,11 @@ async fn waits_are_shown(group: &Group) {
         .json(&json!({"name": "y"}))
         .send();
     waiting.push(tokio::spawn(async {
-        sent.await.is_ok_and(|it| it.status().is_success())
+        sent.await
+            .is_ok_and(|response| response.status().is_success())
     }));
     let expected = ["advisory lock", "row", "table stocks"]
-        .map(|it| format!("{it} demo idle in transaction {{employees,stocks}}"))
+        .map(|lock| format!("{lock} demo idle in transaction {{employees,stocks}}"))
         .join(" ");
     becomes(&admin, WAITS, &expected).await;
     let pid = values(
@@ -174,9 +175,10 @@ async fn metrics_exist(leader: &Sandbox) {
     assert!(!page.contains("company") && !page.contains("demo"));
     serde_json::from_str::<Json>(DASHBOARD).expect("it is JSON");
     let names = |text: &str| -> Vec<String> {
-        let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        let words =
+            text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
         words
-            .filter(|it| it.starts_with("pyql_"))
+            .filter(|word| word.starts_with("pyql_"))
             .map(str::to_owned)
             .collect()
     };
@@ -192,8 +194,8 @@ async fn losses_are_shown(group: &mut Group) {
     let last = (first + 2) % 3;
     group.nodes[first].kill();
     let node = &group.nodes[last];
-    metric_becomes(node, "pyql_leader_changes_total", |it| it > 0).await;
-    metric_becomes(node, "pyql_nodes_missing", |it| it == 1).await;
+    metric_becomes(node, "pyql_leader_changes_total", |value| value > 0).await;
+    metric_becomes(node, "pyql_nodes_missing", |value| value == 1).await;
     let repairs = "SELECT cluster, state FROM pyql.jobs WHERE kind = 'repair'";
     becomes(&group.admin(last).await, repairs, "company queued").await;
     let jobs = get(node, "/cluster/pyql/table/jobs", "admin")
@@ -202,7 +204,7 @@ async fn losses_are_shown(group: &mut Group) {
     assert!(
         ["table_sync_run", "compare", "compact_log"]
             .iter()
-            .all(|it| jobs.contains(it)),
+            .all(|job| jobs.contains(job)),
         "{jobs}"
     );
     let quorum = get(node, "/cluster/pyql/table/quorum", "admin").await;
@@ -215,9 +217,9 @@ async fn losses_are_shown(group: &mut Group) {
 
     group.nodes[second].kill();
     let node = &group.nodes[last];
-    metric_becomes(node, "pyql_voters_reached", |it| it == 1).await;
-    metric_becomes(node, "pyql_in_quorum", |it| it == 0).await;
-    metric_becomes(node, "pyql_ready", |it| it == 0).await;
+    metric_becomes(node, "pyql_voters_reached", |value| value == 1).await;
+    metric_becomes(node, "pyql_in_quorum", |value| value == 0).await;
+    metric_becomes(node, "pyql_ready", |value| value == 0).await;
     let ran = Command::new(crate::program())
         .args(["status", "--url", &node.url()])
         .args(ADMIN)
@@ -235,7 +237,10 @@ async fn losses_are_shown(group: &mut Group) {
     ] {
         assert!(shown.contains(text), "{text}");
     }
-    metric_becomes(node, "pyql_http_errors_total{status=\"5xx\"}", |it| it > 0).await;
+    metric_becomes(node, "pyql_http_errors_total{status=\"5xx\"}", |value| {
+        value > 0
+    })
+    .await;
     assert_eq!(
         get(node, "/pyql/status/node", "stranger").await["replicas"],
         json!([])

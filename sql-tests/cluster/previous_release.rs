@@ -81,7 +81,7 @@ async fn compact(group: &Group, slot: i64, client: Client, write: impl Fn(usize)
     for number in 0..ENTRIES_MAX {
         if logs
             .iter()
-            .all(|it| it.query_row(first, [slot], |row| row.get::<_, i64>(0)) == Ok(0))
+            .all(|log| log.query_row(first, [slot], |row| row.get::<_, i64>(0)) == Ok(0))
         {
             return;
         }
@@ -101,7 +101,7 @@ async fn make_system_leader(group: &mut Group, node: usize) {
         let leader = eventually("a leader", async || {
             let found = answer(&admin, sql).await;
             (0..group.nodes.len())
-                .find(|it| it.to_string() == found)
+                .find(|node| node.to_string() == found)
                 .ok_or(found)
         })
         .await;
@@ -201,9 +201,9 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
     join(&mut group, THIS_RELEASE).await;
 
     // Each of the two versions builds its own snapshots.
-    let comment = |it: usize| format!("COMMENT ON TABLE audit IS '{it:05}{}'", &text[5..]);
+    let comment = |number: usize| format!("COMMENT ON TABLE audit IS '{number:05}{}'", &text[5..]);
     compact(&group, 1, client, comment).await;
-    let limit = |it: usize| format!("ALTER USER demo CONNECTION LIMIT {}", it + 100);
+    let limit = |number: usize| format!("ALTER USER demo CONNECTION LIMIT {}", number + 100);
     compact(&group, 0, admin, limit).await;
     transfer_on(&group, 0, 1).await;
     join(&mut group, THIS_RELEASE).await;

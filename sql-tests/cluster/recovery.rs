@@ -83,7 +83,7 @@ async fn last_node_recovers_cluster_in_new_epoch() {
 async fn survivor_out_of_sync_refuses_the_old_nodes_nightly() {
     let mut group = Group::start(2).await;
     let free = std::net::TcpListener::bind(pyql_base::platform::testing::private_loopback(8))
-        .and_then(|it| it.local_addr())
+        .and_then(|listener| listener.local_addr())
         .expect("a port is free");
     group.nodes.push(join(&group, "2", 0, &free.to_string()));
     group.replicas = 3;
@@ -91,8 +91,8 @@ async fn survivor_out_of_sync_refuses_the_old_nodes_nightly() {
     let files = std::fs::read_dir(data(&group, "2/replicas")).expect("there are replicas");
     let file = files
         .flatten()
-        .map(|it| it.path())
-        .find(|it| it.extension().is_some_and(|it| it == "db"))
+        .map(|entry| entry.path())
+        .find(|path| path.extension().is_some_and(|extension| extension == "db"))
         .expect("there is one");
     // Nothing can be stored at the path of a directory.
     std::fs::remove_file(&file)

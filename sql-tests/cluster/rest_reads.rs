@@ -310,7 +310,7 @@ async fn follow_the_names_of_databases(group: &Group) {
     let follower = &group.nodes[1];
     let admin = group.admin(0).await;
     let caller = Caller::with_password("demo", "demo1234");
-    let [shop, store] = ["shop", "store"].map(|it| format!("GET /cluster/{it}/tables"));
+    let [shop, store] = ["shop", "store"].map(|database| format!("GET /cluster/{database}/tables"));
     for (sql, expected) in [
         ("CREATE DATABASE shop OWNER demo", (200, 404)),
         ("ALTER DATABASE shop RENAME TO store", (404, 200)),
@@ -362,7 +362,7 @@ async fn partitioned_follower_refuses_rest_reads() {
     let change = "UPDATE employees SET name = 'new'; CREATE TABLE later (a int)";
     assert_eq!(values(&owner, change).await, "");
     // It wakes up alone, and believes for a moment that it has a leader.
-    let others = |signal| group.nodes[..2].iter().for_each(|it| it.signal(signal));
+    let others = |signal| group.nodes[..2].iter().for_each(|node| node.signal(signal));
     others("-STOP");
     follower.signal("-CONT");
     let answers = join_all(lines.map(|line| caller.ask(follower, line))).await;

@@ -17,7 +17,7 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     let directory = crate::directory();
     let data = |name: &str| directory.path().join(name);
     let free = TcpListener::bind(pyql_base::platform::testing::private_loopback(23))
-        .and_then(|it| it.local_addr());
+        .and_then(|listener| listener.local_addr());
     let peer = format!("--peer={}", free.expect("a port is free"));
     let flags = |role: &str| {
         [
@@ -27,7 +27,7 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
         ]
     };
     let first = Sandbox::node(&data("first"), &flags("--init"));
-    let others = ["2", "3"].map(|it| Sandbox::node(&data(it), &join_flags(&first.url())));
+    let others = ["2", "3"].map(|name| Sandbox::node(&data(name), &join_flags(&first.url())));
     shows(&first, VOTERS, "1 2 3").await;
     // A change of the voters takes two log entries, and the view shows it from the first one on.
     for statement in ["CREATE USER ann", "DROP USER ann"] {
@@ -57,19 +57,19 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     );
 
     // The first cluster is silent while the second one is founded.
-    others.iter().for_each(|it| it.signal("-STOP"));
+    others.iter().for_each(|node| node.signal("-STOP"));
     let second = Sandbox::node(&data("second"), &flags("--init"));
-    others.iter().for_each(|it| it.signal("-CONT"));
+    others.iter().for_each(|node| node.signal("-CONT"));
     reports(
         &second.url(),
         &["PROBLEM cluster node 1 may have created a second cluster"],
     );
-    metric_becomes(&second, "pyql_ready", |it| it == 0).await;
+    metric_becomes(&second, "pyql_ready", |value| value == 0).await;
     assert!(has_logged("may have created a second cluster"));
 
     // The callers could be strangers, who must not take a cluster with data out of service.
     shows(&second, "CREATE DATABASE shop", "").await;
-    metric_becomes(&second, "pyql_ready", |it| it == 1).await;
+    metric_becomes(&second, "pyql_ready", |value| value == 1).await;
     assert_eq!(second.metric("pyql_second_cluster").await, Some(1));
     drop(second);
 

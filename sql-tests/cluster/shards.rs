@@ -71,7 +71,7 @@ async fn node_of_the_client_keeps_its_journal() {
         nodes.all[0].kill();
     });
     let second = client.query_one(&update, &[]).await;
-    let numbers = [first, second].map(|it| it.expect("the session goes on").get::<_, i32>(0));
+    let numbers = [first, second].map(|row| row.expect("the session goes on").get::<_, i32>(0));
     assert_eq!(numbers, [1, 2]);
 }
 
@@ -222,7 +222,7 @@ async fn database_without_a_majority_stops_alone() {
     let refused = nodes.all[0].client_as("admin", PASSWORD, "b").await.err();
     assert_eq!(
         refused
-            .and_then(|it| Some(it.code()?.code().to_owned()))
+            .and_then(|error| Some(error.code()?.code().to_owned()))
             .as_deref(),
         Some("57P03")
     );
@@ -457,7 +457,7 @@ async fn system_group_is_recovered_without_harm_to_databases() {
     // Nodes 3 and 4 are lost, and node 2 has missed a change.
     nodes.all[1].kill();
     nodes.admin("CREATE USER late").await;
-    nodes.all[2..].iter_mut().for_each(|it| it.kill());
+    nodes.all[2..].iter_mut().for_each(|node| node.kill());
     let told = nodes.recover(1, &format!("--data={}", nodes.data(2).display()));
     assert!(told.contains("node 1 has a later log"), "{told}");
     let roster = nodes.data(1).join("group.json");
@@ -500,7 +500,7 @@ async fn voters_spread_over_zones_and_outlast_the_loss_of_one() {
     shows(&nodes.all[5], members, "x y z").await;
     let mut writers = Writers::default();
     writers.add(nodes.client(6, "a").await);
-    nodes.all[3..5].iter_mut().for_each(|it| it.kill());
+    nodes.all[3..5].iter_mut().for_each(|node| node.kill());
     shows(&nodes.all[5], voters, "x x x z").await;
     shows(&nodes.all[5], members, "x x z").await;
     writers.end().await;
@@ -605,8 +605,9 @@ async fn sessions_follow_a_move_and_end_with_their_database() {
     let refused = values(&admin, "DROP DATABASE a (FORCE)").await;
     assert!(refused.contains("55006"), "{refused}");
     assert_eq!(values(&clients[1], "COMMIT PREPARED 'p'").await, "");
-    let sleeps = clients
-        .map(|it| tokio::spawn(async move { it.batch_execute("SELECT pg_sleep(60)").await }));
+    let sleeps = clients.map(|client| {
+        tokio::spawn(async move { client.batch_execute("SELECT pg_sleep(60)").await })
+    });
     shows(&nodes.all[0], states, "active active").await;
     nodes.admin("DROP DATABASE a (FORCE)").await;
     for sleep in sleeps {

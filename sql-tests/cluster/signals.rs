@@ -44,8 +44,12 @@ pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
     let waited = leader
         .batch_execute(&format!("SET lock_timeout = 20; {wait}"))
         .await;
-    let state = waited.as_ref().err().and_then(|it| it.code());
-    wrong.check("a time limit", state.map_or("", |it| it.code()), "55P03");
+    let state = waited.as_ref().err().and_then(|error| error.code());
+    wrong.check(
+        "a time limit",
+        state.map_or("", |state| state.code()),
+        "55P03",
+    );
     tasks.abort_all();
     values(&leader, &format!("SET lock_timeout = '10s'; {wait}")).await;
     let held = values(&leader, "SELECT pid = pg_backend_pid() FROM pg_locks").await;
@@ -73,9 +77,13 @@ pub(super) async fn listener(
     let (sender, heard) = unbounded_channel();
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
-        while let Some(Ok(message)) = std::future::poll_fn(|it| connection.poll_message(it)).await {
-            if let AsyncMessage::Notification(it) = message {
-                sender.send(it.payload().to_owned()).expect("the test runs");
+        while let Some(Ok(message)) =
+            std::future::poll_fn(|context| connection.poll_message(context)).await
+        {
+            if let AsyncMessage::Notification(notification) = message {
+                sender
+                    .send(notification.payload().to_owned())
+                    .expect("the test runs");
             }
         }
     });

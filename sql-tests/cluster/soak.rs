@@ -74,7 +74,7 @@ async fn client(node: &Sandbox, step: &mut u64, until: Instant) -> u64 {
         };
         let request = http().get(&rows).basic_auth("demo", Some("demo1234"));
         let answer = request.timeout(STEP_MAX).send().await;
-        has_read |= answer.is_ok_and(|it| it.status().is_success());
+        has_read |= answer.is_ok_and(|response| response.status().is_success());
         for _ in 0..SESSION_STEPS {
             *step += 1;
             let sql = statements(*step);
@@ -157,7 +157,7 @@ impl Levels {
             ("open files", 10, usage.open_files),
             ("threads", 8, usage.threads),
             ("log entries", 2000, entries.expect("it is a metric")),
-            ("disk in KiB", 4096, disk(|it| !is_write_ahead_log(it))),
+            ("disk in KiB", 4096, disk(|path| !is_write_ahead_log(path))),
             // A replica's write-ahead log grows to 32 MiB, and is then cut to 16.
             ("WAL in KiB", 16 << 10, disk(is_write_ahead_log)),
         ];
@@ -171,7 +171,9 @@ impl Levels {
         let mut grown = Vec::new();
         for (name, Series { slack, values }) in &self.0 {
             let thirds = values.chunks(values.len().div_ceil(3));
-            let peaks: Vec<u64> = thirds.filter_map(|it| it.iter().copied().max()).collect();
+            let peaks: Vec<u64> = thirds
+                .filter_map(|third| third.iter().copied().max())
+                .collect();
             println!("{name}: {peaks:?} of {values:?}");
             if let [.., middle, last] = peaks[..]
                 && last as f64 > middle as f64 * GROWTH_MAX + *slack as f64
@@ -199,7 +201,9 @@ async fn dropped_databases_leave_no_memory_counted() {
         levels.push(allocated_kib(&node).await);
     }
     // A data cluster is closed in the background, so the lowest values are compared.
-    let lowest = levels.chunks(10).filter_map(|it| it.iter().min().copied());
+    let lowest = levels
+        .chunks(10)
+        .filter_map(|chunk| chunk.iter().min().copied());
     let lowest: Vec<u64> = lowest.collect();
     println!("allocated KiB: {lowest:?}");
     assert!(lowest[0].abs_diff(lowest[lowest.len() - 1]) < NOISE_KIB);
@@ -209,13 +213,13 @@ async fn dropped_databases_leave_no_memory_counted() {
 #[ignore = "run by ./test all"]
 async fn resource_use_stays_flat_under_load_and_faults_nightly() {
     let minutes = std::env::var("PYQL_TEST_SOAK_MINUTES").ok();
-    let rounds = minutes.and_then(|it| it.parse().ok()).unwrap_or(60);
+    let rounds = minutes.and_then(|text| text.parse().ok()).unwrap_or(60);
     let directory = directory();
     let mut flags = flags(
         directory.path(),
         &["--backup-every=2m", "--archive-keep=5m"],
     );
-    flags.retain(|it| !it.starts_with("--archive-log-every"));
+    flags.retain(|flag| !flag.starts_with("--archive-log-every"));
     let mut group = Group::start_with(3, &flags).await;
     for number in 0..2 {
         assert!(group.nodes[number].terminate());

@@ -41,7 +41,7 @@ async fn doctor_names_the_weakest_database_and_its_advice_works() {
 
     let moves = "SELECT count(*) FROM pyql.jobs WHERE kind = 'move'";
     shows(&nodes.all[0], moves, "0").await;
-    nodes.all[1..3].iter_mut().for_each(|it| it.kill());
+    nodes.all[1..3].iter_mut().for_each(|node| node.kill());
     let led = "SELECT count(*) FROM pyql.members WHERE state = 'leader'";
     shows(&nodes.all[0], led, "2").await;
     for database in ["admin/a", "o'neil/a"] {

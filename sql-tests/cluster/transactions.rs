@@ -80,8 +80,11 @@ pub(crate) async fn are_run_by_their_node(group: &Group) -> Vec<String> {
         };
         repeat(&mut wrong, run).await;
     }
-    repeat(&mut wrong, async |it| drivers(it, node).await).await;
-    repeat(&mut wrong, async |it| listens(it, node, &leader).await).await;
+    repeat(&mut wrong, async |wrong| drivers(wrong, node).await).await;
+    repeat(&mut wrong, async |wrong| {
+        listens(wrong, node, &leader).await
+    })
+    .await;
     moves_with_its_time(&mut wrong, node, &client).await;
     keeps_its_snapshot(&mut wrong, node, &leader).await;
     sees_changes_at_once(&mut wrong, group, &client).await;
@@ -119,7 +122,7 @@ async fn counted(node: &Sandbox, client: &Client, requests: &str) -> String {
     for request in requests.split('|') {
         found.push(answer(client, request).await);
     }
-    found.retain(|it| !it.is_empty());
+    found.retain(|reads| !reads.is_empty());
     format!("{}: {}", answered(node).await - before, found.join(" "))
 }
 

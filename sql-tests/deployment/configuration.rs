@@ -16,7 +16,7 @@ fn run(directory: &Path, variables: &str, line: &str) -> Result<String, String> 
         .envs(
             variables
                 .split_whitespace()
-                .filter_map(|it| it.split_once('=')),
+                .filter_map(|variable| variable.split_once('=')),
         )
         .args(line.split_whitespace())
         .output()
@@ -151,7 +151,8 @@ fn import_does_not_create_a_mistyped_sqlite_file() {
 async fn join_explains_wrong_ports_and_tries_the_next_address() {
     let directory = directory();
     let path = directory.path();
-    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+    let free =
+        std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     let peer = free.unwrap().to_string();
     let password = format!("--admin-password={PASSWORD}");
     let first = Sandbox::node(

@@ -30,14 +30,14 @@ fn files(path: PathBuf) -> Vec<PathBuf> {
     }
     let entries = std::fs::read_dir(path).expect("it can be listed");
     let paths = entries.map(|entry| entry.expect("it can be read").path());
-    let sources = paths.filter(|it| !it.ends_with("target") && !it.ends_with("node_modules"));
+    let sources = paths.filter(|path| !path.ends_with("target") && !path.ends_with("node_modules"));
     sources.flat_map(files).collect()
 }
 
 /// The pages of the site.
 fn pages() -> Vec<PathBuf> {
     let docs = files(Path::new(ROOT).join("docs")).into_iter();
-    let docs = docs.filter(|it| it.extension().is_some_and(|it| it == "md"));
+    let docs = docs.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let outside = [
         "README.md",
         "ARCHITECTURE.md",
@@ -45,7 +45,7 @@ fn pages() -> Vec<PathBuf> {
         "CONTRIBUTING.md",
         "SECURITY.md",
     ]
-    .map(|it| Path::new(ROOT).join(it));
+    .map(|name| Path::new(ROOT).join(name));
     docs.chain(outside).collect()
 }
 
@@ -60,7 +60,7 @@ fn links(page: &Path) -> Vec<(PathBuf, String)> {
     let targets = text
         .split("](")
         .skip(1)
-        .filter_map(|it| it.split(')').next());
+        .filter_map(|link| link.split(')').next());
     let link = |target: &str| {
         let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
         let file = match file {
@@ -69,15 +69,18 @@ fn links(page: &Path) -> Vec<(PathBuf, String)> {
         };
         (file, anchor.to_owned())
     };
-    targets.filter(|it| !it.contains("://")).map(link).collect()
+    targets
+        .filter(|target| !target.contains("://"))
+        .map(link)
+        .collect()
 }
 
 fn has_anchor(page: &Path, anchor: &str) -> bool {
     let text = prose(page);
-    let mut headings = text.lines().filter(|it| it.starts_with('#'));
+    let mut headings = text.lines().filter(|line| line.starts_with('#'));
     headings.any(|heading| {
         let mut name = heading.trim_start_matches(['#', ' ']).to_lowercase();
-        name.retain(|it| it.is_alphanumeric() || " -_".contains(it));
+        name.retain(|character| character.is_alphanumeric() || " -_".contains(character));
         name.replace(' ', "-") == anchor
     })
 }
@@ -92,11 +95,11 @@ fn links_resolve_and_all_pages_are_listed() {
     let listed = links(&summary).into_iter().map(|(file, _)| file);
     let listed: Vec<_> = listed
         .chain([summary])
-        .flat_map(|it| it.canonicalize())
+        .flat_map(|path| path.canonicalize())
         .collect();
     let mut wrong = Vec::new();
     for page in pages() {
-        if !page.canonicalize().is_ok_and(|it| listed.contains(&it)) {
+        if !page.canonicalize().is_ok_and(|path| listed.contains(&path)) {
             wrong.push(format!("{} is not in SUMMARY.md", page.display()));
         }
         for (file, anchor) in links(&page) {
@@ -117,12 +120,16 @@ fn pages_named_in_code_and_scripts_exist() {
     let root = Path::new(ROOT);
     let sources = "src sql-tests k8s packaging benches test Cargo.toml docker-compose.yml";
     let mut wrong = Vec::new();
-    for file in sources.split(' ').flat_map(|it| files(root.join(it))) {
+    for file in sources
+        .split(' ')
+        .flat_map(|source| files(root.join(source)))
+    {
         // Binary files name no page.
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         for (at, _) in text.match_indices("docs/") {
-            let mut words =
-                text[at..].split(|it: char| !it.is_alphanumeric() && !"/-_.#".contains(it));
+            let mut words = text[at..].split(|character: char| {
+                !character.is_alphanumeric() && !"/-_.#".contains(character)
+            });
             let target = words.next().unwrap_or_default().trim_end_matches('.');
             let (name, anchor) = target.split_once('#').unwrap_or((target, ""));
             let page = root.join(name);
@@ -143,7 +150,7 @@ fn every_alert_links_to_its_runbook() {
         let name = rule.lines().next().unwrap_or_default();
         let link = format!("docs/guides/alerts.md#{}", name.to_lowercase());
         assert!(
-            rule.lines().any(|it| it.ends_with(&link)),
+            rule.lines().any(|line| line.ends_with(&link)),
             "{name} lacks {link}"
         );
     }
@@ -162,10 +169,10 @@ fn output(arguments: &[&str]) -> String {
 /// Returns the words and the help of a command and of all below it.
 fn commands(words: &[&str]) -> Vec<(String, String)> {
     let help = output(&[&words[1..], &["--help"]].concat());
-    let listed = help.lines().skip_while(|it| *it != "Commands:").skip(1);
-    let names = listed.map_while(|it| it.split_whitespace().next());
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names = listed.map_while(|line| line.split_whitespace().next());
     let mut all = vec![(words.join(" "), help.clone())];
-    for name in names.filter(|it| *it != "help") {
+    for name in names.filter(|name| *name != "help") {
         all.extend(commands(&[words, &[name]].concat()));
     }
     all

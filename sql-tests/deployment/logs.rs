@@ -18,9 +18,9 @@ fn sandbox(directory: &Path, variables: &str) -> Sandbox {
 fn logged(sandbox: &Sandbox, message: &str, text: &str) -> Json {
     let log = sandbox.log.text();
     assert!(!log.contains("secret"), "{log}");
-    let lines = log.lines().filter(|it| it.contains(text));
-    let lines = lines.map(|it| serde_json::from_str::<Json>(it).expect("each line is JSON"));
-    let mut found: Vec<Json> = lines.filter(|it| it["message"] == message).collect();
+    let lines = log.lines().filter(|line| line.contains(text));
+    let lines = lines.map(|line| serde_json::from_str::<Json>(line).expect("each line is JSON"));
+    let mut found: Vec<Json> = lines.filter(|line| line["message"] == message).collect();
     assert_eq!(found.len(), 1, "{message} with {text} in {log}");
     found.remove(0)
 }
@@ -30,7 +30,7 @@ fn psql(sandbox: &Sandbox, commands: &[&str]) -> String {
     let login = "host=127.0.0.1 user=demo password=demo1234 dbname=company";
     let ran = Command::new(require("psql"))
         .args(["-X", &format!("{login} port={}", sandbox.pg)])
-        .args(commands.iter().flat_map(|it| ["-c", *it]))
+        .args(commands.iter().flat_map(|command| ["-c", *command]))
         .output();
     String::from_utf8(ran.expect("psql starts").stderr).expect("it is text")
 }

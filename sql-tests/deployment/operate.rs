@@ -44,7 +44,7 @@ fn start(data: &Path, extra: &[&str]) -> (bool, String) {
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status();
-    assert!(copied.is_ok_and(|it| it.success()));
+    assert!(copied.is_ok_and(|status| status.success()));
 }
 
 /// A node does not start if its log is missing, empty or older than the

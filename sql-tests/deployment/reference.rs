@@ -108,7 +108,8 @@ async fn views(client: &Client) -> String {
     for (view, text) in descriptions(VIEWS, &columns) {
         let mut parts = text.split("\n- ");
         let summary = parts.next().unwrap_or_default().trim();
-        let mut described: BTreeMap<_, _> = parts.filter_map(|it| it.split_once(": ")).collect();
+        let mut described: BTreeMap<_, _> =
+            parts.filter_map(|part| part.split_once(": ")).collect();
         page += &format!("\n## {view}\n\n{summary}\n\n");
         page += "| Column | Type | Description |\n|---|---|---|\n";
         for row in columns.iter().filter(|row| row[0] == view) {

@@ -38,7 +38,7 @@ async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
     let started = Command::new(program())
         .args(["sandbox", "--nodes=3", "--data"])
         .arg(data.path())
-        .args(["pg", "http", "peer"].map(|it| format!("--{it}=127.0.0.1:0")))
+        .args(["pg", "http", "peer"].map(|port| format!("--{port}=127.0.0.1:0")))
         .stdout(log.writer())
         .stderr(log.writer())
         .spawn();
@@ -49,7 +49,7 @@ async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
     let printed = |start: &str| {
         greeting
             .lines()
-            .find(|it| it.trim().starts_with(start))
+            .find(|line| line.trim().starts_with(start))
             .expect(start)
     };
     let hosts = printed("psql").split_once('@').unwrap().1;
@@ -72,7 +72,7 @@ async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
 
     drop(supervisor);
     eventually("all nodes have exited", async || {
-        hosts.iter().all(|it| TcpStream::connect(it).is_err())
+        hosts.iter().all(|host| TcpStream::connect(host).is_err())
     })
     .await;
 }

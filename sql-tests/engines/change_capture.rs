@@ -112,7 +112,7 @@ fn receive(bed: &Testbed, arguments: &[&str]) -> String {
 fn change(line: &str) -> Option<String> {
     let words = line.strip_prefix("table public.")?.split(' ');
     let shown = words
-        .filter(|it| !it.starts_with("_pyql_"))
+        .filter(|word| !word.starts_with("_pyql_"))
         .enumerate()
         .map(|(at, word)| match word.split_once("]:") {
             Some((_, value)) => value,

@@ -81,7 +81,7 @@ async fn plain_call(port: u16, token: &str) -> u16 {
 
 /// A client that has the key of a token, but is no node.
 fn holder_of(token: Option<&str>) -> reqwest::Client {
-    let keys = token.map(|it| CallerKeys::new(it, None).expect("a key"));
+    let keys = token.map(|token| CallerKeys::new(token, None).expect("a key"));
     tls_client(REACH_MAX, ExpectedPeer::Anybody, keys).expect("a client")
 }
 

@@ -123,7 +123,10 @@ impl Load {
             wrong.push("no write was acknowledged".to_owned());
         }
         (
-            wrong.iter().map(|it| format!("{fault}: {it}")).collect(),
+            wrong
+                .iter()
+                .map(|message| format!("{fault}: {message}"))
+                .collect(),
             errors,
         )
     }
@@ -183,7 +186,7 @@ impl Written {
             Told::Unknown => false,
         };
         let wrong = self.marks.iter().filter(is_wrong);
-        let mut wrong: Vec<String> = wrong.map(|it| format!("mark {it:?}")).collect();
+        let mut wrong: Vec<String> = wrong.map(|mark| format!("mark {mark:?}")).collect();
         let select = format!("SELECT v FROM counters WHERE id = {}", self.counter);
         let row = client.query_one(&select, &[]).await.expect("it runs");
         let counted: i64 = row.get(0);

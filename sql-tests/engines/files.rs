@@ -128,7 +128,7 @@ pub(super) fn address(agent: &Agent) -> String {
     let said = agent.log.text();
     let address = said
         .split_once("http://")
-        .and_then(|(_, it)| it.split_once('/'));
+        .and_then(|(_, rest)| rest.split_once('/'));
     address.expect("it prints its address").0.to_owned()
 }
 
@@ -145,9 +145,9 @@ async fn refused(testbed: &Testbed) -> Vec<String> {
     testbed.create_file("foreigners", FOREIGN);
     let refused = testbed.join_file("foreigners", &["--action", "init"]).await;
     let report = refused.err().unwrap_or_default();
-    let missing = REPORTED.iter().filter(|it| !report.contains(**it));
+    let missing = REPORTED.iter().filter(|text| !report.contains(**text));
     let mut wrong: Vec<String> = missing
-        .map(|it| format!("no word of {it}: {report}"))
+        .map(|text| format!("no word of {text}: {report}"))
         .collect();
     let file = testbed.file("foreigners");
     let tables = "SELECT group_concat(name) FROM sqlite_schema WHERE type = 'table'";

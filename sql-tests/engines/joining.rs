@@ -178,9 +178,9 @@ async fn refused(testbed: &Testbed) -> Vec<String> {
     let database = testbed.create("foreigners", FOREIGN).await;
     let refused = testbed.join("foreigners", &["--action", "init"]).await;
     let report = refused.err().unwrap_or_default();
-    let missing = REPORTED.iter().filter(|it| !report.contains(**it));
+    let missing = REPORTED.iter().filter(|text| !report.contains(**text));
     let mut wrong: Vec<String> = missing
-        .map(|it| format!("no word of {it}: {report}"))
+        .map(|text| format!("no word of {text}: {report}"))
         .collect();
     let expected = [
         ("INSERT INTO people VALUES (2, 'bad')", ""),

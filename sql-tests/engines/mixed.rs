@@ -176,7 +176,7 @@ impl Compared {
     async fn is_repeatable(&mut self, sql: &str) -> Result<bool, Failure> {
         let words = sql.split(|c: char| !c.is_alphanumeric() && c != '_');
         let words: Vec<String> = words
-            .filter(|it| !it.is_empty())
+            .filter(|word| !word.is_empty())
             .map(str::to_lowercase)
             .collect();
         let first = words.first().map(String::as_str).unwrap_or_default();

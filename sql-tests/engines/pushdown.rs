@@ -281,7 +281,7 @@ pub(crate) async fn queries_are_bounded() {
         assert_eq!(answer(&direct, WAITING).await, RUNNING_MAX.to_string());
         run(&direct, "COMMIT").await;
     };
-    let answers = join_all(clients.iter().map(|it| answer(it, COUNT)));
+    let answers = join_all(clients.iter().map(|client| answer(client, COUNT)));
     assert_eq!(
         tokio::join!(answers, meanwhile).0,
         ["3000"; 2 * CONNECTED_MAX]

@@ -29,7 +29,7 @@ pub(crate) async fn reads_spread() -> Vec<String> {
         .await
         .expect("it joins");
     let join = async |name| testbed.join_new(Engine::Postgres, name, "shop", &[]).await;
-    let agents = [join("third").await, join("fourth").await].map(|it| it.expect("it joins"));
+    let agents = [join("third").await, join("fourth").await].map(|agent| agent.expect("it joins"));
     let mut wrong = Vec::from_iter(testbed.is_in_sync("shop").await.err());
     let client = testbed.client("shop").await;
     let ids = answer(&client, "SELECT id FROM pyql.replicas ORDER BY id").await;
@@ -43,7 +43,7 @@ pub(crate) async fn reads_spread() -> Vec<String> {
     check(&client, &[(HAVE_ANSWERED, "t f f f")], &mut wrong).await;
     let clients = join_all((0..cpus + 4).map(|_| testbed.client("shop"))).await;
     eventually("both mirrors help the busy node", async || {
-        for found in join_all(clients.iter().map(|it| answer(it, long))).await {
+        for found in join_all(clients.iter().map(|client| answer(client, long))).await {
             assert_eq!(found, LONG_ANSWER);
         }
         answer(&client, HAVE_ANSWERED).await.ends_with("t t")
@@ -72,7 +72,7 @@ pub(crate) async fn reads_spread() -> Vec<String> {
         "weight 1000",
         "Answered by",
     ];
-    if !expected.iter().all(|it| explained.contains(it)) {
+    if !expected.iter().all(|text| explained.contains(text)) {
         wrong.push(explained);
     }
     let series = format!(

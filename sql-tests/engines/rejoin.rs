@@ -60,7 +60,7 @@ async fn replaces(testbed: &Testbed) -> Result<Vec<String>, String> {
         .err();
     if !report
         .as_ref()
-        .is_some_and(|it| it.contains("table own cannot be imported"))
+        .is_some_and(|report| report.contains("table own cannot be imported"))
     {
         wrong.push(format!(
             "a table for a data cluster that has others: {report:?}"

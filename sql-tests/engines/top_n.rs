@@ -242,7 +242,7 @@ impl Twins {
         let mut choose = |all: &[&'static str]| *all.choose(random).expect("there are some");
         let keys = columns
             .iter()
-            .map(|it| format!("{it} {}", choose(&DIRECTIONS)));
+            .map(|column| format!("{column} {}", choose(&DIRECTIONS)));
         let order = keys.collect::<Vec<_>>().join(", ");
         let (filter, change) = (choose(&FILTERS), choose(&CHANGES));
         let end = choose(&["COMMIT", "ROLLBACK"]);

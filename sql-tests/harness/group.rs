@@ -74,9 +74,9 @@ impl Group {
         eventually("all replicas are in sync", async || {
             for node in &self.nodes {
                 let login = node.client_as("demo", "demo1234", "company").await;
-                let client = login.map_err(|it| format!("{it:?}"))?;
+                let client = login.map_err(|error| format!("{error:?}"))?;
                 let rows = client.query(states, &[]).await;
-                let count = rows.map_err(|it| format!("{it:?}"))?.len();
+                let count = rows.map_err(|error| format!("{error:?}"))?.len();
                 if count != self.replicas {
                     return Err(format!("{count} of {}", self.replicas));
                 }

@@ -49,9 +49,9 @@ impl Proxied {
         flags: &[&str],
     ) -> Result<Proxied, String> {
         let mut databases = vec![format!("--db={database}")];
-        databases.extend(mirrors.iter().map(|it| format!("--mirror={it}")));
+        databases.extend(mirrors.iter().map(|mirror| format!("--mirror={mirror}")));
         let directory = crate::directory();
-        let mut flags = Vec::from_iter(flags.iter().map(|it| it.to_string()));
+        let mut flags = Vec::from_iter(flags.iter().map(|flag| flag.to_string()));
         flags.push(format!("--data={}/data", directory.path().display()));
         let (child, log) = spawn(program, &databases, &flags);
         let mut proxy = Proxied {
@@ -195,7 +195,7 @@ fn spawn(program: &str, databases: &[String], flags: &[String]) -> (Child, Serve
     let log = ServerLog::create();
     let child = Command::new(program)
         .args(["proxy", "--yes", "--admin-password", PASSWORD])
-        .envs(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"].map(|it| (it, "127.0.0.1:0")))
+        .envs(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"].map(|variable| (variable, "127.0.0.1:0")))
         .args(databases)
         .args(flags)
         .stdin(Stdio::null())

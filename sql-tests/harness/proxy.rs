@@ -114,7 +114,7 @@ impl Proxy {
                 });
             }
             if is_request {
-                has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
+                has_rows |= up[..length].windows(5).any(|window| window == b"Batch");
                 tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
                 // An agent that is paired with the nodes would refuse the proxy.
                 hide_header(&mut up[..length], "pyql-pairing-key");
@@ -130,7 +130,7 @@ impl Proxy {
             }
             let lose = || {
                 self.losses
-                    .fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))
+                    .fetch_update(SeqCst, SeqCst, |losses| losses.checked_sub(1))
             };
             if std::mem::take(&mut has_rows) && lose().is_ok() {
                 return Ok(());

@@ -17,7 +17,7 @@ pub(crate) fn file(data: &Path, replica: usize) -> PathBuf {
     let entries = std::fs::read_dir(data.join("replicas")).expect("replicas have a directory");
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
     let mut paths: Vec<PathBuf> = paths
-        .filter(|path| path.extension().is_some_and(|it| it == "db"))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "db"))
         .collect();
     paths.sort_unstable();
     paths.swap_remove(replica)
@@ -57,14 +57,14 @@ pub(crate) fn change_pages(
             if new == old {
                 continue;
             }
-            let modified = file.metadata().and_then(|it| it.modified());
+            let modified = file.metadata().and_then(|metadata| metadata.modified());
             // The node may have written the page meanwhile, which must not be undone.
             for at in (0..PAGE_BYTES).filter(|at| new[*at] != old[*at]) {
                 file.write_all_at(&new[at..=at], (start + at) as u64)
                     .expect("it can be written");
             }
             modified
-                .and_then(|it| file.set_modified(it))
+                .and_then(|time| file.set_modified(time))
                 .expect("a time can be set");
             changed += 1;
         }
@@ -106,7 +106,7 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
     let names = select.column_names().enumerate();
     let names =
         names.filter(|(_, name)| !name.starts_with("_pyql_dropped_") && *name != "_pyql_rowid");
-    let positions = Vec::from_iter(names.map(|it| it.0));
+    let positions = Vec::from_iter(names.map(|column| column.0));
     let line = |row: &rusqlite::Row<'_>| {
         let values = positions
             .iter()
@@ -170,7 +170,7 @@ pub(crate) async fn heals(client: &Client, limit: Duration) -> bool {
     });
     reached
         .await
-        .inspect_err(|it| eprintln!("replicas are {it}"))
+        .inspect_err(|error| eprintln!("replicas are {error}"))
         .is_ok()
 }
 

@@ -49,7 +49,7 @@ pub(crate) fn find(directory: impl AsRef<Path>, extension: &str) -> BTreeSet<Pat
         let path = entry.expect("an entry can be read").path();
         if path.is_dir() {
             found.extend(find(path, extension));
-        } else if path.extension().is_some_and(|it| it == extension) {
+        } else if path.extension().is_some_and(|found| found == extension) {
             found.insert(path);
         }
     }

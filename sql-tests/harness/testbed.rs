@@ -188,8 +188,8 @@ impl Testbed {
         let began = Instant::now();
         loop {
             let login = self.node.client_as("admin", PASSWORD, cluster).await;
-            let state = login.as_ref().err().and_then(|it| it.code());
-            if state.is_none_or(|it| it.code() != "57P03") || began.elapsed() > REACH_MAX {
+            let state = login.as_ref().err().and_then(|error| error.code());
+            if state.is_none_or(|state| state.code() != "57P03") || began.elapsed() > REACH_MAX {
                 return login.expect("the admin can log in");
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -284,7 +284,10 @@ impl Testbed {
         for table in tables {
             let all = format!("SELECT * FROM public.{table}");
             let all = client.prepare(&all).await.expect("the table exists");
-            let columns = all.columns().iter().map(|it| format!("\"{}\"", it.name()));
+            let columns = all
+                .columns()
+                .iter()
+                .map(|column| format!("\"{}\"", column.name()));
             let columns = columns.collect::<Vec<_>>().join(", ");
             let select = format!("SELECT {columns} FROM {table} ORDER BY {columns}");
             let agreed = rows(&client, &select).await;

@@ -65,7 +65,7 @@ pub(crate) async fn columns(kind: Kind) -> Vec<String> {
             failures.push(format!("keeping the rows is not {keeps_rows}: {script}"));
         }
         let verified = failure(&moved.client().await, "CALL pyql.verify()").await;
-        failures.extend(verified.err().map(|it| format!("{it}: {script}")));
+        failures.extend(verified.err().map(|error| format!("{error}: {script}")));
     }
     let found =
         "SELECT obj_description('t'::regclass, 'pg_class'), sum(a), sum(b), count(c) FROM t";

@@ -121,13 +121,17 @@ pub(crate) async fn bank(kind: Kind, nodes: usize, seed: u64, rounds: usize) -> 
     let mut source = moved.direct().await;
     assert_eq!(source.run(BOOKS).await, "400 0 0 0", "seed {seed}");
     let tokens = source.run("SELECT token FROM transfers").await;
-    let tokens = BTreeSet::from_iter(tokens.split(' ').filter_map(|it| it.parse::<u32>().ok()));
+    let tokens = BTreeSet::from_iter(
+        tokens
+            .split(' ')
+            .filter_map(|token| token.parse::<u32>().ok()),
+    );
     let bank = bank.lock();
     bank.acknowledged
         .iter()
         .flatten()
-        .filter(|it| !tokens.contains(it))
-        .map(|it| format!("seed {seed}: transfer {it} is lost"))
+        .filter(|token| !tokens.contains(token))
+        .map(|token| format!("seed {seed}: transfer {token} is lost"))
         .collect()
 }
 
@@ -164,7 +168,7 @@ pub(super) async fn leader(nodes: &[&mut Sandbox]) -> usize {
             if node
                 .metric("pyql_clusters_led")
                 .await
-                .is_some_and(|it| it > 0)
+                .is_some_and(|count| count > 0)
             {
                 return Ok(number);
             }

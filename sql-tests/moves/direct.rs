@@ -12,18 +12,20 @@ pub(super) enum Direct {
 impl Direct {
     pub(super) async fn open(url: &str) -> Result<Direct, String> {
         if let Some(path) = url.strip_prefix("sqlite:") {
-            let connection = rusqlite::Connection::open(path).map_err(|it| it.to_string())?;
+            let connection = rusqlite::Connection::open(path).map_err(|error| error.to_string())?;
             connection
                 .execute_batch("PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF")
-                .map_err(|it| it.to_string())?;
+                .map_err(|error| error.to_string())?;
             Ok(Direct::File(connection.into()))
         } else if url.starts_with("mysql:") {
             let connected = mysql_async::Conn::from_url(format!("{url}?prefer_socket=false")).await;
-            connected.map(Direct::Mysql).map_err(|it| it.to_string())
+            connected
+                .map(Direct::Mysql)
+                .map_err(|error| error.to_string())
         } else {
             let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls)
                 .await
-                .map_err(|it| it.to_string())?;
+                .map_err(|error| error.to_string())?;
             tokio::spawn(connection);
             Ok(Direct::Postgres(client))
         }
@@ -35,16 +37,16 @@ impl Direct {
             Direct::Postgres(client) => client
                 .simple_query(sql)
                 .await
-                .map(|it| crate::harness::query::values(it).concat())
-                .map_err(|it| format!("{it:?}")),
-            Direct::Mysql(connection) => {
-                of_mysql(connection, sql).await.map_err(|it| it.to_string())
-            }
+                .map(|messages| crate::harness::query::values(messages).concat())
+                .map_err(|error| format!("{error:?}")),
+            Direct::Mysql(connection) => of_mysql(connection, sql)
+                .await
+                .map_err(|error| error.to_string()),
             Direct::File(connection) => {
-                of_file(&connection.lock(), sql).map_err(|it| it.to_string())
+                of_file(&connection.lock(), sql).map_err(|error| error.to_string())
             }
         };
-        values.map(|it| it.join(" "))
+        values.map(|values| values.join(" "))
     }
 
     /// Runs statements that must succeed.
@@ -63,7 +65,7 @@ async fn of_mysql(
     let mut values = Vec::new();
     while !results.is_empty() {
         for row in results.collect::<mysql_async::Row>().await? {
-            values.extend(row.unwrap().into_iter().map(|it| match it {
+            values.extend(row.unwrap().into_iter().map(|value| match value {
                 mysql_async::Value::Bytes(text) => String::from_utf8_lossy(&text).into_owned(),
                 _ => "NULL".to_owned(),
             }));
@@ -84,9 +86,11 @@ fn of_file(connection: &rusqlite::Connection, sql: &str) -> rusqlite::Result<Vec
     while let Some(row) = rows.next()? {
         values.extend((0..width).map(|at| match row.get_ref_unwrap(at) {
             ValueRef::Null => "NULL".to_owned(),
-            ValueRef::Integer(it) => it.to_string(),
-            ValueRef::Real(it) => it.to_string(),
-            ValueRef::Text(it) | ValueRef::Blob(it) => String::from_utf8_lossy(it).into_owned(),
+            ValueRef::Integer(integer) => integer.to_string(),
+            ValueRef::Real(real) => real.to_string(),
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
+                String::from_utf8_lossy(bytes).into_owned()
+            }
         }));
     }
     Ok(values)

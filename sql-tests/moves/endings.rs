@@ -156,7 +156,7 @@ async fn only_the_new_database_remains(moved: &mut Move) {
     assert!(
         moved
             .step(&["hand-over", &endpoint])
-            .is_ok_and(|it| it.contains("handed over"))
+            .is_ok_and(|output| output.contains("handed over"))
     );
     refused(failure(&client, "DELETE FROM items").await, "25006");
     let target = moved.bed.database("target").await;
@@ -191,7 +191,7 @@ async fn losses_of_a_hand_over_are_named(moved: &mut Move) {
     let said = moved.step(&["hand-over", &endpoint, "--set-aside"]);
     assert!(
         said.as_ref()
-            .is_ok_and(|it| it.contains("view one is left out")),
+            .is_ok_and(|output| output.contains("view one is left out")),
         "{said:?}"
     );
     let mut file = moved.direct().await;

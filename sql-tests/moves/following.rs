@@ -278,7 +278,12 @@ pub(crate) async fn names_and_values() -> Vec<String> {
     let all = "SELECT character_set_name FROM information_schema.character_sets WHERE character_set_name NOT IN ('binary', 'gb18030')";
     let charsets = source.run(all).await;
     let each = |pattern: &str| {
-        Vec::from_iter(charsets.split(' ').map(|it| pattern.replace('%', it))).join(", ")
+        Vec::from_iter(
+            charsets
+                .split(' ')
+                .map(|charset| pattern.replace('%', charset)),
+        )
+        .join(", ")
     };
     let columns = each("in_% text CHARSET % COLLATE %_bin");
     source

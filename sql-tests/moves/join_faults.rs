@@ -154,7 +154,7 @@ async fn reach(client: &Client, step: usize) -> &'static str {
         if let Some(seen) = STEPS
             .into_iter()
             .skip(step)
-            .find(|it| activity.contains(it))
+            .find(|name| activity.contains(name))
         {
             return seen;
         }

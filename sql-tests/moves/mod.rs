@@ -92,7 +92,12 @@ impl Move {
                     "--binlog-format=ROW",
                     "--log-bin-trust-function-creators=1",
                 ];
-                let options = Vec::from_iter(options.iter().chain(more).map(|it| (*it).to_owned()));
+                let options = Vec::from_iter(
+                    options
+                        .iter()
+                        .chain(more)
+                        .map(|option| (*option).to_owned()),
+                );
                 let server = bed.mysql.get_or_init(|| Mysql::with(&options));
                 server.run("mysql", "CREATE USER app@'127.0.0.1'; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO app@'127.0.0.1'");
             }
@@ -211,12 +216,12 @@ impl Move {
         // MySQL 8 keeps the semicolon after a trigger of a script as a part of its text.
         let lines = dumped
             .lines()
-            .filter(|it| !it.starts_with('\\'))
-            .map(|it| it.trim_end_matches([';', ' ']));
+            .filter(|line| !line.starts_with('\\'))
+            .map(|line| line.trim_end_matches([';', ' ']));
         let words = lines.map(|line| {
             Vec::from_iter(
                 line.split(' ')
-                    .filter(|it| !it.starts_with("AUTO_INCREMENT=")),
+                    .filter(|word| !word.starts_with("AUTO_INCREMENT=")),
             )
             .join(" ")
         });
@@ -254,7 +259,7 @@ fn output(command: &mut Command) -> Result<String, String> {
 #[track_caller]
 fn refused(result: Result<String, String>, text: &str) {
     assert!(
-        result.as_ref().is_err_and(|it| it.contains(text)),
+        result.as_ref().is_err_and(|error| error.contains(text)),
         "not refused with {text}: {result:?}"
     );
 }
@@ -262,8 +267,8 @@ fn refused(result: Result<String, String>, text: &str) {
 /// The code and the message of a statement's error.
 async fn failure(client: &Client, sql: &str) -> Result<String, String> {
     let described = |error: tokio_postgres::Error| {
-        error.as_db_error().map_or(error.to_string(), |it| {
-            format!("{} {}", it.code().code(), it.message())
+        error.as_db_error().map_or(error.to_string(), |error| {
+            format!("{} {}", error.code().code(), error.message())
         })
     };
     client

@@ -362,7 +362,7 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
 
 /// A table with more keys than InnoDB allows.
 fn wide_table() -> String {
-    let columns = String::from_iter((0..70).map(|it| format!(", c{it} int UNIQUE")));
+    let columns = String::from_iter((0..70).map(|number| format!(", c{number} int UNIQUE")));
     format!("CREATE TABLE wide (id int PRIMARY KEY{columns})")
 }
 

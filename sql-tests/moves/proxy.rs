@@ -330,7 +330,7 @@ async fn growth() {
         "--peer=127.0.0.1:0",
     ]
     .map(str::to_owned);
-    let nodes = ["2", "3"].map(|it| Sandbox::node(&directory.path().join(it), &flags));
+    let nodes = ["2", "3"].map(|name| Sandbox::node(&directory.path().join(name), &flags));
     let admin = proxy.admin().await;
     becomes(
         &admin,
@@ -399,7 +399,7 @@ async fn large_database() {
             let size = said
                 .split_whitespace()
                 .next()
-                .and_then(|it| it.parse::<u64>().ok());
+                .and_then(|word| word.parse::<u64>().ok());
             peak = size.expect("du prints a size").max(peak);
             if let Some(usage) = process_usage(process.load(Ordering::Relaxed)) {
                 memory = u64::max(memory, usage.resident_bytes >> 20);

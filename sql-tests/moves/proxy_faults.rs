@@ -91,9 +91,9 @@ async fn failures(proxy: &Proxied) -> u64 {
     let text = page.text().await.expect("it is text");
     let lines = text
         .lines()
-        .filter(|it| it.starts_with("pyql_replica_failures_total"));
+        .filter(|line| line.starts_with("pyql_replica_failures_total"));
     lines
-        .filter_map(|it| it.rsplit_once(' ')?.1.parse::<u64>().ok())
+        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
         .sum()
 }
 
@@ -105,7 +105,7 @@ async fn each_network_fails(kind: Kind, faults: &[Link]) {
         Proxy::to(port(&urls[0])).await,
         Proxy::to(port(&urls[1])).await,
     ];
-    let [source, mirror] = [0, 1].map(|it| with_port(&urls[it], links[it].port));
+    let [source, mirror] = [0, 1].map(|server| with_port(&urls[server], links[server].port));
     let proxy = Proxied::start(&source, &[&mirror]).await;
     let client = proxy.client().await;
     let (mut rows, is_over) = (1, Cell::new(false));
@@ -321,7 +321,7 @@ async fn killed_during_a_refusal() {
 /// Adds two nodes, and a database `copy` whose leader is a follower of `shop`.
 async fn lead_copy_on_a_follower(proxy: &Proxied, directory: &std::path::Path) -> [Sandbox; 2] {
     let flags = join_flags(&format!("127.0.0.1:{}", proxy.http));
-    let nodes = ["2", "3"].map(|it| Sandbox::node(&directory.join(it), &flags));
+    let nodes = ["2", "3"].map(|name| Sandbox::node(&directory.join(name), &flags));
     let admin = proxy.admin().await;
     run(&admin, "CREATE DATABASE copy OWNER app").await;
     let voters = "SELECT count(*) FROM pyql.members

@@ -45,7 +45,7 @@ async fn clients_of_mysql() {
     directly(&urls[0], TABLES).await;
     let own = port(&urls[0]);
     let (relay, requests) = recording(own).await;
-    let [source, mirror] = urls.each_ref().map(|it| with_port(it, relay));
+    let [source, mirror] = urls.each_ref().map(|url| with_port(url, relay));
     let proxy = Proxied::start(&source, &[&mirror]).await;
     expect_one_trip(&proxy.client().await, &requests).await;
     index_builds(&proxy, &format!("mysql://root@127.0.0.1:{own}/shop")).await;

@@ -151,7 +151,7 @@ async fn indexes_are_used(moved: &Move, source: &Client) -> Vec<String> {
         let sent = lines.last().expect("the query is shown");
         let explain = format!("DEALLOCATE ALL; PREPARE q AS {sent}; EXPLAIN EXECUTE q {values}");
         let plan = direct.answer(&explain).await;
-        if !plan.as_ref().is_ok_and(|it| it.contains(expected)) {
+        if !plan.as_ref().is_ok_and(|plan| plan.contains(expected)) {
             wrong.push(format!("{from}: {lines:?} has the plan {plan:?}"));
         }
     }

@@ -64,7 +64,7 @@ async fn damage_is_noticed(damage: &str) {
         run(direct, damage).await
     })
     .await;
-    let is_error = |it: &String| it == "57P03" || it == "55000";
+    let is_error = |state: &String| state == "57P03" || state == "55000";
     assert!(found.iter().all(is_error), "{found:?}");
 }
 

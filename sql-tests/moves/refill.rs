@@ -62,8 +62,8 @@ async fn refill(kind: Kind) {
     let client = moved.client().await;
     let memory = moved.bed.directory.path().join("shop/replica/source");
     eventually("the agent has stored the definitions", async || {
-        std::fs::read(&memory).is_ok_and(|it| {
-            kind == Kind::Postgres || String::from_utf8_lossy(&it).contains("of_item")
+        std::fs::read(&memory).is_ok_and(|content| {
+            kind == Kind::Postgres || String::from_utf8_lossy(&content).contains("of_item")
         })
     })
     .await;

@@ -170,7 +170,7 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
     }
     assert!(
         shop.step(&["cutover", "--set-aside"])
-            .is_ok_and(|it| it.contains("shop is serving"))
+            .is_ok_and(|output| output.contains("shop is serving"))
     );
     run(&shop.client().await, &order("Last")).await;
     shop.remove().await;

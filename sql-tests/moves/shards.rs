@@ -60,7 +60,8 @@ impl Move {
     fn leave(&self, cluster: &str) {
         let said = self.command("move", &["--cluster", cluster, "remove"]);
         assert!(
-            said.as_ref().is_ok_and(|it| !it.contains("--release")),
+            said.as_ref()
+                .is_ok_and(|output| !output.contains("--release")),
             "{said:?}"
         );
     }
@@ -261,7 +262,7 @@ pub(crate) async fn one_agent() {
     let rows =
         output(Command::new("curl").args(["-sS", "--noproxy", "*", "--user", "ann:secret", &rows]));
     assert!(
-        rows.as_ref().is_ok_and(|it| it.contains("4711")),
+        rows.as_ref().is_ok_and(|rows| rows.contains("4711")),
         "{rows:?}"
     );
 }
@@ -311,7 +312,7 @@ async fn seed_with_two_databases() {
     assert_eq!(answer(&orders, both).await, "1 7");
     eventually("the agent has stored the definitions", async || {
         let stored = std::fs::read(directory.join("seed/replica-1/source"));
-        stored.is_ok_and(|it| String::from_utf8_lossy(&it).contains("orders"))
+        stored.is_ok_and(|content| String::from_utf8_lossy(&content).contains("orders"))
     })
     .await;
 
@@ -359,7 +360,11 @@ async fn reach(client: &Client, step: usize) -> String {
     let began = Instant::now();
     loop {
         let seen = answer(client, "SELECT phase, activity FROM pyql.source").await;
-        if STEPS[step..].concat().iter().any(|it| seen.contains(it)) {
+        if STEPS[step..]
+            .concat()
+            .iter()
+            .any(|name| seen.contains(name))
+        {
             return seen;
         }
         assert!(began.elapsed() < REACH_MAX, "the join stays at {seen}");
@@ -434,7 +439,7 @@ async fn join_survives(kind: Kind, victim: Victim, step: usize) {
     let possible = writer
         .await
         .expect("no write fails")
-        .map(|it| it.to_string());
+        .map(|count| count.to_string());
     let count = answer(&orders, "SELECT count(*) FROM orders WHERE id > 0").await;
     assert!(possible.contains(&count), "{count}, not {possible:?}");
     assert_eq!(

@@ -397,7 +397,7 @@ async fn unmarked_edits(client: &Client, mut direct: Direct, kind: Kind) {
             direct
                 .answer("SELECT sum(n) FROM m")
                 .await
-                .is_ok_and(|it| it == "6")
+                .is_ok_and(|sum| sum == "6")
         })
         .await;
         becomes(client, UNSYNCED, "").await;

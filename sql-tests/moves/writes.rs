@@ -98,8 +98,8 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             requests.lock().clear();
             run(client, &sql.replace('#', &id.to_string())).await;
             let all = requests.lock();
-            let writers = all.values().filter(|it| has(it, "marked"));
-            let found = Vec::from_iter(writers.map(|it| (it.len(), syncs(it), has(it, "accounts"))));
+            let writers = all.values().filter(|trips| has(trips, "marked"));
+            let found = Vec::from_iter(writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))));
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
         .await;
@@ -151,7 +151,7 @@ async fn databases(server: &Postgres, script: &str) -> [Direct; 2] {
 }
 
 async fn proxy(port: u16) -> Proxied {
-    let [main, copy] = ["main", "copy"].map(|it| Engine::Postgres.url(port, it));
+    let [main, copy] = ["main", "copy"].map(|database| Engine::Postgres.url(port, database));
     Proxied::start(&main, &[&copy]).await
 }
 

@@ -38,7 +38,9 @@ impl Demo {
         let done = self.owner.send(method, &path, body, 200).await;
         assert_eq!(done["consistency"], true);
         let endpoints = done["message"].as_object().expect("a map");
-        assert!(!endpoints.is_empty() && endpoints.values().all(|it| it["status"] == 200));
+        assert!(
+            !endpoints.is_empty() && endpoints.values().all(|endpoint| endpoint["status"] == 200)
+        );
         let select = format!("SELECT name FROM employees WHERE id = {id}");
         assert_eq!(answer(&self.node.client().await, &select).await, name);
     }
@@ -336,7 +338,7 @@ async fn get_endpoints() {
     let all = demo.admin.get(&path).await;
     assert_eq!(all["clusterName"], "company");
     let in_sync = all["in_sync"].as_object().expect("a map");
-    assert!(!in_sync.is_empty() && in_sync.values().all(|it| it["token"].is_null()));
+    assert!(!in_sync.is_empty() && in_sync.values().all(|endpoint| endpoint["token"].is_null()));
     demo.owner.refused("GET", &path, 403).await;
 }
 
@@ -346,7 +348,9 @@ async fn get_one_endpoint() {
     for (cluster, table) in [("company", "employees"), ("pyql", "state")] {
         let table = demo.admin.table_by_id(cluster, table).await;
         let all = demo.admin.get(&format!("{table}/endpoints")).await;
-        let first = all["in_sync"].as_object().and_then(|it| it.iter().next());
+        let first = all["in_sync"]
+            .as_object()
+            .and_then(|endpoints| endpoints.iter().next());
         let (uuid, expected) = first.expect("an endpoint is in sync");
         let path = format!("{table}/{uuid}");
         assert_eq!(demo.admin.get(&path).await, *expected);

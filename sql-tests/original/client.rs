@@ -111,6 +111,6 @@ impl Api {
     pub(super) async fn urls(&self, table: &str) -> Vec<String> {
         let paths = self.get(&format!("{table}/path")).await;
         let urls = paths["in_sync"].as_object().expect("a map").values();
-        urls.map(|it| text(it).to_owned()).collect()
+        urls.map(|url| text(url).to_owned()).collect()
     }
 }

@@ -62,7 +62,7 @@ async fn standalone_endpoint_joins_by_request() {
     let address = said
         .split("http://")
         .nth(1)
-        .and_then(|it| it.split('/').next());
+        .and_then(|rest| rest.split('/').next());
     let address = address.expect("it prints its URL");
     let endpoint = Api::login(&format!("http://{address}"), "local", "abcd1234");
     assert!(
@@ -96,7 +96,7 @@ async fn standalone_endpoint_joins_by_request() {
     let urls = admin.urls(&table).await;
     let external = urls
         .iter()
-        .find(|it| it.contains(text(uuid)))
+        .find(|url| url.contains(text(uuid)))
         .expect("it is listed");
     owner.post(external, json!({"id": 1, "name": "Ann"})).await;
     for url in &urls {

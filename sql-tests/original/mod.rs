@@ -55,7 +55,7 @@ fn every_row_of_the_page_has_its_test() {
     let listed = String::from_utf8_lossy(&listed.stdout);
     let rows = Vec::from_iter(
         page.lines()
-            .filter(|it| it.starts_with("| ") && !it.ends_with("| Test |")),
+            .filter(|line| line.starts_with("| ") && !line.ends_with("| Test |")),
     );
     assert!(!rows.is_empty());
     for row in rows {

@@ -249,7 +249,7 @@ impl Agent {
         read.expect("the agent prints its address");
         let address = line
             .split_once("http://")
-            .and_then(|(_, it)| it.split_once('/'));
+            .and_then(|(_, rest)| rest.split_once('/'));
         let (address, _) = address.unwrap_or_else(|| panic!("no address: {line}"));
         let client = crate::harness::sandbox::http_builder()
             .timeout(ANSWER_LIMIT)

@@ -107,7 +107,12 @@ async fn cors_allows_only_configured_origins() {
             .header("origin", origin)
             .header("access-control-request-method", "POST");
         let answer = request.send().await.expect("it answers");
-        let header = |name| answer.headers().get(name).and_then(|it| it.to_str().ok());
+        let header = |name| {
+            answer
+                .headers()
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+        };
         assert_eq!(header("access-control-allow-credentials"), None);
         json!([
             answer.status().as_u16(),
@@ -147,7 +152,7 @@ async fn every_described_operation_has_a_route() {
             .as_object()
             .into_iter()
             .flatten()
-            .filter(|it| !["parameters", "description"].contains(&it.0.as_str()))
+            .filter(|field| !["parameters", "description"].contains(&field.0.as_str()))
         {
             let request =
                 http().request(method.to_uppercase().parse().expect("it is a method"), &url);

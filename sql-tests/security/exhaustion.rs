@@ -230,7 +230,7 @@ async fn sessions_with_uncounted_memory_are_ended() {
     eventually_within(REACH_MAX, "memory is released", is_released).await;
     let messages = hoarders
         .iter_mut()
-        .map(|it| Box::pin(wire::read_message(it)));
+        .map(|hoarder| Box::pin(wire::read_message(hoarder)));
     let first = tokio::time::timeout(REACH_MAX, select_ok(messages)).await;
     let ((_, error), _) = first.expect("a session ends").expect("it is told why");
     assert!(String::from_utf8_lossy(&error).contains("C53200"));

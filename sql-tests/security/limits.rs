@@ -133,7 +133,7 @@ async fn round(sandbox: &Sandbox) -> Result<(), String> {
         .get(ready)
         .send()
         .await
-        .map_err(|it| it.to_string())?;
+        .map_err(|error| error.to_string())?;
     if ready.status().is_success() {
         Ok(())
     } else {
@@ -205,8 +205,11 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let slow_entries = "CREATE TABLE hashed AS SELECT 1 AS n FROM generate_series(1, 2000);
         CREATE INDEX ON hashed (md5(repeat('x', n)))";
     let slow_conversion = "ALTER TABLE hashed ALTER n TYPE int USING 10000000";
-    let variables: String = (0..15_000).map(|it| format!("v{it} int;")).collect();
-    let nest = |depth, form: &str| (0..depth).fold("n".to_owned(), |it, _| form.replace('#', &it));
+    let variables: String = (0..15_000)
+        .map(|number| format!("v{number} int;"))
+        .collect();
+    let nest =
+        |depth, form: &str| (0..depth).fold("n".to_owned(), |inner, _| form.replace('#', &inner));
     let counts = nest(20, "(SELECT lag(1, #) OVER ())");
     let cases = nest(30, "CASE # WHEN (SELECT 1.5) THEN 1 WHEN 2.5 THEN 2 END");
     let timed = "SET statement_timeout = '300ms'";
@@ -262,7 +265,7 @@ pub(crate) async fn values_are_added_up() -> Vec<String> {
     let sandbox = Sandbox::with(&data.path().join("data"), &memory);
     let client = sandbox.client().await;
     let each = |text: &str, between: &str| {
-        let all = (0..20).map(|it| text.replace('#', &it.to_string()));
+        let all = (0..20).map(|number| text.replace('#', &number.to_string()));
         all.collect::<Vec<_>>().join(between)
     };
     let large = "repeat(repeat('x', 1000), 2000 + #)";
@@ -327,7 +330,10 @@ async fn caches_of_many_databases_leave_memory_for_statements() {
         }
     }
     let allocated = sandbox.metric("pyql_memory_allocated_bytes").await;
-    assert!(allocated.is_some_and(|it| it < BYTES), "{allocated:?}");
+    assert!(
+        allocated.is_some_and(|bytes| bytes < BYTES),
+        "{allocated:?}"
+    );
 }
 
 /// An endless script ends, and releases its locks, when its user loses access.

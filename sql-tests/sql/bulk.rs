@@ -169,7 +169,7 @@ async fn one(client: &Client, sql: &str) -> String {
         Ok(number) => number.to_string(),
         Err(error) => error
             .code()
-            .map_or(error.to_string(), |it| it.code().to_owned()),
+            .map_or(error.to_string(), |state| state.code().to_owned()),
     }
 }
 
@@ -178,7 +178,7 @@ async fn run(client: &Client, sql: &str) -> String {
         Ok(()) => "done".to_owned(),
         Err(error) => error
             .code()
-            .map_or(error.to_string(), |it| it.code().to_owned()),
+            .map_or(error.to_string(), |state| state.code().to_owned()),
     }
 }
 
@@ -225,7 +225,7 @@ async fn refused(client: &Client, findings: &mut Findings) {
         Ok(rows) => rows.to_string(),
         Err(error) => error
             .code()
-            .map_or(error.to_string(), |it| it.code().to_owned()),
+            .map_or(error.to_string(), |state| state.code().to_owned()),
     };
     let twice = copy(client, ROWS - 1, ROWS + 20_000, true).await;
     findings.expect("an existing key", of(twice), "23505");

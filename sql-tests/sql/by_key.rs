@@ -206,7 +206,7 @@ async fn both_ways_agree(seed: u64) {
             let form = pick(random, STATEMENTS)
                 .replace('#', pick(random, KEYS))
                 .replace('~', pick(random, TERMS));
-            let sql = String::from_iter(form.chars().map(|it| match it {
+            let sql = String::from_iter(form.chars().map(|character| match character {
                 '?' => random.random_range('0'..='2'),
                 other => other,
             }));

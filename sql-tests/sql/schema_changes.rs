@@ -536,7 +536,7 @@ pub(crate) async fn schema_changes_take_turns(data: &Path) -> Vec<String> {
                     .batch_execute(&sql)
                     .await
                     .err()
-                    .map(|it| format!("{sql}: {it:?}")),
+                    .map(|error| format!("{sql}: {error:?}")),
             );
         }
         wrong

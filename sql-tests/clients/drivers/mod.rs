@@ -33,7 +33,7 @@ pub(crate) fn run_schemathesis(sandbox: &Sandbox) -> Result<(), String> {
     let directory = crate::directory();
     let settings = "[parameters]\n\"path.cluster\" = \"company\"\n\"path.table\" = \"stocks\"\n";
     std::fs::write(directory.path().join("schemathesis.toml"), settings)
-        .map_err(|it| it.to_string())?;
+        .map_err(|error| error.to_string())?;
     finish(
         Command::new(python.with_file_name("schemathesis"))
             .args([
@@ -145,7 +145,7 @@ async fn through_follower(directory: &str, packages: &[&str], imports: &str) -> 
     let names = imports
         .split([' ', ','])
         .skip(1)
-        .filter(|it| !it.is_empty());
+        .filter(|module| !module.is_empty());
     let failed = names.filter_map(|name| {
         let mut command = Command::new(&python);
         command.arg("-B").arg(&script).arg(name).envs([
@@ -157,7 +157,9 @@ async fn through_follower(directory: &str, packages: &[&str], imports: &str) -> 
             ("LEADER", "1"),
             ("PATH", &Postgres::reference_path()),
         ]);
-        finish(&mut command).err().map(|it| format!("{name}: {it}"))
+        finish(&mut command)
+            .err()
+            .map(|error| format!("{name}: {error}"))
     });
     failed.collect()
 }
@@ -189,7 +191,11 @@ pub(crate) async fn suite_holds(script: &str, servers: &[Postgres]) -> Result<()
             .arg(scripts.join(script))
             .arg(source)
             .arg(url("admin", group.nodes[0].pg, "pyql"))
-            .args(servers.iter().map(|it| url("admin", it.port, "postgres")))
+            .args(
+                servers
+                    .iter()
+                    .map(|server| url("admin", server.port, "postgres")),
+            )
             // The manual quotes the totals, so they are shown even if the test passes.
             .stdout(Stdio::inherit()),
     )
@@ -219,7 +225,10 @@ pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {
             let create = ["-Xd", first, "-c", &format!("CREATE DATABASE {database}")];
             let ran = finish(Command::new(require("psql")).args(create).envs(variables))
                 .and_then(|()| finish(command_for(script).envs(variables)));
-            failed.extend(ran.err().map(|it| format!("{script} on {server}: {it}")));
+            failed.extend(
+                ran.err()
+                    .map(|error| format!("{script} on {server}: {error}")),
+            );
         }
     }
     failed

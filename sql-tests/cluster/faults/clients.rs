@@ -86,7 +86,10 @@ impl Client {
     }
 
     async fn session(&mut self, node: usize) -> Result<Arc<Session>, Failure> {
-        if let Some(open) = self.sessions[node].clone().filter(|it| !it.sql.is_closed()) {
+        if let Some(open) = self.sessions[node]
+            .clone()
+            .filter(|session| !session.sql.is_closed())
+        {
             return Ok(open);
         }
         let sql = connect(node, self.load.database).await?;
@@ -110,7 +113,7 @@ impl Client {
             (_, true) => Access::Swap(self.load.seen.lock().value, self.load.new_value()),
             (_, false) => Access::Write(self.load.new_value()),
         };
-        let mut call = self.load.begin(asked, |it| &mut it.register);
+        let mut call = self.load.begin(asked, |seen| &mut seen.register);
         let answer = match session {
             Some(session) => session.access(asked).await,
             None => self.access_over_rest(asked).await,
@@ -172,7 +175,9 @@ impl Client {
         let name = LEVELS[level].1;
         let writes = self.random.random_ratio(3, 4);
         let access = if writes { "" } else { "READ ONLY" };
-        let mut call = self.load.begin(Vec::new(), move |it| &mut it.lists[level]);
+        let mut call = self
+            .load
+            .begin(Vec::new(), move |seen| &mut seen.lists[level]);
         let steps = &mut call.what;
         let statements = async {
             column(
@@ -222,7 +227,7 @@ impl Client {
     async fn insert_once(&mut self) -> Result<(), Failure> {
         let value = self.load.new_value();
         let steps = vec![Step::Append(0, value)];
-        let call = self.load.begin(steps, |it| &mut it.inserts);
+        let call = self.load.begin(steps, |seen| &mut seen.inserts);
         let answer = self.insert(self.node, value, false).await;
         call.end(self.load.told(&answer));
         answer
@@ -232,7 +237,7 @@ impl Client {
     async fn insert_repeatedly(&mut self) -> Result<(), Failure> {
         let value = self.load.new_value();
         let steps = vec![Step::Append(0, value)];
-        let call = self.load.begin(steps, |it| &mut it.inserts);
+        let call = self.load.begin(steps, |seen| &mut seen.inserts);
         let mut patience = PAUSE_MAX.mul_f64(self.random.random_range(0.01..0.3));
         for node in NODES.into_iter().cycle().skip(self.node) {
             match timeout(patience, self.insert(node, value, true)).await {

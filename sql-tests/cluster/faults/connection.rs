@@ -50,8 +50,8 @@ impl From<tokio_postgres::Error> for Failure {
     fn from(error: tokio_postgres::Error) -> Failure {
         error
             .as_db_error()
-            .map_or(Failure::new(CLOSED, &error), |it| {
-                Failure::new(it.code().code(), it.message())
+            .map_or(Failure::new(CLOSED, &error), |error| {
+                Failure::new(error.code().code(), error.message())
             })
     }
 }

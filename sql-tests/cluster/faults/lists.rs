@@ -38,7 +38,7 @@ pub(super) fn check(level: Level, all: &[Transaction], lists: &Lists) -> Result<
     let writers = all
         .iter()
         .enumerate()
-        .flat_map(|(id, it)| appends(&it.what).map(move |append| (append, id)));
+        .flat_map(|(id, call)| appends(&call.what).map(move |append| (append, id)));
     let history = History {
         all,
         lists,
@@ -48,18 +48,18 @@ pub(super) fn check(level: Level, all: &[Transaction], lists: &Lists) -> Result<
     let mut dependencies = Edges::new();
     let mut missed = Edges::new();
     for (key, list) in lists {
-        dependencies.extend(list.windows(2).map(|it| {
+        dependencies.extend(list.windows(2).map(|pair| {
             (
-                history.writers[&(*key, it[0])],
-                history.writers[&(*key, it[1])],
+                history.writers[&(*key, pair[0])],
+                history.writers[&(*key, pair[1])],
             )
         }));
     }
     dependencies.retain(|(from, to)| from != to);
     history.forbid_cycle("G0", &dependencies)?;
     for (id, transaction) in all.iter().enumerate() {
-        let is_committed =
-            transaction.told == Told::Done || appends(&transaction.what).any(|it| history.has(it));
+        let is_committed = transaction.told == Told::Done
+            || appends(&transaction.what).any(|append| history.has(append));
         for (position, step) in transaction.what.iter().enumerate() {
             let Step::Read(key, seen) = step else {
                 continue;
@@ -70,15 +70,21 @@ pub(super) fn check(level: Level, all: &[Transaction], lists: &Lists) -> Result<
                     format!("{name}: {transaction:?}, finally {:?}", history.list(*key))
                 })?;
             let writer = |value: &i64| {
-                Some(history.writers[&(*key, *value)]).filter(|it| is_committed && *it != id)
+                Some(history.writers[&(*key, *value)])
+                    .filter(|writer| is_committed && *writer != id)
             };
-            dependencies.extend(seen[..length].last().and_then(writer).map(|it| (it, id)));
+            dependencies.extend(
+                seen[..length]
+                    .last()
+                    .and_then(writer)
+                    .map(|writer| (writer, id)),
+            );
             missed.extend(
                 history
                     .list(*key)
                     .get(length)
                     .and_then(writer)
-                    .map(|it| (id, it)),
+                    .map(|writer| (id, writer)),
             );
         }
     }
@@ -118,7 +124,7 @@ impl History<'_> {
         for append in self
             .lists
             .iter()
-            .flat_map(|(key, list)| list.iter().map(|it| (*key, *it)))
+            .flat_map(|(key, list)| list.iter().map(|value| (*key, *value)))
         {
             let writer = self
                 .writers
@@ -130,7 +136,7 @@ impl History<'_> {
         }
         for transaction in self.all {
             let there: Vec<bool> = appends(&transaction.what)
-                .map(|it| found.contains(&it))
+                .map(|append| found.contains(&append))
                 .collect();
             let name = match (
                 transaction.told,
@@ -157,15 +163,15 @@ impl History<'_> {
     ) -> Result<usize, &'static str> {
         let values = |steps: &[Step]| {
             appends(steps)
-                .filter(|it| it.0 == key)
-                .map(|it| it.1)
+                .filter(|append| append.0 == key)
+                .map(|append| append.1)
                 .collect::<Vec<_>>()
         };
         let reader = &self.all[id];
         let writer = |value: &i64| &self.all[self.writers[&(key, *value)]];
         let own = values(&reader.what[..position]);
         let seen = seen.strip_suffix(&own[..]).ok_or("own write missed")?;
-        if !seen.iter().all(|it| self.has((key, *it))) {
+        if !seen.iter().all(|value| self.has((key, *value))) {
             return Err("G1a");
         }
         let later = self.list(key).strip_prefix(seen).ok_or("other order")?;
@@ -178,26 +184,27 @@ impl History<'_> {
         if later
             .iter()
             .map(writer)
-            .any(|it| it.told == Told::Done && it.ended < reader.began)
+            .any(|call| call.told == Told::Done && call.ended < reader.began)
         {
             return Err("stale read");
         }
         let earlier = reader.what[..position]
             .iter()
             .filter_map(|step| match step {
-                Step::Read(key, seen) => {
-                    Some(seen.iter().map(move |it| self.writers.get(&(*key, *it))))
-                }
+                Step::Read(key, seen) => Some(
+                    seen.iter()
+                        .map(move |value| self.writers.get(&(*key, *value))),
+                ),
                 Step::Append(..) => None,
             });
         let known: BTreeSet<_> = earlier
             .flatten()
             .flatten()
-            .filter(|it| **it != id)
+            .filter(|writer| **writer != id)
             .collect();
         if later
             .iter()
-            .any(|it| known.contains(&self.writers[&(key, *it)]))
+            .any(|value| known.contains(&self.writers[&(key, *value)]))
         {
             return Err("saw less than before");
         }
@@ -217,10 +224,10 @@ impl History<'_> {
                     path.pop();
                     continue;
                 };
-                if let Some(at) = path.iter().position(|it| *it == next) {
+                if let Some(at) = path.iter().position(|step| *step == next) {
                     let cycle: Vec<_> = path[at..]
                         .iter()
-                        .map(|it| &self.all[it % self.all.len()])
+                        .map(|step| &self.all[step % self.all.len()])
                         .collect();
                     return Err(format!("{name}: {cycle:?}"));
                 }
@@ -238,7 +245,7 @@ fn examples(text: &str) -> Vec<Transaction> {
         [key, b'+', value] => Some(Step::Append((*key).into(), (*value).into())),
         [key, b'=', values @ ..] => Some(Step::Read(
             (*key).into(),
-            values.iter().map(|it| (*it).into()).collect(),
+            values.iter().map(|value| (*value).into()).collect(),
         )),
         _ => None,
     };

@@ -114,7 +114,7 @@ pub(super) fn tables() -> String {
 
 pub(super) fn numbers(text: &str) -> Vec<i64> {
     text.split_whitespace()
-        .map(|it| it.parse().expect("lists have numbers"))
+        .map(|number| number.parse().expect("lists have numbers"))
         .collect()
 }
 
@@ -196,7 +196,7 @@ impl Load {
                 .iter()
                 .flat_map(|node| WORKS.map(|work| (*node, work)));
             let waiting: Vec<_> = clients
-                .filter(|it| self.seen.lock().served.get(it) < Some(&now))
+                .filter(|client| self.seen.lock().served.get(client) < Some(&now))
                 .collect();
             require(waiting.is_empty(), waiting)
         })
@@ -207,9 +207,9 @@ impl Load {
     pub(super) fn summary(&self) -> String {
         let seen = self.seen.lock();
         let [writes, reads] = [false, true].map(|reads| {
-            let counts = |it: &&Call<Access>| {
-                it.told == Told::Done
-                    && match it.what {
+            let counts = |call: &&Call<Access>| {
+                call.told == Told::Done
+                    && match call.what {
                         Access::Read(_) => reads,
                         Access::Write(_) | Access::Swap(..) => !reads,
                         Access::Miss(_) => false,
@@ -219,20 +219,20 @@ impl Load {
                 .register
                 .iter()
                 .filter(counts)
-                .map(|it| it.ended)
+                .map(|call| call.ended)
                 .chain(self.stopped.get().copied())
                 .collect();
             times.sort_unstable();
             times
                 .windows(2)
-                .map(|it| it[1] - it[0])
+                .map(|pair| pair[1] - pair[0])
                 .max()
                 .unwrap_or_default()
         });
         let failures: BTreeMap<_, _> = seen
             .failures
             .iter()
-            .map(|(code, it)| (code, it.0))
+            .map(|(code, failure)| (code, failure.0))
             .collect();
         format!(
             "longest write gap {writes:.2?}, read gap {reads:.2?}; {} calls on the register, {} transactions, {} inserts in {:.0?}; errors {failures:?}",
@@ -272,15 +272,15 @@ impl Load {
         wrong.extend(
             lists::check(Level::ReadCommitted, &seen.inserts, &inserted)
                 .err()
-                .map(|it| format!("inserts: {it}")),
+                .map(|error| format!("inserts: {error}")),
         );
         for ((level, name), history) in LEVELS.iter().zip(&seen.lists) {
             let rows = read(&format!("SELECT v FROM \"{name}\" ORDER BY k")).await?;
-            let end = (0..).zip(rows.iter().map(|it| numbers(it))).collect();
+            let end = (0..).zip(rows.iter().map(|row| numbers(row))).collect();
             wrong.extend(
                 lists::check(*level, history, &end)
                     .err()
-                    .map(|it| format!("{name}: {it}")),
+                    .map(|error| format!("{name}: {error}")),
             );
         }
         Ok(wrong)

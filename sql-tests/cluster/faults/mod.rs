@@ -176,7 +176,7 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     let loads = Vec::from_iter(
         shards::DATABASES[..count]
             .iter()
-            .map(|it| Load::new(it, count as u32)),
+            .map(|database| Load::new(database, count as u32)),
     );
     let mut nemesis = Nemesis::prepare(fault, &stage, &loads)
         .await
@@ -190,7 +190,7 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
         rest_reads::start(load, &mut clients);
     }
     let mut wrong = Vec::from_iter(strike(&mut nemesis, &stage, members, rounds).await.err());
-    loads.iter().for_each(|it| it.stop());
+    loads.iter().for_each(|load| load.stop());
     clients.join_all().await;
     for load in &loads {
         say(&format!(
@@ -224,7 +224,7 @@ async fn strike(
     let is_changing = Cell::new(members == Members::Change);
     let is_over = Cell::new(false);
     let faults = async {
-        for round in (0..ROUNDS_MAX).take_while(|it| *it < rounds || is_changing.get()) {
+        for round in (0..ROUNDS_MAX).take_while(|round| *round < rounds || is_changing.get()) {
             nemesis.strike(round).await?;
         }
         is_over.set(true);

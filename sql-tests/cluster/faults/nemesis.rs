@@ -106,17 +106,20 @@ async fn flip_bits(node: usize) -> Result<(), String> {
             .read_dir()
             .into_iter()
             .flatten();
-        let paths = all.flatten().map(|it| it.path());
-        paths.filter(|it| it.extension().is_some_and(|it| it == "db"))
+        let paths = all.flatten().map(|entry| entry.path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "db"))
     };
     let text = "ab".repeat(9);
-    let inode = |path: &std::path::Path| path.metadata().map(|it| it.ino()).ok();
-    let mut damaged = Vec::from_iter(files().map(|it| (inode(&it), it)));
-    damaged.retain(|it| crate::harness::replicas::flip_bits(&it.1, text.as_bytes()) > 0);
+    let inode = |path: &std::path::Path| path.metadata().map(|metadata| metadata.ino()).ok();
+    let mut damaged = Vec::from_iter(files().map(|path| (inode(&path), path)));
+    damaged.retain(|file| crate::harness::replicas::flip_bits(&file.1, text.as_bytes()) > 0);
     until("the damaged replica is replaced", async || {
         let read = ask(node, DATABASE, "TABLE flipped").await?;
         assert_eq!(read.concat(), text);
-        require(damaged.iter().all(|it| inode(&it.1) != it.0), &damaged)
+        require(
+            damaged.iter().all(|file| inode(&file.1) != file.0),
+            &damaged,
+        )
     })
     .await
 }
@@ -217,7 +220,7 @@ impl<'a> Nemesis<'a> {
             // Each node can call only one of its neighbours.
             (Fault::Ring, 1) => {
                 self.endure(
-                    &NODES.map(|it| from(it) + &to(others(it)[0]) + &calls()),
+                    &NODES.map(|node| from(node) + &to(others(node)[0]) + &calls()),
                     &[leader],
                 )
                 .await
@@ -243,7 +246,7 @@ impl<'a> Nemesis<'a> {
             (Fault::FlippedBits, _) => flip_bits(victim).await,
             (Fault::HiddenEndpoint, _) => {
                 let blind = [leader, GUEST, if variant == 1 { next } else { last }];
-                self.endure(&blind.map(|it| from(it) + &to(ENDPOINT)), &NODES)
+                self.endure(&blind.map(|host| from(host) + &to(ENDPOINT)), &NODES)
                     .await
             }
             (Fault::RollingRestart | Fault::Upgrade, _) => self.restart([next, leader, last]).await,
@@ -252,7 +255,7 @@ impl<'a> Nemesis<'a> {
 
     /// Waits until these nodes have served the clients of every data cluster.
     pub(super) async fn are_served_by(&self, nodes: &[usize]) -> Result<(), String> {
-        try_join_all(self.loads.iter().map(|it| it.is_served_by(nodes)))
+        try_join_all(self.loads.iter().map(|load| load.is_served_by(nodes)))
             .await
             .map(drop)
     }
@@ -290,9 +293,11 @@ impl<'a> Nemesis<'a> {
                 ask(victim, DATABASE, LOCK).await.err(),
             ];
             require(
-                answers
-                    .iter()
-                    .all(|it| it.as_ref().is_some_and(|it| it.starts_with("57P03"))),
+                answers.iter().all(|answer| {
+                    answer
+                        .as_ref()
+                        .is_some_and(|error| error.starts_with("57P03"))
+                }),
                 answers,
             )
         })
@@ -355,7 +360,7 @@ impl<'a> Nemesis<'a> {
         until("the impaired node leads nothing", async || {
             let metrics = stage::get(node, "/metrics").await?;
             let mut lacking = vec!["pyql_impaired 1", "pyql_leader 0", "pyql_clusters_led 0"];
-            lacking.retain(|it| !metrics.lines().any(|line| line == *it));
+            lacking.retain(|metric| !metrics.lines().any(|line| line == *metric));
             require(lacking.is_empty(), lacking)
         })
         .await?;
@@ -415,7 +420,13 @@ impl<'a> Nemesis<'a> {
     /// Moves all clocks by hours to years. The leader's goes back again when it is cut off, which
     /// would prolong a lease that depends on it.
     async fn jump(&mut self, leader: usize, direction: i64) -> Result<(), String> {
-        let signs = NODES.map(|it| if it == leader { direction } else { -direction });
+        let signs = NODES.map(|node| {
+            if node == leader {
+                direction
+            } else {
+                -direction
+            }
+        });
         let offsets = signs.map(|sign| sign * (3600 << self.random.random_range(0..15)));
         NODES
             .into_iter()
@@ -431,7 +442,12 @@ impl<'a> Nemesis<'a> {
                     .elapsed()
                     .unwrap_or_default()
                     .as_secs() as i64;
-            require(offsets.iter().any(|it| (it - offset).abs() < 60), offset)
+            require(
+                offsets
+                    .iter()
+                    .any(|expected| (expected - offset).abs() < 60),
+                offset,
+            )
         })
         .await?;
         self.are_served_by(&NODES).await?;
@@ -453,22 +469,24 @@ impl<'a> Nemesis<'a> {
 
     /// With most disks full, writes are refused and reads go on.
     async fn fill_most(&self, victims: [usize; 2]) -> Result<(), String> {
-        let fillers = victims.map(|it| stage::disk(it).join("filler"));
+        let fillers = victims.map(|node| stage::disk(node).join("filler"));
         fillers
             .iter()
-            .for_each(|it| crate::cluster::storage::full_disk::fill(it));
+            .for_each(|filler| crate::cluster::storage::full_disk::fill(filler));
         let refused = until("writes are refused", async || {
             ask(victims[0], DATABASE, "TABLE register").await?;
             let answer = ask(victims[0], DATABASE, LOCK).await;
             require(
-                answer.as_ref().is_err_and(|it| it.starts_with("53100")),
+                answer
+                    .as_ref()
+                    .is_err_and(|error| error.starts_with("53100")),
                 answer,
             )
         })
         .await;
         fillers
             .iter()
-            .for_each(|it| std::fs::remove_file(it).expect("it exists"));
+            .for_each(|filler| std::fs::remove_file(filler).expect("it exists"));
         refused
     }
 

@@ -63,7 +63,7 @@ pub(super) const LARGE: &str = "meta length > 1400 ";
 pub(super) fn cut(selections: &[String]) {
     let rules: Vec<_> = selections
         .iter()
-        .map(|it| format!("add rule ip pyql passing {it} drop"))
+        .map(|selection| format!("add rule ip pyql passing {selection} drop"))
         .collect();
     nft(&format!(
         "flush chain ip pyql passing; {}",

@@ -43,7 +43,7 @@ pub(super) fn check(calls: &[Call<Access>]) -> Result<(), String> {
             Event::Begin(call) => drop(open.insert(call)),
             Event::End(call) => {
                 extend(&mut states, calls, &open, call, unseen);
-                let values: BTreeSet<i64> = states.keys().map(|it| it.0).collect();
+                let values: BTreeSet<i64> = states.keys().map(|state| state.0).collect();
                 states = states
                     .into_iter()
                     .filter_map(|((value, mut done), used)| {
@@ -55,7 +55,7 @@ pub(super) fn check(calls: &[Call<Access>]) -> Result<(), String> {
                         .iter()
                         .skip(call.saturating_sub(20))
                         .take(30)
-                        .map(|it| format!("{it:?}"))
+                        .map(|call| format!("{call:?}"))
                         .collect();
                     return Err(format!(
                         "not linearizable: {:?}, when the value was one of {values:?}, among\n{}",
@@ -77,8 +77,8 @@ fn events(calls: &[Call<Access>]) -> BTreeSet<(Duration, Event)> {
         let ended = match (call.told, call.what) {
             (Told::Done, _) => Some(call.ended),
             (Told::Unknown, Access::Write(value) | Access::Swap(_, value)) => {
-                let seeing = calls.iter().filter(|it| matches!((it.told, it.what), (Told::Done, Access::Read(seen) | Access::Swap(seen, _)) if seen == value));
-                seeing.map(|it| it.ended).min()
+                let seeing = calls.iter().filter(|call| matches!((call.told, call.what), (Told::Done, Access::Read(seen) | Access::Swap(seen, _)) if seen == value));
+                seeing.map(|call| call.ended).min()
             }
             _ => continue,
         };
@@ -106,10 +106,10 @@ fn extend(
         // Nothing is gained by putting off a read that fits.
         let read = open
             .difference(&done)
-            .find(|it| matches!(calls[**it].what, Access::Read(seen) if seen == value));
+            .find(|position| matches!(calls[**position].what, Access::Read(seen) if seen == value));
         for call in open
             .difference(&done)
-            .filter(|it| !done.contains(&ending) && read.is_none_or(|read| read == *it))
+            .filter(|position| !done.contains(&ending) && read.is_none_or(|read| read == *position))
         {
             let (value, used) = match calls[*call].what {
                 Access::Write(new) => (new, used),

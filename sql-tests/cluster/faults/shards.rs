@@ -51,7 +51,7 @@ pub(super) async fn keep_moving(stage: &Stage, is_over: &Cell<bool>) -> Result<u
     let mut moves = 0;
     while !is_over.get() {
         sleep(PAUSE).await;
-        for node in FURTHER_NODES.into_iter().filter(|it| !stage.runs(*it)) {
+        for node in FURTHER_NODES.into_iter().filter(|node| !stage.runs(*node)) {
             stage.start(node, &[]);
         }
         if stage.is_settling.get() {

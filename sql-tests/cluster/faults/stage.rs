@@ -81,8 +81,9 @@ pub(super) async fn leader() -> Result<usize, String> {
 pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
     until("one of the nodes leads", async || {
         for &node in nodes {
-            if get(node, "/metrics").await.is_ok_and(|it| {
-                it.split_once("\npyql_clusters_led ")
+            if get(node, "/metrics").await.is_ok_and(|metrics| {
+                metrics
+                    .split_once("\npyql_clusters_led ")
                     .is_some_and(|(_, count)| !count.starts_with('0'))
             }) {
                 return Ok(node);
@@ -217,10 +218,10 @@ impl Stage {
         self.note(&format!("kill -9 on the hosts {hosts:?}"));
         let mut children: Vec<_> = hosts
             .iter()
-            .filter_map(|it| self.running.borrow_mut().remove(it))
+            .filter_map(|host| self.running.borrow_mut().remove(host))
             .collect();
-        children.iter_mut().for_each(|it| drop(it.kill()));
-        children.iter_mut().for_each(|it| drop(it.wait()));
+        children.iter_mut().for_each(|child| drop(child.kill()));
+        children.iter_mut().for_each(|child| drop(child.wait()));
     }
 
     /// Whether the process of a host was started, and not killed since.
@@ -259,9 +260,9 @@ impl Stage {
             let states = ask(0, "pyql", &states).await?;
             let is_listed = states
                 .iter()
-                .any(|it| it.contains(&format!(": {DATABASE} ")));
+                .any(|state| state.contains(&format!(": {DATABASE} ")));
             require(
-                is_listed && states.iter().all(|it| it.starts_with("whole:")),
+                is_listed && states.iter().all(|state| state.starts_with("whole:")),
                 states,
             )
         })
@@ -332,8 +333,15 @@ impl Stage {
         )?;
         self.kill(&ALL_NODES);
         clusters.iter().try_for_each(|files| {
-            let all = Vec::from_iter(files.split(' ').map(|it| replicas::content(it.as_ref())));
-            require(all.iter().all(|it| *it == all[0]), ("they differ", files))
+            let all = Vec::from_iter(
+                files
+                    .split(' ')
+                    .map(|file| replicas::content(file.as_ref())),
+            );
+            require(
+                all.iter().all(|content| *content == all[0]),
+                ("they differ", files),
+            )
         })
     }
 }

@@ -47,7 +47,7 @@ const STATEMENTS: [(&str, &str); 7] = [
 
 /// Damages a replica, runs a statement, and waits until a copy has replaced the file.
 async fn survives(client: &Client, file: &Path, (sql, expected): (&str, &str)) {
-    let inode = || file.metadata().map(|it| it.ino()).ok();
+    let inode = || file.metadata().map(|metadata| metadata.ino()).ok();
     // A commit empties the caches of the readers.
     run(client, "INSERT INTO other VALUES (0)").await;
     let damaged = inode();
@@ -105,7 +105,11 @@ async fn lone_damaged_replica_fails_only_what_needs_the_page() {
     assert!(flip_bits(&replicas::file(data.path(), 0), b"needle") > 0);
     sandbox.restart();
     let client = sandbox.client().await;
-    for sql in STATEMENTS.map(|it| it.0).into_iter().chain([POINT_WRITE]) {
+    for sql in STATEMENTS
+        .map(|statement| statement.0)
+        .into_iter()
+        .chain([POINT_WRITE])
+    {
         assert_eq!(answer(&client, sql).await, "XX001", "{sql}");
     }
     Tool::new(&sandbox, "demo", "demo1234").fails("backup --cluster company --to here", "damaged");

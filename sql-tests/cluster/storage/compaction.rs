@@ -23,7 +23,9 @@ const HEAL_MAX: Duration = Duration::from_secs(30);
 /// Finds the log's file below the data directory.
 fn log_file(directory: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(directory).ok()?;
-    let paths: Vec<PathBuf> = entries.filter_map(|it| Some(it.ok()?.path())).collect();
+    let paths: Vec<PathBuf> = entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .collect();
     let here = paths.iter().find(|path| path.ends_with("log.db")).cloned();
     let below = || paths.iter().find_map(|path| log_file(path));
     here.or_else(below)

@@ -131,7 +131,9 @@ pub(crate) async fn lost_replicas_name_a_way_out(data: &Path) -> Vec<String> {
         let began = Instant::now();
         let refused = client.batch_execute(statement).await;
         let error = refused.expect_err("there are no rows to answer from");
-        let told = error.as_db_error().map(|it| (it.code().code(), it.hint()));
+        let told = error
+            .as_db_error()
+            .map(|error| (error.code().code(), error.hint()));
         let named = matches!(told, Some(("57P03", Some(hint))) if hint.contains("put back") && hint.contains("DROP DATABASE company"));
         if !named || began.elapsed() > REFUSED_MAX {
             wrong.push(format!("{statement}: {told:?} after {:?}", began.elapsed()));
@@ -189,7 +191,7 @@ pub(crate) async fn deleted_files_are_put_back(data: &Path) -> Vec<String> {
     while replicas::states(&client)
         .await
         .iter()
-        .all(|it| it == "in_sync")
+        .all(|state| state == "in_sync")
     {
         assert!(Instant::now() < deadline, "nobody notices");
         tokio::time::sleep(Duration::from_millis(2)).await;

@@ -30,7 +30,7 @@ fn logs(data: &Path) -> u64 {
     let directories = ["log", "replicas"].map(|name| std::fs::read_dir(data.join(name)));
     let files = directories.into_iter().flatten().flatten().flatten();
     let logs = files.filter(|file| file.file_name().to_string_lossy().ends_with("-wal"));
-    logs.map(|file| file.metadata().map_or(0, |it| it.len()))
+    logs.map(|file| file.metadata().map_or(0, |metadata| metadata.len()))
         .sum()
 }
 
@@ -43,7 +43,7 @@ impl Mounted {
             .args(["-t", "tmpfs", "-o", &format!("size={SIZE}"), "pyql-test"])
             .arg(at)
             .output();
-        let done = mounted.is_ok_and(|it| it.status.success());
+        let done = mounted.is_ok_and(|output| output.status.success());
         done.then(|| Mounted(at.to_owned()))
     }
 
@@ -51,7 +51,7 @@ impl Mounted {
         let larger = format!("remount,size={}", SIZE * 4);
         let mut grown = Command::new("mount");
         let grown = grown.args(["-o", &larger]).arg(&self.0).status();
-        assert!(grown.is_ok_and(|it| it.success()));
+        assert!(grown.is_ok_and(|status| status.success()));
     }
 }
 
@@ -101,7 +101,7 @@ impl Writing {
         let deadline = Instant::now() + Duration::from_secs(120);
         loop {
             assert!(Instant::now() < deadline, "writes are never refused");
-            match self.add().await.map_err(|it| it.code().cloned()) {
+            match self.add().await.map_err(|error| error.code().cloned()) {
                 Err(Some(code)) if code == SqlState::DISK_FULL => return,
                 Err(Some(code)) => assert!(["08007", "57P03"].contains(&code.code()), "{code:?}"),
                 Err(None) => panic!("the connection was lost"),

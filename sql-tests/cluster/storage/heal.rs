@@ -179,7 +179,7 @@ async fn is_noticed(client: &Client) -> bool {
         if replicas::states(client)
             .await
             .iter()
-            .any(|it| it != "in_sync")
+            .any(|state| state != "in_sync")
         {
             return true;
         }
@@ -323,7 +323,9 @@ pub(crate) async fn the_last_replica_is_not_removed(data: &Path) -> Vec<String> 
         let mut write = tokio::task::spawn(async move { writer.execute(MARK, &[&n]).await });
         match tokio::time::timeout(Duration::from_secs(1), &mut write).await {
             Err(_) => waiting.push((n, write)),
-            Ok(Ok(Err(error))) if error.code().map(|it| it.code()) == Some("57P03") => refused += 1,
+            Ok(Ok(Err(error))) if error.code().map(|state| state.code()) == Some("57P03") => {
+                refused += 1
+            }
             Ok(other) => wrong.push(format!("a write without any replica: {other:?}")),
         }
         if refused > 2 || Instant::now() > deadline {

@@ -51,7 +51,7 @@ fn flip(file: &Path, fact: u32) {
     );
     // A checkpoint that has already read the intact page may write it to the
     // file afterwards, while the damaged page in the WAL is no longer used.
-    let inode = || std::fs::metadata(file).map(|it| it.ino()).ok();
+    let inode = || std::fs::metadata(file).map(|metadata| metadata.ino()).ok();
     let damaged = inode();
     for _ in 0..5 {
         std::thread::sleep(Duration::from_millis(100));
@@ -94,7 +94,7 @@ async fn is_noticed(sandbox: &Sandbox, client: &Client) -> bool {
     let before = comparisons(sandbox).await;
     for look in 1.. {
         let states = replicas::states(client).await;
-        if states.iter().any(|it| it != "in_sync") {
+        if states.iter().any(|state| state != "in_sync") {
             println!("noticed after {:.1} s", began.elapsed().as_secs_f64());
             return true;
         }
@@ -184,7 +184,7 @@ async fn settles(client: &Client) -> bool {
     let deadline = since + SETTLES_MAX;
     while since.elapsed() < SETTLED {
         let states = replicas::states(client).await;
-        if states.iter().any(|it| it != "in_sync") {
+        if states.iter().any(|state| state != "in_sync") {
             since = Instant::now();
         }
         if Instant::now() > deadline {

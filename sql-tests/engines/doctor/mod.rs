@@ -124,19 +124,22 @@ pub(super) fn doctor(url: &str, code: i32) -> String {
 }
 
 fn refusals(report: &str) -> Vec<&str> {
-    let lines = report.lines().skip_while(|it| *it != "Refused:").skip(1);
-    lines.map_while(|it| it.strip_prefix("  ")).collect()
+    let lines = report
+        .lines()
+        .skip_while(|line| *line != "Refused:")
+        .skip(1);
+    lines.map_while(|line| line.strip_prefix("  ")).collect()
 }
 
 fn statements(report: &str) -> Vec<&str> {
     refusals(report)
         .iter()
-        .filter_map(|it| Some(it.split_once(" Run: ")?.1))
+        .filter_map(|refusal| Some(refusal.split_once(" Run: ")?.1))
         .collect()
 }
 
 fn assert_has(text: &str, parts: &[&str]) {
-    let missing: Vec<_> = parts.iter().filter(|it| !text.contains(**it)).collect();
+    let missing: Vec<_> = parts.iter().filter(|part| !text.contains(**part)).collect();
     assert!(missing.is_empty(), "{missing:#?} missing in {text}");
 }
 

@@ -145,7 +145,7 @@ fn differs(testbed: &Testbed, database: &str, sql: &str, expected: &str) -> Opti
         Err(error)
             if expected
                 .split('|')
-                .any(|it| it.starts_with("ERROR") && error.contains(it)) =>
+                .any(|answer| answer.starts_with("ERROR") && error.contains(answer)) =>
         {
             None
         }

@@ -48,7 +48,9 @@ pub(super) async fn are_hidden(testbed: &Testbed) -> Vec<String> {
 }
 
 async fn unusual_names(client: &Client) -> Vec<String> {
-    let columns: Vec<String> = (0..1000).map(|it| format!("c{it:062} bool")).collect();
+    let columns: Vec<String> = (0..1000)
+        .map(|number| format!("c{number:062} bool"))
+        .collect();
     let last = format!("c{:062}", 999);
     let tables = format!(
         r#"CREATE TABLE wide ({}); INSERT INTO wide ({last}) VALUES (true);

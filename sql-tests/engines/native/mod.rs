@@ -84,7 +84,7 @@ async fn compare(
 ) -> Vec<String> {
     let mut wrong = Vec::new();
     let pushdowns = async || Some(counted_reads(observer?).await.1);
-    for sql in script.lines().filter(|it| !it.starts_with("--")) {
+    for sql in script.lines().filter(|line| !line.starts_with("--")) {
         let before = pushdowns().await;
         let (found, expected) = (answer(ours, sql).await, answer(theirs, sql).await);
         let is_query = sql.starts_with("SELECT") || sql.starts_with("WITH");
@@ -380,8 +380,8 @@ async fn unused_indexes(client: &Client, database: &Client) -> Vec<String> {
             &format!("EXPLAIN SELECT bio FROM people WHERE {condition}"),
         )
         .await;
-        let sent = shown.iter().find_map(|it| it[0].split_once("SELECT "));
-        let sent = sent.map_or("", |it| it.1);
+        let sent = shown.iter().find_map(|row| row[0].split_once("SELECT "));
+        let sent = sent.map_or("", |parts| parts.1);
         let explain = format!(
             "DEALLOCATE ALL; PREPARE sent AS SELECT {sent}; EXPLAIN EXECUTE sent({values})"
         );

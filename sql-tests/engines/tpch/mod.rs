@@ -38,7 +38,7 @@ pub(crate) async fn postgres_runs_whole_queries() -> Result<Vec<String>, String>
         if !embedded
             .query(sql, &[])
             .await
-            .is_ok_and(|it| !it.is_empty())
+            .is_ok_and(|rows| !rows.is_empty())
         {
             wrong.push(format!("{sql}: no rows"));
         }

@@ -176,7 +176,7 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
     run(&moved.bed.database("shop").await, more).await;
     // These fit better than the built-in functions, so an unqualified call would run them.
     let traps = ["unnest(int[])", "unnest(text[])", "unnest(regtype[])", "pg_typeof(int)", "format(text, name, name)"]
-        .map(|it| format!("CREATE FUNCTION {it} RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';"));
+        .map(|part| format!("CREATE FUNCTION {part} RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';"));
     let traps = format!(
         "GRANT CREATE ON SCHEMA public TO eve; SET ROLE eve; {}",
         traps.concat()

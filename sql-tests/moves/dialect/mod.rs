@@ -23,10 +23,10 @@ fn section(kind: Kind, name: &str) -> Vec<&'static str> {
     let heading = format!("[{name}]");
     let mut lines = Vec::new();
     for text in [include_str!("both.txt"), own] {
-        let rest = text.lines().skip_while(|it| *it != heading).skip(1);
+        let rest = text.lines().skip_while(|line| *line != heading).skip(1);
         lines.extend(
-            rest.take_while(|it| !it.is_empty())
-                .filter(|it| !it.starts_with('#')),
+            rest.take_while(|line| !line.is_empty())
+                .filter(|line| !line.starts_with('#')),
         );
     }
     lines
@@ -45,7 +45,7 @@ async fn source(kind: Kind) -> (Move, Direct) {
 /// The line of the doctor's report that refuses an object.
 fn refusal<'a>(report: &'a str, object: &str) -> Option<&'a str> {
     let start = format!("{object} is not carried");
-    report.lines().find(|it| it.contains(&start))
+    report.lines().find(|line| line.contains(&start))
 }
 
 /// Describes how pyql's answer differs. Only floats may be printed in another way.
@@ -57,10 +57,12 @@ async fn difference(kind: Kind, client: &Client, sql: &str, expected: &str) -> O
     // MySQL, unlike MariaDB, does not give all results of a CASE the same number of digits.
     let has_loose_decimals = kind == Kind::File || std::env::var_os("MYSQL_BIN").is_some();
     let is_float = |ty: &Type| *ty == Type::FLOAT8 || has_loose_decimals && *ty == Type::NUMERIC;
-    let has_floats = client
-        .prepare(sql)
-        .await
-        .is_ok_and(|it| it.columns().iter().any(|it| is_float(it.type_())));
+    let has_floats = client.prepare(sql).await.is_ok_and(|statement| {
+        statement
+            .columns()
+            .iter()
+            .any(|column| is_float(column.type_()))
+    });
     let is_near = |(one, other): (&str, &str)| match (one.parse::<f64>(), other.parse::<f64>()) {
         (Ok(one), Ok(other)) => (one - other).abs() <= 1e-13 * one.abs().max(1.0),
         _ => one == other,
@@ -78,7 +80,7 @@ async fn views(kind: Kind) -> Vec<String> {
     let (mut moved, mut direct) = source(kind).await;
     let values = section(kind, "values")
         .into_iter()
-        .map(|it| format!("SELECT id, {it} FROM t"));
+        .map(|value| format!("SELECT id, {value} FROM t"));
     let queries = Vec::from_iter(
         section(kind, "queries")
             .into_iter()
@@ -93,7 +95,7 @@ async fn views(kind: Kind) -> Vec<String> {
     let refusals = Vec::from_iter(
         section(kind, "refused views")
             .into_iter()
-            .filter_map(|it| it.split_once(" => ")),
+            .filter_map(|line| line.split_once(" => ")),
     );
     for (number, (query, _)) in refusals.iter().enumerate() {
         direct
@@ -104,7 +106,7 @@ async fn views(kind: Kind) -> Vec<String> {
     let mut wrong = Vec::new();
     for (number, (query, reason)) in refusals.iter().enumerate() {
         let line = refusal(&report, &format!("view r{number}"));
-        if !line.is_some_and(|it| it.contains(reason)) {
+        if !line.is_some_and(|line| line.contains(reason)) {
             wrong.push(format!("{query} is not refused for {reason}: {line:?}"));
         }
     }
@@ -116,7 +118,7 @@ async fn views(kind: Kind) -> Vec<String> {
             Some(line) => Some(line.to_owned()),
             None => difference(kind, &client, &sql, &direct.run(&sql).await).await,
         };
-        wrong.extend(fault.map(|it| format!("{query}: {it}")));
+        wrong.extend(fault.map(|fault| format!("{query}: {fault}")));
     }
     let verified = moved.step(&["verify"]).unwrap_or_else(|said| said);
     if !verified.contains(&format!("{} views are equal", queries.len())) {
@@ -133,7 +135,7 @@ async fn triggers(kind: Kind) -> Vec<String> {
     let mut cases = Vec::new();
     for (write, query) in section(kind, "writes")
         .into_iter()
-        .filter_map(|it| it.split_once(" => "))
+        .filter_map(|line| line.split_once(" => "))
     {
         direct.run(&format!("BEGIN; {write}")).await;
         cases.push((write, query, direct.run(query).await));
@@ -144,13 +146,13 @@ async fn triggers(kind: Kind) -> Vec<String> {
     let mut wrong = Vec::from_iter(
         expected
             .iter()
-            .filter(|it| !report.contains(**it))
-            .map(|it| format!("not reported: {it}")),
+            .filter(|text| !report.contains(**text))
+            .map(|text| format!("not reported: {text}")),
     );
     let is_unexpected = |line: &&str| {
         line.contains("trigger")
             && line.contains("not carried")
-            && !expected.iter().any(|it| line.contains(it))
+            && !expected.iter().any(|text| line.contains(text))
     };
     wrong.extend(report.lines().filter(is_unexpected).map(str::to_owned));
     moved.join(INIT).await;
@@ -160,13 +162,13 @@ async fn triggers(kind: Kind) -> Vec<String> {
             Ok(_) => difference(kind, &client, query, &expected).await,
             Err(error) => Some(error),
         };
-        wrong.extend(fault.map(|it| format!("{write}: {it}")));
+        wrong.extend(fault.map(|fault| format!("{write}: {fault}")));
         run(&client, "ROLLBACK").await;
     }
     let raised = failure(&client, "UPDATE t SET i = 1000 WHERE id = 1").await;
     if !raised
         .as_ref()
-        .is_err_and(|it| it.contains("it's too much"))
+        .is_err_and(|error| error.contains("it's too much"))
     {
         wrong.push(format!("no error was raised: {raised:?}"));
     }
@@ -196,7 +198,7 @@ async fn differing_view() -> Vec<String> {
         "view broken was not compared",
         "view clock was not compared",
     ];
-    assert!(notices.iter().all(|it| said.contains(it)), "{said}");
+    assert!(notices.iter().all(|notice| said.contains(notice)), "{said}");
     Vec::new()
 }
 

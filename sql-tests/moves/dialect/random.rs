@@ -26,8 +26,8 @@ fn drawn(random: &mut StdRng, kind: Kind, symbol: &str, depth: u32) -> String {
     let choices = Vec::from_iter(
         lines
             .iter()
-            .filter_map(|it| it.strip_prefix(&start))
-            .flat_map(|it| it.split("; ")),
+            .filter_map(|line| line.strip_prefix(&start))
+            .flat_map(|line| line.split("; ")),
     );
     let mut parts = choices
         .choose(random)
@@ -119,7 +119,7 @@ pub(super) async fn expressions(kind: Kind, seed: u64) -> Vec<String> {
     let (mut moved, mut direct) = source(kind).await;
     let mut cases = create_cases(&mut direct, kind, seed).await;
     let report = moved.doctor().expect("no table is refused");
-    cases.retain(|it| refusal(&report, &it.object).is_none());
+    cases.retain(|case| refusal(&report, &case.object).is_none());
     assert!(
         cases.len() > EXPRESSIONS / 2,
         "only {} are translated: {report}",
@@ -128,8 +128,8 @@ pub(super) async fn expressions(kind: Kind, seed: u64) -> Vec<String> {
     moved.join(INIT).await;
     let client = moved.client().await;
     // The translator must know by itself what it cannot translate, and not leave it to the planner.
-    let unplanned = report.lines().filter(|it| {
-        it.contains("Its text:") && !it.contains("may differ") && !it.contains("its syntax")
+    let unplanned = report.lines().filter(|line| {
+        line.contains("Its text:") && !line.contains("may differ") && !line.contains("its syntax")
     });
     let mut wrong = Vec::from_iter(unplanned.map(str::to_owned));
     for case in cases {
@@ -137,9 +137,10 @@ pub(super) async fn expressions(kind: Kind, seed: u64) -> Vec<String> {
             Ok(_) => difference(kind, &client, &case.query, &case.expected).await,
             Err(error) => Some(error),
         };
-        wrong.extend(
-            fault.map(|it| format!("seed {seed}, {}, {}: {it}", case.object, case.expression)),
-        );
+        wrong
+            .extend(fault.map(|fault| {
+                format!("seed {seed}, {}, {}: {fault}", case.object, case.expression)
+            }));
     }
     wrong
 }

@@ -131,7 +131,7 @@ impl Checks<'_> {
             let state = eve
                 .batch_execute(too_large)
                 .await
-                .map_err(|it| state_of(&it));
+                .map_err(|error| state_of(&error));
             if !matches!(
                 state.as_ref().map_err(String::as_str),
                 Err("53200" | "54000")

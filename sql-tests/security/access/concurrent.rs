@@ -25,7 +25,7 @@ pub(crate) async fn no_lost_updates(sandbox: &Sandbox) -> Vec<String> {
         ] {
             for (verb, count) in [("GRANT SHARE ON DATABASE company TO", "4"), (revoke, "0")] {
                 checks
-                    .at_once(&clients, &GUESTS.map(|it| format!("{verb} {it}")))
+                    .at_once(&clients, &GUESTS.map(|guest| format!("{verb} {guest}")))
                     .await;
                 checks.expect_text(&clients[0], connecting, count).await;
             }
@@ -109,14 +109,14 @@ impl Checks<'_> {
         let token = self.token("admin", "abcd1234", "user").await;
         for count in 1..=ROUNDS {
             let parts = ["voters", "read_replicas"];
-            let calls = parts.map(|it| {
-                format!("CALL pyql.set_placement({it} => {count}, database => 'company')")
+            let calls = parts.map(|part| {
+                format!("CALL pyql.set_placement({part} => {count}, database => 'company')")
             });
             self.at_once(clients, &calls).await;
             let shown = self.get(&token, "/cluster/company/placement").await;
             let shown = shown.text().await.expect("the placement is shown");
             let placement: serde_json::Value = serde_json::from_str(&shown).expect("it is JSON");
-            if parts.iter().any(|it| placement[it] != count) {
+            if parts.iter().any(|part| placement[part] != count) {
                 self.wrong.push(format!("not {count} of both: {shown}"));
             }
         }
@@ -132,7 +132,7 @@ impl Checks<'_> {
         ] {
             self.at_once(
                 &clients,
-                &GUESTS.map(|it| format!("BEGIN; {verb} {it}; COMMIT")),
+                &GUESTS.map(|guest| format!("BEGIN; {verb} {guest}; COMMIT")),
             )
             .await;
             self.expect_text(&clients[0], reading, count).await;

@@ -75,7 +75,9 @@ impl Checks<'_> {
         ] {
             self.expect(owner, change, "").await;
             let rows = kim.query(&read, &[&2_i32]).await;
-            let seen = rows.map(|it| it.len()).map_err(|it| state_of(&it));
+            let seen = rows
+                .map(|rows| rows.len())
+                .map_err(|error| state_of(&error));
             if seen != expected {
                 self.wrong.push(format!("after {change}: {seen:?}"));
             }

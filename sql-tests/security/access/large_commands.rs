@@ -30,7 +30,7 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
 }
 
 fn roles(numbers: Range<usize>) -> String {
-    Vec::from_iter(numbers.map(|it| format!("r{it}"))).join(",")
+    Vec::from_iter(numbers.map(|number| format!("r{number}"))).join(",")
 }
 
 impl Checks<'_> {

@@ -48,8 +48,9 @@ impl Checks<'_> {
         );
         self.admin("CALL pyql.set_limit('catalog_bytes_per_user', 1500, 'host')")
             .await;
-        let members =
-            String::from_iter((0..16).map(|it| format!("CREATE ROLE fan{it} IN ROLE fans;")));
+        let members = String::from_iter(
+            (0..16).map(|number| format!("CREATE ROLE fan{number} IN ROLE fans;")),
+        );
         for (client, sql, state) in [
             (&host, "CREATE DATABASE hosted", ""),
             (&crowd, "CREATE ROLE fans", ""),

@@ -13,7 +13,7 @@ impl Checks<'_> {
         ];
         check(
             &self.admin,
-            &changes.map(|it| (it, "42939")),
+            &changes.map(|sql| (sql, "42939")),
             &mut self.wrong,
         )
         .await;

@@ -62,10 +62,9 @@ async fn observe(session: &mut Session, statement: &str) -> Result<Result<String
             .await?;
         return Ok(Err(format!("{code} {message}")));
     }
-    let mut rows =
-        Vec::from_iter(answer.rows.iter().map(|row| {
-            Vec::from_iter(row.iter().map(|it| it.as_deref().unwrap_or("NULL"))).join("|")
-        }));
+    let mut rows = Vec::from_iter(answer.rows.iter().map(|row| {
+        Vec::from_iter(row.iter().map(|value| value.as_deref().unwrap_or("NULL"))).join("|")
+    }));
     let calls = rows.pop().unwrap_or_default();
     rows.sort();
     Ok(Ok(format!("calls {calls}, rows {}", rows.join(" "))))
@@ -75,12 +74,16 @@ async fn observe(session: &mut Session, statement: &str) -> Result<Result<String
 fn statements(file: &str) -> Vec<String> {
     let lines = file
         .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'));
-    let (definitions, templates): (Vec<_>, Vec<_>) = lines.partition(|it| it.contains(" ::= "));
-    let choices = Vec::from_iter(definitions.iter().filter_map(|it| it.split_once(" ::= ")));
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let (definitions, templates): (Vec<_>, Vec<_>) = lines.partition(|line| line.contains(" ::= "));
+    let choices = Vec::from_iter(
+        definitions
+            .iter()
+            .filter_map(|definition| definition.split_once(" ::= ")),
+    );
     templates
         .into_iter()
-        .flat_map(|it| expand(it, &choices))
+        .flat_map(|template| expand(template, &choices))
         .collect()
 }
 
@@ -88,7 +91,7 @@ fn expand(template: &str, choices: &[(&str, &str)]) -> Vec<String> {
     let Some((name, _)) = choices.iter().find(|(name, _)| template.contains(name)) else {
         return vec![template.to_owned()];
     };
-    let texts = choices.iter().filter(|it| it.0 == *name);
+    let texts = choices.iter().filter(|choice| choice.0 == *name);
     texts
         .flat_map(|(_, text)| expand(&template.replace(name, text), choices))
         .collect()

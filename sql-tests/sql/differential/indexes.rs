@@ -57,8 +57,8 @@ pub(super) fn statements(group: u64) -> String {
     let mut random = StdRng::seed_from_u64(group);
     let mut sql = String::new();
     for (number, [table, keys, inverted, conditions]) in TABLES.into_iter().enumerate() {
-        let namespace = table.split_once('.').map_or("public", |it| it.0);
-        for name in (0..EACH).map(|it| format!("random_{number}_{it}")) {
+        let namespace = table.split_once('.').map_or("public", |parts| parts.0);
+        for name in (0..EACH).map(|position| format!("random_{number}_{position}")) {
             let definition = match random.random_range(0..5) {
                 0 => format!("USING gin ({})", pick(inverted, &mut random)),
                 1 => format!("({} DESC)", pick(keys, &mut random)),

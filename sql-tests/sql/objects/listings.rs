@@ -86,25 +86,26 @@ async fn start() -> Testbed {
 /// The rows that each command prints, without the name of the owner of built-in objects.
 fn rows<'a>(port: u16, commands: impl Iterator<Item = &'a str>) -> Vec<BTreeSet<String>> {
     const END: &str = "END_OF_ROWS";
-    let flag = |it: &str| format!(r" -c '{}' -c '\echo {END}'", it.replace('\'', r"'\''"));
+    let flag =
+        |command: &str| format!(r" -c '{}' -c '\echo {END}'", command.replace('\'', r"'\''"));
     let printed = client(
         port,
         DATABASE,
         &format!("psql -XAt -0{}", commands.map(flag).collect::<String>()),
     );
     let row = |row: &str| {
-        let fields = row.split('|').map(|it| {
-            if matches!(it, "pyql" | "test") {
+        let fields = row.split('|').map(|field| {
+            if matches!(field, "pyql" | "test") {
                 "owner"
             } else {
-                it
+                field
             }
         });
         fields.collect::<Vec<_>>().join("|")
     };
     let end = format!("{END}\n");
     let each = printed.split_terminator(&end);
-    each.map(|it| it.split_terminator('\0').map(row).collect())
+    each.map(|output| output.split_terminator('\0').map(row).collect())
         .collect()
 }
 
@@ -113,8 +114,8 @@ pub(crate) async fn listings_match() -> Vec<String> {
     let mut wrong = Vec::new();
     let uncomment = "psql -Xq -f sql-tests/sql/slt/catalog/no_comments.sql";
     assert_eq!(client(testbed.port(), DATABASE, uncomment), "");
-    let [ours, theirs] =
-        [testbed.node.pg, testbed.port()].map(|port| rows(port, SUBSETS.iter().map(|it| it.0)));
+    let [ours, theirs] = [testbed.node.pg, testbed.port()]
+        .map(|port| rows(port, SUBSETS.iter().map(|subset| subset.0)));
     let own = rows(testbed.node.pg, OWN.iter().copied());
     assert_eq!(
         [ours.len(), theirs.len(), own.len()],
@@ -130,8 +131,10 @@ pub(crate) async fn listings_match() -> Vec<String> {
         }
     }
     for (command, printed) in OWN.iter().zip(own) {
-        let errors = printed.into_iter().filter(|it| it.contains("ERROR:"));
-        wrong.extend(errors.map(|it| format!("{command}: {it}")));
+        let errors = printed
+            .into_iter()
+            .filter(|output| output.contains("ERROR:"));
+        wrong.extend(errors.map(|error| format!("{command}: {error}")));
     }
     wrong
 }
@@ -149,6 +152,6 @@ pub(crate) async fn pgadmin_works() -> Result<(), String> {
             return Err(printed);
         }
     }
-    let [ours, theirs] = ports.map(|it| it.to_string());
+    let [ours, theirs] = ports.map(|port| port.to_string());
     drivers::run_pgadmin(&[PASSWORD, DATABASE, &ours, &theirs])
 }

@@ -106,7 +106,7 @@ async fn run_generated(name: &str, text: &str) -> Result<(), String> {
 /// Runs a script with MySQL as the only replica, so that no repair can hide a failure.
 async fn run_on_mysql(name: &str) -> Result<(), String> {
     let mut scripts = find(DIRECTORY, "sql").into_iter();
-    let script = scripts.find(|it| it.ends_with(format!("{name}.sql")));
+    let script = scripts.find(|path| path.ends_with(format!("{name}.sql")));
     let script = script.expect("the script exists");
     let testbed = Testbed::start().await;
     let expected = psql(reference(name).port, name, &script);
@@ -116,7 +116,7 @@ async fn run_on_mysql(name: &str) -> Result<(), String> {
 
 /// Runs a script on new servers. With `joins`, the database has an external replica of each engine.
 async fn run_script(script: &Path, joins: bool) -> Result<(), String> {
-    let name = script.file_stem().and_then(|it| it.to_str());
+    let name = script.file_stem().and_then(|stem| stem.to_str());
     let name = name.expect("a plain name");
     let testbed = Testbed::start().await;
     if WITH_ICU.contains(&name) {
@@ -186,7 +186,7 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     }
     if !MEASURED.contains(&name) {
         // An error may repeat a statement with the name of its database.
-        let printed = |it: &str| printed(node, it, script).replace(it, name);
+        let printed = |database: &str| printed(node, database, script).replace(database, name);
         on_mysql(testbed, name, &expected, printed).await?;
         on_postgres(testbed, name, &expected, printed).await?;
     }
@@ -201,7 +201,7 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     let output = psql(node, &restored, &path);
     let errors: String = output
         .split_inclusive('\n')
-        .filter(|it| it.contains("ERROR"))
+        .filter(|line| line.contains("ERROR"))
         .collect();
     same(testbed, "restoring", "", &errors)?;
     // A restore puts the columns that a parent has got later before those of its children.

@@ -174,8 +174,8 @@ impl Delivery {
     /// Whether the entry accepts direct changes of the source, which no other replica can replay.
     pub fn is_reimport(&self) -> bool {
         match &self.content {
-            DeliveryContent::Schema(it) | DeliveryContent::ChunkedSchema(it, _) => {
-                pyql_engine::source::message::is_reimport(&it.changes)
+            DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
+                pyql_engine::source::message::is_reimport(&change.changes)
             }
             DeliveryContent::Batch(_) | DeliveryContent::Chunked(..) => false,
         }

@@ -21,8 +21,10 @@ pub struct FailureStreak(Option<(Index, TransactionId, u32)>);
 impl FailureStreak {
     /// Counts a failure, and returns the fault to report.
     pub fn failed(&mut self, index: Index, transaction: TransactionId, message: String) -> Fault {
-        let known = self.0.filter(|it| (it.0, it.1) == (index, transaction));
-        let times = known.map_or(0, |it| it.2) + 1;
+        let known = self
+            .0
+            .filter(|failure| (failure.0, failure.1) == (index, transaction));
+        let times = known.map_or(0, |failure| failure.2) + 1;
         self.0 = Some((index, transaction, times));
         if times < POISONED_AFTER {
             return Fault::Failed(format!("transaction {transaction}: {message}"));
@@ -64,8 +66,12 @@ pub fn moved_sequences(
     entry: &Delivery,
 ) -> &[(pyql_types::id::ObjectId, pyql_catalog::SequenceValue)] {
     match &entry.content {
-        DeliveryContent::Batch(it) | DeliveryContent::Chunked(it, _) => &it.sequence_values,
-        DeliveryContent::Schema(it) | DeliveryContent::ChunkedSchema(it, _) => &it.sequence_values,
+        DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => {
+            &batch.sequence_values
+        }
+        DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
+            &change.sequence_values
+        }
     }
 }
 
@@ -127,13 +133,13 @@ pub fn fail_in_simulation(request: &Apply, applied: Index) -> Result<(), Storage
     for entry in request
         .entries
         .iter()
-        .filter(|it| fails && it.index > applied)
+        .filter(|entry| fails && entry.index > applied)
     {
         if let DeliveryContent::Batch(batch) = &entry.content
             && let Some(first) = batch
                 .transactions
                 .iter()
-                .find(|it| !entry.skip.contains(&it.id))
+                .find(|transaction| !entry.skip.contains(&transaction.id))
         {
             return Err(StorageError::Transaction {
                 index: entry.index,

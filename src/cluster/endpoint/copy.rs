@@ -103,7 +103,7 @@ impl CopySource {
         /// Where the header of a SQLite file has the number of reserved bytes in each page.
         const RESERVED_AT: u64 = 20;
         let reserved = runtime.disk().read_part(self.file.path(), RESERVED_AT, 1);
-        reserved.is_ok_and(|it| it == [8])
+        reserved.is_ok_and(|bytes| bytes == [8])
     }
 
     /// The same copy, without the ownership of its file.

@@ -29,7 +29,7 @@ pub fn open(data: &Path, runtime: &Runtime) -> Result<DirectoryLock> {
 /// Writes a small file of the data directory, unless it has this content.
 pub fn keep(runtime: &Runtime, path: &Path, content: &[u8]) -> Result<()> {
     let disk = runtime.disk();
-    if disk.read(path).is_ok_and(|it| it == content) {
+    if disk.read(path).is_ok_and(|stored| stored == content) {
         return Ok(());
     }
     let written = disk.write(path, content);

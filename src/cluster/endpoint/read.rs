@@ -158,7 +158,7 @@ pub struct Read {
 
 /// Whether a query reads a table of which the overlay has rows.
 pub fn sees_overlay(overlay: Option<&Overlay>, query: &Query) -> bool {
-    overlay.is_some_and(|it| tables(query).iter().any(|id| it.table(*id).is_some()))
+    overlay.is_some_and(|overlay| tables(query).iter().any(|id| overlay.table(*id).is_some()))
 }
 
 /// The terms on which a replica in another process answers a query.

@@ -48,12 +48,12 @@ mod tests {
     #[tokio::test]
     async fn copies_are_removed_with_their_replica() {
         let directory = tempfile::tempdir().unwrap();
-        let [removed, other] = ["x-1.db", "x-10.db"].map(|it| directory.path().join(it));
-        let copies = [&removed, &other].map(|it| copy_path(it, 7));
+        let [removed, other] = ["x-1.db", "x-10.db"].map(|name| directory.path().join(name));
+        let copies = [&removed, &other].map(|path| copy_path(path, 7));
         for copy in &copies {
             std::fs::write(copy, "rows").unwrap();
         }
         remove(&Runtime::real(), &removed).unwrap();
-        assert_eq!(copies.map(|it| it.exists()), [false, true]);
+        assert_eq!(copies.map(|path| path.exists()), [false, true]);
     }
 }

@@ -69,7 +69,7 @@ fn append(path: &Path, rows: &[Difference]) -> Result<(), StorageError> {
         serde_json::to_writer(&mut lines, row).map_err(failed)?;
         lines.push(b'\n');
     }
-    let long = std::fs::metadata(path).is_ok_and(|it| it.len() > FILE_BYTES_MAX);
+    let long = std::fs::metadata(path).is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX);
     let mut options = std::fs::OpenOptions::new();
     options
         .create(true)

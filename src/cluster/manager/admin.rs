@@ -158,8 +158,8 @@ impl CatalogAdmin {
                 .logs
                 .system
                 .record_of_session(request.session, Index(0))?;
-            let relayed = found.and_then(|it| it.record.relayed);
-            if relayed.is_none_or(|it| it.request < request.request) {
+            let relayed = found.and_then(|logged| logged.record.relayed);
+            if relayed.is_none_or(|relayed| relayed.request < request.request) {
                 return Ok(false);
             }
         }
@@ -257,7 +257,7 @@ impl CatalogAdmin {
         let mut applied = node.catalog_applied();
         let reached = async {
             applied
-                .wait_for(|_| node.with_catalog(|it| holds(it)))
+                .wait_for(|_| node.with_catalog(|catalog| holds(catalog)))
                 .await
                 .is_ok()
         };
@@ -305,8 +305,11 @@ impl CatalogAdmin {
         loop {
             let id = self.group.runtime.random_uuid();
             let mut clusters = catalog.clusters.keys().chain(&catalog.system_cluster);
-            if clusters.all(|it| it.oid() != ClusterId(id).oid())
-                && catalog.users.keys().all(|it| it.oid() != UserId(id).oid())
+            if clusters.all(|cluster| cluster.oid() != ClusterId(id).oid())
+                && catalog
+                    .users
+                    .keys()
+                    .all(|user| user.oid() != UserId(id).oid())
             {
                 return id;
             }
@@ -425,9 +428,10 @@ impl CatalogAdmin {
                 founders: balancer::founders(&catalog, &health, leader, Some(group.node)),
             };
             self.change(command).await?;
-            let is_led = |it: &Catalog| {
-                it.cluster(id)
-                    .is_none_or(|it| it.group.report.leader.is_some())
+            let is_led = |catalog: &Catalog| {
+                catalog
+                    .cluster(id)
+                    .is_none_or(|cluster| cluster.group.report.leader.is_some())
             };
             // A session that is asked to leave need not wait: its client will, for the new leader.
             if self.wait_for(CLUSTER_READY_MAX.get(), is_led).await

@@ -68,7 +68,7 @@ impl NodeRecord {
     /// A node keeps the zone and the labels that it does not name again. Without a label it would
     /// lose its data clusters.
     fn zone_and_labels(&self, known: Option<&Node>) -> (Option<String>, Labels) {
-        let mut labels = known.map(|it| it.labels.clone()).unwrap_or_default();
+        let mut labels = known.map(|node| node.labels.clone()).unwrap_or_default();
         labels.extend(self.labels.clone());
         (self.zone.clone().or_else(|| known?.zone.clone()), labels)
     }
@@ -87,10 +87,10 @@ impl NodeManager {
         check_labels(
             &zone
                 .iter()
-                .map(|it| ("zone".to_owned(), it.clone()))
+                .map(|zone| ("zone".to_owned(), zone.clone()))
                 .collect(),
         )?;
-        if known.is_some_and(|it| (&it.zone, &it.labels) != (&zone, &labels)) {
+        if known.is_some_and(|node| (&node.zone, &node.labels) != (&zone, &labels)) {
             tracing::warn!(node = %id, ?zone, ?labels, "a node has another zone or other labels");
         }
         let name = known.map_or_else(|| record.name.clone(), |known| known.name.clone());
@@ -144,7 +144,7 @@ impl NodeManager {
         if let Some(old) = catalog
             .removed
             .iter()
-            .find(|it| it.peer.certificate == peer.certificate)
+            .find(|removed| removed.peer.certificate == peer.certificate)
         {
             return Err(refused(&format!(
                 "node {} was removed: it can join with an empty data directory",

@@ -63,13 +63,13 @@ impl ArchiveProgress {
     /// Whether the archive has all writes up to this one, and no backup is due.
     pub(super) fn is_complete(&self, last_write: Index) -> bool {
         let state = self.state.lock();
-        state.due_since.is_none() && state.needs_after.is_some_and(|it| it >= last_write)
+        state.due_since.is_none() && state.needs_after.is_some_and(|index| index >= last_write)
     }
 
     /// Whether all writes up to this one can be restored.
     pub fn has_writes(&self, last_write: Index) -> bool {
         let state = self.state.lock();
-        !state.lacks_backup && state.needs_after.is_some_and(|it| it >= last_write)
+        !state.lacks_backup && state.needs_after.is_some_and(|index| index >= last_write)
     }
 
     /// Why the last attempt to use the store has failed.

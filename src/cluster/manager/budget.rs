@@ -28,7 +28,7 @@ pub(crate) async fn keep_measuring(parts: &NodeParts) {
     loop {
         let limits = node.catalog().limits.clone();
         measure_storage(parts).await;
-        let changed = applied.wait_for(|_| node.with_catalog(|it| it.limits != limits));
+        let changed = applied.wait_for(|_| node.with_catalog(|catalog| catalog.limits != limits));
         drop(parts.runtime.timeout(MEASURE_EVERY, changed).await);
     }
 }
@@ -45,7 +45,7 @@ pub fn usage(parts: &NodeParts, limit: Limit, owner: UserId) -> (Option<u64>, u6
     let used = match limit {
         Limit::Databases | Limit::DatabasesPerUser => counted.count() as u64,
         Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => {
-            counted.map(|it| node.definition_bytes(it)).sum()
+            counted.map(|cluster| node.definition_bytes(cluster)).sum()
         }
         Limit::StorageBytesPerUser => counted.map(stored).sum(),
         Limit::CatalogBytes | Limit::CatalogBytesPerUser => {
@@ -87,12 +87,14 @@ pub async fn measure_storage(parts: &NodeParts) {
 /// Gives a data cluster whose term begins here what the owner's data clusters leave.
 pub(super) fn admit(parts: &NodeParts, cluster: &Arc<DataCluster>) {
     let catalog = parts.logs.node.catalog();
-    if let Some(owner) = catalog.cluster(cluster.id).map(|it| it.owner)
+    if let Some(owner) = catalog.cluster(cluster.id).map(|cluster| cluster.owner)
         && let Some(limit) = parts.logs.node.limit(STORAGE, owner)
     {
         let owned = || catalog.counted(STORAGE, owner);
-        let shared = owned().find_map(|it| parts.led(it.id)?.sequencer.storage.allowance());
-        let new = || StorageAllowance::new(limit, owned().map(|it| used_by(parts, it)).sum());
+        let shared =
+            owned().find_map(|cluster| parts.led(cluster.id)?.sequencer.storage.allowance());
+        let new =
+            || StorageAllowance::new(limit, owned().map(|cluster| used_by(parts, cluster)).sum());
         cluster
             .sequencer
             .storage

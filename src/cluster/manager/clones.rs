@@ -82,7 +82,7 @@ impl RunningClones {
     /// Shows a clone until `progress` is dropped.
     pub fn show(&self, progress: &Arc<CloneProgress>) {
         let mut all = self.0.lock();
-        all.retain(|it| it.strong_count() > 0);
+        all.retain(|view| view.strong_count() > 0);
         all.push(Arc::downgrade(progress));
     }
 
@@ -91,7 +91,7 @@ impl RunningClones {
             .lock()
             .iter()
             .filter_map(Weak::upgrade)
-            .map(|it| it())
+            .map(|view| view())
             .collect()
     }
 }
@@ -130,7 +130,10 @@ impl CloneOrder {
 
     async fn fill(&self, node: &NodeServices, asked: &mut Option<NodeId>) -> Result<()> {
         let runtime = &node.parts.runtime;
-        let leaders = node.cloner.get().and_then(|it| it.leaders.upgrade());
+        let leaders = node
+            .cloner
+            .get()
+            .and_then(|cloner| cloner.leaders.upgrade());
         // This also keeps the template from hibernating.
         let finder = leaders.ok_or_else(leader_lost)?.of(Some(self.template));
         let deadline = runtime.now() + QUEUE_MAX;
@@ -189,11 +192,11 @@ impl NodeServices {
     /// Answers the call of a session on another node. `None` if it cannot be decoded.
     pub fn answer_clone_call(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let (order, step): (CloneOrder, CloneStep) = msgpack::decode(bytes).ok()?;
-        let answer: StepAnswer = self.take_clone_step(&order, step).map_err(|it| {
+        let answer: StepAnswer = self.take_clone_step(&order, step).map_err(|error| {
             (
-                it.state().0,
-                it.message().to_owned(),
-                it.report().hint.clone(),
+                error.state().0,
+                error.message().to_owned(),
+                error.report().hint.clone(),
             )
         });
         msgpack::encode(&answer).ok()

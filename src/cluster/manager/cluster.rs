@@ -94,7 +94,8 @@ async fn found(group: &GroupHandle) -> Result<()> {
         .ok_or_else(|| Error::internal("the system group has no rows"))?;
     let entry = group.catalog().cluster(id).cloned().ok_or_else(dropped)?;
     let founders = entry.group.founders.iter();
-    let placed = founders.flat_map(|it| it.replicas.iter().map(|id| (*id, it.member.node)));
+    let placed =
+        founders.flat_map(|founder| founder.replicas.iter().map(|id| (*id, founder.member.node)));
     let command = Command::Found {
         cluster: id,
         replicas: placed

@@ -106,7 +106,7 @@ impl Compactor {
         let archived = self
             .archive
             .as_ref()
-            .and_then(|it| it.state.lock().needs_after);
+            .and_then(|archive| archive.state.lock().needs_after);
         let lowered = self
             .retention
             .lower(truncation_index, archived, log, runtime);
@@ -136,7 +136,7 @@ impl Compactor {
             let logs = self.group.parts.logs.all();
             let bytes = share(
                 AWAY_BYTES_MAX,
-                logs.iter().filter(|it| is_bounded(it)).count(),
+                logs.iter().filter(|log| is_bounded(log)).count(),
             );
             log.bytes_after(bytes, AWAY_ENTRIES_MAX).await?
         } else {
@@ -166,8 +166,9 @@ impl Compactor {
 
 /// Whether a log is kept for a replica that may never need it.
 fn is_bounded(log: &Log) -> bool {
-    let is_away = |it: &Replica| it.state != ReplicaState::InSync || it.location.is_remote();
-    log.with_cluster(|it| it.replicas.values().any(is_away)) == Some(true)
+    let is_away =
+        |replica: &Replica| replica.state != ReplicaState::InSync || replica.location.is_remote();
+    log.with_cluster(|cluster| cluster.replicas.values().any(is_away)) == Some(true)
 }
 
 fn share(bytes: u64, groups: usize) -> u64 {

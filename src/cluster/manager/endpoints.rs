@@ -153,13 +153,14 @@ fn agent_transport(
     let log = group.log.clone();
     let has_joined = Box::new(move |agent: &Agent| {
         // Until a join is complete, the catalog may have an earlier token.
-        let has_it =
-            |it: &Replica| matches!(&it.location, ReplicaLocation::Remote(known) if known == agent);
-        log.with_cluster(|it| it.replicas.values().any(has_it)) == Some(true)
+        let has_it = |replica: &Replica| matches!(&replica.location, ReplicaLocation::Remote(known) if known == agent);
+        log.with_cluster(|cluster| cluster.replicas.values().any(has_it)) == Some(true)
     });
     let log = group.log.clone();
-    let admits =
-        Arc::new(move |address| log.node.with_catalog(|it| it.joins.admits_address(address)));
+    let admits = Arc::new(move |address| {
+        log.node
+            .with_catalog(|catalog| catalog.joins.admits_address(address))
+    });
     let transport = AgentTransport::new(
         agent,
         database,

@@ -99,7 +99,7 @@ impl NodeParts {
             .archive
             .lock()
             .store
-            .is_some_and(|it| it != expected.id)
+            .is_some_and(|store| store != expected.id)
         {
             "writes to another store, or its store was emptied"
         } else {
@@ -268,7 +268,7 @@ impl GroupHandle {
         let voters = log.voters();
         let reached = voters
             .iter()
-            .filter(|it| !log.node.neighbours.is_missing(**it));
+            .filter(|voter| !log.node.neighbours.is_missing(**voter));
         QuorumView {
             leader: log.leader(),
             term: log.term().0,

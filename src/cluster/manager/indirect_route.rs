@@ -22,8 +22,12 @@ const CHOOSE_EVERY: Duration = Duration::from_millis(500);
 /// Lets each endpoint of an external replica choose the node through which it calls. Never returns.
 pub(super) async fn choose_routes(group: Arc<GroupHandle>, replicas: Arc<Replicas>) {
     let mut ticker = Ticker::new(&group, Some(replicas.clone()), CHOOSE_EVERY);
-    let has_joined =
-        |it: &Arc<ClusterState>| it.replicas.values().any(|it| it.location.is_remote());
+    let has_joined = |cluster: &Arc<ClusterState>| {
+        cluster
+            .replicas
+            .values()
+            .any(|replica| replica.location.is_remote())
+    };
     loop {
         if group.log.with_cluster(has_joined) != Some(true) {
             ticker.next().await;
@@ -31,7 +35,12 @@ pub(super) async fn choose_routes(group: Arc<GroupHandle>, replicas: Arc<Replica
         }
         ticker.soon().await;
         // Only members know the agents.
-        let mut nodes: Vec<_> = group.log.members().keys().map(|it| it.node).collect();
+        let mut nodes: Vec<_> = group
+            .log
+            .members()
+            .keys()
+            .map(|member| member.node)
+            .collect();
         nodes.retain(|node| *node != group.node && !group.log.node.neighbours.is_quiet(*node));
         let members = replicas.handles();
         join_all(

@@ -37,7 +37,7 @@ impl ClusterManager {
         jobs.extend(
             handles
                 .iter()
-                .filter_map(|it| conversion_of(it))
+                .filter_map(|handle| conversion_of(handle))
                 .map(of_cluster),
         );
         jobs.extend(self.clones.views().into_iter().map(of_cluster));
@@ -50,7 +50,7 @@ impl ClusterManager {
                 .group
                 .retiring
                 .iter()
-                .filter(|it| !members.contains_key(it));
+                .filter(|member| !members.contains_key(member));
             jobs.push(of_cluster(JobView {
                 kind: "move".into(),
                 state: "running".into(),

@@ -129,9 +129,9 @@ impl JoinManager {
         let cluster = self.open.get()?.definition()?;
         let ids = Vec::from_iter(cluster.replicas.keys().copied());
         listed.retain(|source, _| cluster.schema.is_source(*source));
-        for source in Vec::from_iter(cluster.schema.sources().map(|it| it.database)) {
-            let is_away =
-                cluster.schema.is_shared() && cluster.in_sync().all(|it| it.endpoint != source);
+        for source in Vec::from_iter(cluster.schema.sources().map(|source| source.database)) {
+            let is_away = cluster.schema.is_shared()
+                && cluster.in_sync().all(|replica| replica.endpoint != source);
             if !is_away
                 && listed.get(&source) != Some(&ids)
                 && self.list_replicas_in(&cluster, source).await?
@@ -224,7 +224,10 @@ impl JoinManager {
                 message,
             ));
         }
-        if let Some(expected) = applicant.database.filter(|it| *it != found.database) {
+        if let Some(expected) = applicant
+            .database
+            .filter(|database| *database != found.database)
+        {
             let message = format!(
                 "{} serves database {}, not {expected}",
                 agent.address, found.database
@@ -232,8 +235,11 @@ impl JoinManager {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let catalog = self.group.catalog();
-        let mut others = catalog.clusters.values().filter(|it| it.id != cluster.id);
-        if let Some(other) = others.find(|it| it.joined.contains(&found.database)) {
+        let mut others = catalog
+            .clusters
+            .values()
+            .filter(|other| other.id != cluster.id);
+        if let Some(other) = others.find(|other| other.joined.contains(&found.database)) {
             let message = format!(
                 "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with --tables",
                 other.name
@@ -253,13 +259,13 @@ impl JoinManager {
     /// Refuses a shard beside the shard of another owner. Both would use the database as the same user.
     fn refuse_other_owner(&self, cluster: ClusterId, found: &DatabaseDescription) -> Result<()> {
         let catalog = self.group.catalog();
-        let owner = catalog.cluster(cluster).map(|it| it.owner);
+        let owner = catalog.cluster(cluster).map(|cluster| cluster.owner);
         let others = catalog
             .clusters
             .values()
-            .filter(|it| Some(it.owner) != owner);
-        let of_others = BTreeSet::from_iter(others.flat_map(|it| &it.joined));
-        if found.shards.iter().any(|it| of_others.contains(it)) {
+            .filter(|cluster| Some(cluster.owner) != owner);
+        let of_others = BTreeSet::from_iter(others.flat_map(|cluster| &cluster.joined));
+        if found.shards.iter().any(|shard| of_others.contains(shard)) {
             let message = "the database has a table shard of another owner: only an admin can let them share it";
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -335,7 +341,7 @@ impl JoinManager {
         cluster: &ClusterState,
         database: uuid::Uuid,
     ) -> Result<Remote> {
-        match known_replica(cluster, database).map(|it| &it.location) {
+        match known_replica(cluster, database).map(|replica| &replica.location) {
             Some(ReplicaLocation::Remote(agent)) => to_agent(
                 &self.group,
                 agent.clone(),
@@ -371,8 +377,8 @@ impl JoinManager {
             let name = self
                 .open
                 .get()
-                .and_then(|it| it.entry())
-                .map(|it| it.name.clone());
+                .and_then(|cluster| cluster.entry())
+                .map(|entry| entry.name.clone());
             let name = name.unwrap_or_default();
             let message = format!("endpoint {endpoint} was not found in cluster {name}");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
@@ -394,7 +400,7 @@ impl JoinManager {
     ) -> Result<()> {
         let weight = u32::try_from(weight).ok();
         let weight = weight
-            .filter(|it| *it <= Replica::WEIGHT_MAX)
+            .filter(|weight| *weight <= Replica::WEIGHT_MAX)
             .ok_or_else(|| {
                 let message = format!("a weight is between 0 and {}", Replica::WEIGHT_MAX);
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -477,10 +483,10 @@ pub fn new_tables(
         chosen
     };
     // A table of an earlier list may have been renamed or dropped through pyql.
-    let is_listed = |name: &String| source.is_some_and(|it| it.chosen.contains(name));
+    let is_listed = |name: &String| source.is_some_and(|source| source.chosen.contains(name));
     let new = wanted
         .iter()
-        .filter(|it| !has_table(cluster, it, found.engine) && !is_listed(it));
+        .filter(|name| !has_table(cluster, name, found.engine) && !is_listed(name));
     new.cloned().collect()
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>
         worse_since = better.map(|_| worse_since.unwrap_or(now));
         let is_damaged = replicas
             .as_ref()
-            .is_some_and(|it| it.readers().awaits_own_repair());
+            .is_some_and(|replicas| replicas.readers().awaits_own_repair());
         let wait = if is_damaged { DAMAGE_WAIT } else { REPAIR_WAIT };
         let requested = requested_voter(&group);
         let healthier = healthier_voter(&group);
@@ -84,7 +84,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>
             .log
             .voters()
             .iter()
-            .any(|it| node.weakness_of(*it).is_some());
+            .any(|voter| node.weakness_of(*voter).is_some());
         if better.is_some() || wanted_successor(&group).is_some() || is_any_weak {
             ticker.soon().await;
         } else {
@@ -109,19 +109,19 @@ fn healthier_voter(group: &GroupHandle) -> Option<(NodeId, Weakness)> {
         || state
             .replicas
             .values()
-            .any(|it| it.state == ReplicaState::Copying);
+            .any(|replica| replica.state == ReplicaState::Copying);
     let may_fill_link = copies && group.log.node.neighbours.has_slow_link();
     if best.1 == Weakness::BrokenLinks && (can_finish || may_fill_link) {
         return None;
     }
     // A voter that is being removed would have to transfer the leadership back.
-    candidates.retain(|it| !can_serve || state.assignment.voters().contains(&it.0));
+    candidates.retain(|candidate| !can_serve || state.assignment.voters().contains(&candidate.0));
     let mut all = candidates.iter();
     let reader = all
         .clone()
-        .find(|it| fitness(&catalog, &state, it.0) > Fitness::CannotRead);
+        .find(|candidate| fitness(&catalog, &state, candidate.0) > Fitness::CannotRead);
     // This node's fault may be the reason why the other replicas are out of sync.
-    let repairable = all.find(|it| !can_serve && wanted(&catalog, &state, it.0) > 0);
+    let repairable = all.find(|candidate| !can_serve && wanted(&catalog, &state, candidate.0) > 0);
     reader.or(repairable).copied()
 }
 
@@ -137,9 +137,10 @@ fn wanted_successor(group: &GroupHandle) -> Option<NodeId> {
 fn requested_voter(group: &GroupHandle) -> Option<NodeId> {
     let state = group.log.cluster()?;
     let catalog = group.catalog();
-    let successor = wanted_successor(group).filter(|it| !group.log.is_healthier_than(*it))?;
+    let successor =
+        wanted_successor(group).filter(|successor| !group.log.is_healthier_than(*successor))?;
     let is_fit = fitness(&catalog, &state, successor) >= fitness(&catalog, &state, group.node);
-    answering_voters(group).find(|it| *it == successor && is_fit)
+    answering_voters(group).find(|voter| *voter == successor && is_fit)
 }
 
 fn better_voter(group: &GroupHandle) -> Option<NodeId> {
@@ -147,16 +148,16 @@ fn better_voter(group: &GroupHandle) -> Option<NodeId> {
     let catalog = group.catalog();
     let fitness = |node| fitness(&catalog, &state, node);
     let own = fitness(group.node);
-    let better = answering_voters(group).filter(|it| fitness(*it) > own);
+    let better = answering_voters(group).filter(|voter| fitness(*voter) > own);
     // A less healthy node would transfer the leadership back, unless only that node can serve.
     let would_keep = |node: NodeId| {
         !group.log.is_healthier_than(node)
             || own == Fitness::CannotRead && group.log.can_be_led_by(node)
     };
     better
-        .filter(|it| would_keep(*it))
-        .filter(|it| state.assignment.on(*it).is_some())
-        .max_by_key(|it| fitness(*it))
+        .filter(|voter| would_keep(*voter))
+        .filter(|voter| state.assignment.on(*voter).is_some())
+        .max_by_key(|voter| fitness(*voter))
 }
 
 fn answering_voters(group: &GroupHandle) -> impl Iterator<Item = NodeId> {
@@ -165,7 +166,7 @@ fn answering_voters(group: &GroupHandle) -> impl Iterator<Item = NodeId> {
         .log
         .voters()
         .into_iter()
-        .filter(|it| neighbours.answers(*it))
+        .filter(|voter| neighbours.answers(*voter))
 }
 
 fn fitness(catalog: &Catalog, state: &ClusterState, node: NodeId) -> Fitness {

@@ -62,7 +62,7 @@ impl CatalogLeases {
             .group
             .log
             .earlier_proofs_end()
-            .map(|it| it + PROOF_AGE_MAX.get());
+            .map(|end| end + PROOF_AGE_MAX.get());
         #[cfg(debug_assertions)]
         let earlier = if pyql_base::runtime::Rule::EarlierCatalogLeases.is_off() {
             None

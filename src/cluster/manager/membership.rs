@@ -136,7 +136,7 @@ impl Membership {
         };
         let assigned = entry.group.assignment.members.keys().copied();
         assigned
-            .filter(|it| entry.group.damaged.contains(it) && it.node != self.group.node)
+            .filter(|member| entry.group.damaged.contains(member) && member.node != self.group.node)
             .collect()
     }
 
@@ -177,10 +177,10 @@ impl Membership {
 
     fn is_fulfilled(&self, state: &ClusterState) -> bool {
         let log = &self.group.log;
-        let mut locations = state.replicas.values().map(|it| &it.location);
+        let mut locations = state.replicas.values().map(|replica| &replica.location);
         log.members() == state.assignment.members
             && log.has_settled_members()
-            && !locations.any(|it| state.is_retiring(it))
+            && !locations.any(|location| state.is_retiring(location))
     }
 
     /// Gives the vote to the new voters that are ready. Returns whether all new members are.
@@ -194,7 +194,8 @@ impl Membership {
                 continue;
             }
             let answers = log.node.neighbours.answers(member.node);
-            let replicas = replicas_on(&state, member.node).filter(|it| self.is_durable(it));
+            let replicas =
+                replicas_on(&state, member.node).filter(|replica| self.is_durable(replica));
             let has_rows = replicas.count() >= wanted(catalog, &state, member.node);
             #[cfg(debug_assertions)]
             let has_rows = has_rows || pyql_base::runtime::Rule::RowsBeforeVote.is_off();
@@ -218,11 +219,11 @@ impl Membership {
     /// Whether a replica is in sync and compared, and after a crash would lack only entries that the log has.
     fn is_durable(&self, replica: &Replica) -> bool {
         let member = self.cluster.replicas.handle(replica.id);
-        let position = member.and_then(|it| it.status().position);
+        let position = member.and_then(|handle| handle.status().position);
         let first = self.group.log.first_index();
         replica.state == ReplicaState::InSync
             && !replica.is_uncompared()
-            && position.is_some_and(|it| it.durable.0 + 1 >= first.0)
+            && position.is_some_and(|position| position.durable.0 + 1 >= first.0)
     }
 
     /// Removes the members that are no longer assigned, and the votes that are no longer wanted.
@@ -231,17 +232,18 @@ impl Membership {
         let state = self.cluster.definition()?;
         let assigned = &state.assignment.members;
         let is_voter = |member: &MemberId| assigned.get(member) == Some(&MemberRole::Voter);
-        let voters: Vec<_> = assigned.keys().filter(|it| is_voter(it)).collect();
+        let voters: Vec<_> = assigned.keys().filter(|member| is_voter(member)).collect();
         let answering = voters
             .iter()
-            .filter(|it| !log.node.neighbours.is_quiet(it.node));
+            .filter(|voter| !log.node.neighbours.is_quiet(voter.node));
         if answering.count() < majority_of(voters.len()) {
             return Ok(());
         }
         if !is_voter(&log.member()) {
-            let successor = voters.iter().map(|it| it.node);
-            let successor = successor.max_by_key(|it| has_rows(&state, *it));
-            if has_joined(&state) || successor.is_some_and(|it| has_rows(&state, it)) {
+            let successor = voters.iter().map(|voter| voter.node);
+            let successor = successor.max_by_key(|node| has_rows(&state, *node));
+            if has_joined(&state) || successor.is_some_and(|successor| has_rows(&state, successor))
+            {
                 self.group.request_transfer(successor);
             }
             return Ok(());
@@ -252,7 +254,7 @@ impl Membership {
         for replica in state
             .replicas
             .values()
-            .filter(|it| state.is_retiring(&it.location))
+            .filter(|replica| state.is_retiring(&replica.location))
         {
             if self.cluster.replicas.in_sync_set().withdraw(replica.id) {
                 self.open.remove_replica(replica.id).await?;
@@ -275,11 +277,11 @@ impl Membership {
         let unwanted = log.members().into_iter().filter(|(member, role)| {
             *role == MemberRole::Voter && assigned.get(member) != Some(role)
         });
-        let unwanted = Vec::from_iter(unwanted.map(|it| it.0));
+        let unwanted = Vec::from_iter(unwanted.map(|entry| entry.0));
         if !unwanted.is_empty()
             && !unwanted
                 .iter()
-                .any(|it| has_replica(it) || *it == log.member())
+                .any(|member| has_replica(member) || *member == log.member())
             && log.has_majority_among(|node| state.assignment.voters().contains(&node))
         {
             log.demote(&unwanted).await?;
@@ -321,9 +323,17 @@ impl Membership {
             ReplicaLocation::Remote(_) => true,
         };
         let here = ReplicaLocation::Embedded(self.group.node);
-        let is_readable = |it: &Replica| it.location.is_remote() || it.location == here;
-        if state.in_sync().any(|it| is_wanted(it) && is_readable(it)) {
-            for replica in state.replicas.values().filter(|it| !is_wanted(it)) {
+        let is_readable =
+            |replica: &Replica| replica.location.is_remote() || replica.location == here;
+        if state
+            .in_sync()
+            .any(|replica| is_wanted(replica) && is_readable(replica))
+        {
+            for replica in state
+                .replicas
+                .values()
+                .filter(|replica| !is_wanted(replica))
+            {
                 self.open.remove_replica(replica.id).await?;
             }
         }
@@ -332,7 +342,11 @@ impl Membership {
 
     async fn release_former_joins(&self) -> Result<()> {
         let state = self.cluster.definition()?;
-        let current: BTreeSet<_> = state.replicas.values().map(|it| it.endpoint).collect();
+        let current: BTreeSet<_> = state
+            .replicas
+            .values()
+            .map(|replica| replica.endpoint)
+            .collect();
         for joined in self.cluster.entry()?.joined.difference(&current) {
             self.open.release_joined(*joined).await?;
         }
@@ -368,13 +382,13 @@ impl Membership {
     /// The hibernation to report. It is the `known` one while the log has no new entry.
     fn closure(&self, state: &ClusterState, known: Option<&Hibernation>) -> Option<Hibernation> {
         let index = self.group.log.position().applied;
-        let known = known.filter(|it| it.index == index);
+        let known = known.filter(|closure| closure.index == index);
         self.cluster
             .replicas
             .idle
             .is_hibernating()
             .then(|| Hibernation {
-                at: known.map_or_else(|| self.group.log.node.clock.now(), |it| it.at),
+                at: known.map_or_else(|| self.group.log.node.clock.now(), |closure| closure.at),
                 index,
                 last_write: state.last_write,
                 replicas: state.replicas.values().cloned().collect(),
@@ -402,29 +416,29 @@ impl Membership {
 /// one and no external replica is in sync, one voter keeps the rows anyway.
 pub(super) fn wanted(catalog: &Catalog, state: &ClusterState, node: NodeId) -> usize {
     let asked = |node: &NodeId| {
-        let count = catalog.nodes.get(node).map_or(1, |it| it.replicas);
+        let count = catalog.nodes.get(node).map_or(1, |node| node.replicas);
         if state.no_embedded { 0 } else { count as usize }
     };
     if asked(&node) > 0 || has_joined(state) {
         return asked(&node);
     }
     let voters = state.assignment.voters();
-    let rank = |it: &&NodeId| (has_rows(state, **it), replicas_on(state, **it).count());
+    let rank = |node: &&NodeId| (has_rows(state, **node), replicas_on(state, **node).count());
     let is_keeper = voters.iter().max_by_key(rank) == Some(&node);
-    usize::from(is_keeper && voters.iter().all(|it| asked(it) == 0))
+    usize::from(is_keeper && voters.iter().all(|voter| asked(voter) == 0))
 }
 
 /// Whether an external replica is in sync.
 pub(super) fn has_joined(state: &ClusterState) -> bool {
-    state.in_sync().any(|it| it.location.is_remote())
+    state.in_sync().any(|replica| replica.location.is_remote())
 }
 
 /// Whether a node has a replica in sync.
 pub(super) fn has_rows(state: &ClusterState, node: NodeId) -> bool {
-    replicas_on(state, node).any(|it| it.state == ReplicaState::InSync)
+    replicas_on(state, node).any(|replica| replica.state == ReplicaState::InSync)
 }
 
 pub(super) fn replicas_on(state: &ClusterState, node: NodeId) -> impl Iterator<Item = &Replica> {
     let all = state.replicas.values();
-    all.filter(move |it| it.location == ReplicaLocation::Embedded(node))
+    all.filter(move |replica| replica.location == ReplicaLocation::Embedded(node))
 }

@@ -19,7 +19,11 @@ impl ClusterManager {
         consents: bool,
     ) -> Result<Vec<String>> {
         let schema = self.cluster.definition()?.schema.clone();
-        match schema.native.profile().and_then(|it| mismatch(found, it)) {
+        match schema
+            .native
+            .profile()
+            .and_then(|profile| mismatch(found, profile))
+        {
             Some(reason) => {
                 let cause = format!("a database that has {reason}");
                 self.leave_native_mode(&schema, &cause, consents).await
@@ -72,6 +76,6 @@ pub fn mismatch(found: &DatabaseDescription, expected: &ServerProfile) -> Option
 }
 
 fn has_named_collations(schema: &Schema) -> bool {
-    let mut columns = schema.tables.values().flat_map(|it| &it.columns);
-    columns.any(|it| matches!(it.collation, Some(Collation::Other(_))))
+    let mut columns = schema.tables.values().flat_map(|table| &table.columns);
+    columns.any(|column| matches!(column.collation, Some(Collation::Other(_))))
 }

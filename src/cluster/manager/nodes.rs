@@ -61,10 +61,10 @@ impl NodeManager {
                 {
                     "missing"
                 }
-                Some(it)
+                Some(follower)
                     if !voters.contains(&id)
                         && voters.len() >= VOTERS_MAX
-                        && it.behind.is_some() =>
+                        && follower.behind.is_some() =>
                 {
                     "learner"
                 }
@@ -73,7 +73,7 @@ impl NodeManager {
                 // At the beginning of a term, followers are not known yet.
                 _ => "follower",
             };
-            let behind = follower.and_then(|it| it.behind);
+            let behind = follower.and_then(|follower| follower.behind);
             NodeView {
                 state: state.into(),
                 behind,
@@ -97,12 +97,12 @@ impl NodeManager {
     /// Records how much of the log the joining nodes have.
     pub(super) fn note_additions(&self) {
         let mut joining = self.views();
-        joining.retain(|_, it| it.state == "joining");
+        joining.retain(|_, view| view.state == "joining");
         self.additions.retain(|id, _| joining.contains_key(id));
-        let total = self.group.log.with_state(|it| it.applied.0);
+        let total = self.group.log.with_state(|state| state.applied.0);
         let now = self.group.runtime.now();
         for (id, node) in joining {
-            let done = node.behind.map_or(0, |it| total.saturating_sub(it));
+            let done = node.behind.map_or(0, |behind| total.saturating_sub(behind));
             self.additions
                 .entry(id)
                 .or_default()

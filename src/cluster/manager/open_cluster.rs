@@ -98,7 +98,7 @@ impl OpenCluster {
     /// with 57P03 if the name has passed to another one since the client was routed here.
     pub fn named(&self, name: &str, user: &User) -> Result<Arc<DataCluster>> {
         let id = resolve_name(&self.group.catalog(), name, user)?;
-        let cluster = Some(self.get()?).filter(|it| it.id == id);
+        let cluster = Some(self.get()?).filter(|cluster| cluster.id == id);
         cluster.ok_or_else(|| Error::unavailable(format!("database \"{name}\" has just changed")))
     }
 
@@ -109,11 +109,12 @@ impl OpenCluster {
     /// contain all acknowledged writes.
     pub fn followed(&self) -> Option<Arc<DataCluster>> {
         let here = ReplicaLocation::Embedded(self.group.node);
-        let is_readable = |it: &Replica| it.location == here || it.location.is_remote();
+        let is_readable =
+            |replica: &Replica| replica.location == here || replica.location.is_remote();
         let has_one = self
             .group
             .log
-            .with_cluster(|it| it.replicas.values().any(is_readable))?;
+            .with_cluster(|cluster| cluster.replicas.values().any(is_readable))?;
         let cluster = has_one.then(|| self.get().ok())??;
         self.follow_replicas(&cluster);
         Some(cluster)
@@ -175,7 +176,7 @@ impl OpenCluster {
         let known = state
             .replicas
             .values()
-            .find(|it| Some(it.endpoint) == joined);
+            .find(|replica| Some(replica.endpoint) == joined);
         let id = match known {
             Some(known) => known.id,
             None => {
@@ -212,7 +213,7 @@ impl OpenCluster {
         self.group
             .agree(Command::RemoveReplica { cluster, replica })
             .await?;
-        if let Some(joined) = known.filter(|it| it.location.is_remote())
+        if let Some(joined) = known.filter(|replica| replica.location.is_remote())
             && let Err(error) = self.release_joined(joined.endpoint).await
         {
             tracing::warn!(%error, "a removed database cannot join elsewhere until the next term");

@@ -25,7 +25,7 @@ impl CatalogAdmin {
         let admitted = catalog
             .nodes
             .values()
-            .filter(|it| placement.admits(it))
+            .filter(|node| placement.admits(node))
             .count();
         if admitted == 0 {
             return Err(refused("no node has these labels".to_owned()));
@@ -68,7 +68,7 @@ impl CatalogAdmin {
         if catalog
             .clusters
             .values()
-            .any(|it| it.placement.voters < voters)
+            .any(|cluster| cluster.placement.voters < voters)
         {
             let note =
                 "existing databases keep fewer voters, unless you add the option \"existing\"";
@@ -93,7 +93,7 @@ impl CatalogAdmin {
     pub async fn move_leader(&self, cluster: &Cluster, to: NodeId) -> Result<Option<String>> {
         self.check_node(to)?;
         // For the node that leads, this only withdraws an earlier request.
-        let to = Some(to).filter(|it| cluster.group.report.leader != Some(*it));
+        let to = Some(to).filter(|node| cluster.group.report.leader != Some(*node));
         self.change(CatalogCommand::MoveLeader {
             cluster: cluster.id,
             to,
@@ -130,7 +130,7 @@ impl CatalogAdmin {
             .catalog()
             .nodes
             .get(&to)
-            .is_some_and(|it| cluster.placement.admits(it))
+            .is_some_and(|node| cluster.placement.admits(node))
         {
             return Err(refused(format!(
                 "node {to} is leaving, or lacks a label of the database"

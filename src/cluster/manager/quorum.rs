@@ -87,7 +87,7 @@ fn is_empty_second_cluster(parts: &NodeParts) -> bool {
         && parts
             .logs
             .node
-            .with_catalog(|it| it.nodes.len() == 1 && it.clusters.is_empty())
+            .with_catalog(|catalog| catalog.nodes.len() == 1 && catalog.clusters.is_empty())
 }
 
 /// Whether this node would fail requests that another node can serve.
@@ -104,7 +104,9 @@ fn serves_data(parts: &NodeParts) -> bool {
     parts.peers.is_some()
         || led.is_empty()
         || parts.logs.stored().len() > parts.logs.open_count()
-        || led.iter().any(|it| !it.replicas.health.is_stalled())
+        || led
+            .iter()
+            .any(|cluster| !cluster.replicas.health.is_stalled())
 }
 
 /// Whether a majority confirms this leader. Slow disks can fail a proof, so it is retried until

@@ -44,7 +44,8 @@ impl ClusterManager {
         let definition = self.cluster.definition().ok()?;
         let source = definition.schema.source_in(database)?;
         let status = self.status_of_source(&definition, database);
-        let logged = known_replica(&definition, source.database).and_then(|it| it.reason.clone());
+        let logged =
+            known_replica(&definition, source.database).and_then(|replica| replica.reason.clone());
         let private = || {
             self.cluster
                 .replicas
@@ -52,7 +53,7 @@ impl ClusterManager {
                 .status()
                 .private_reason
         };
-        let out_of_sync = logged.map(|it| private().unwrap_or(it));
+        let out_of_sync = logged.map(|reason| private().unwrap_or(reason));
         let verified = source.verification.as_ref();
         Some(SourceView {
             phase: source
@@ -63,7 +64,8 @@ impl ClusterManager {
                 .name()
                 .to_owned(),
             location: source.location.clone(),
-            verified: verified.map(|it| (it.time, it.unequal().count() as u64)),
+            verified: verified
+                .map(|verification| (verification.time, verification.unequal().count() as u64)),
             error: status.error.clone().or(out_of_sync),
             ..status
         })
@@ -71,7 +73,7 @@ impl ClusterManager {
 
     /// What the task that works with the sources has last reported on one of them.
     pub fn status_of_source(&self, cluster: &ClusterState, database: uuid::Uuid) -> SourceView {
-        let first = cluster.schema.source.as_ref().map(|it| it.database);
+        let first = cluster.schema.source.as_ref().map(|source| source.database);
         let subject = self.source.subject.lock().or(first);
         if subject == Some(database) {
             self.source.status.lock().clone()
@@ -94,7 +96,7 @@ impl ClusterManager {
             .unwrap_or_default();
         let position = status.position;
         let reached = position.as_ref().map_or(0, |position| position.applied.0);
-        let last_known = status.last_reported.map_or(reached, |it| it.0);
+        let last_known = status.last_reported.map_or(reached, |reported| reported.0);
         let progress = status.progress.as_ref();
         let pace = progress.map(|progress| progress.pace(self.group.runtime.now()));
         let pace = pace.unwrap_or_default();
@@ -121,7 +123,7 @@ impl ClusterManager {
                 let shown = cluster.replicas.shown_state(definition, replica);
                 shown.name().into()
             },
-            lease_seconds: lease.map(|it| it.as_secs_f64()),
+            lease_seconds: lease.map(|lease| lease.as_secs_f64()),
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),
             behind: match replica.state {

@@ -29,8 +29,8 @@ pub fn restoring_name(random: u64) -> String {
 pub fn is_restoring(name: &str) -> bool {
     let number = name
         .strip_prefix(RESTORING)
-        .and_then(|it| u64::from_str_radix(it, 16).ok());
-    number.is_some_and(|it| restoring_name(it) == name)
+        .and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    number.is_some_and(|number| restoring_name(number) == name)
 }
 
 /// The directory for the rows of restores, within that for temporary files.
@@ -43,7 +43,11 @@ pub async fn drop_unfinished(group: &Arc<GroupHandle>, name: &str) -> Result<()>
     // This makes the name a condition of the change.
     let admin = CatalogAdmin::new(group).on_behalf_of(Vec::new());
     let catalog = group.catalog();
-    match catalog.clusters.values().find(|it| it.name == name) {
+    match catalog
+        .clusters
+        .values()
+        .find(|cluster| cluster.name == name)
+    {
         Some(left) => admin.drop_cluster(left.id).await,
         None => Ok(()),
     }
@@ -59,10 +63,14 @@ pub(super) fn drop_if_abandoned(group: &Arc<GroupHandle>, entry: &Cluster, is_fi
     group.spawn("drop an unfinished restore", async move {
         let mut expected_until = is_first.then(|| own.runtime.now() + PIN_MAX.get());
         let mut failure = None;
-        while own.catalog().cluster(id).is_some_and(|it| it.name == name) {
+        while own
+            .catalog()
+            .cluster(id)
+            .is_some_and(|cluster| cluster.name == name)
+        {
             if is_first && own.is_leadership_pinned() {
                 expected_until = None;
-            } else if expected_until.is_none_or(|it| own.runtime.now() >= it) {
+            } else if expected_until.is_none_or(|deadline| own.runtime.now() >= deadline) {
                 let dropped = drop_unfinished(&own, &name).await;
                 own.warn_once("drop an unfinished database", &mut failure, dropped);
             }

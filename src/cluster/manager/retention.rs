@@ -90,17 +90,17 @@ impl Retention {
             truncation_index = truncation_index.min(by_age.min(archived).max(by_size));
         }
         let mut holds = self.holds.lock();
-        holds.retain(|it| it.strong_count() > 0);
+        holds.retain(|hold| hold.strong_count() > 0);
         let held = holds.iter().filter_map(Weak::upgrade);
-        Ok(held.fold(truncation_index, |truncation_index, it| {
-            truncation_index.min(*it)
+        Ok(held.fold(truncation_index, |truncation_index, index| {
+            truncation_index.min(*index)
         }))
     }
 
     async fn expired(&self, log: &Log, runtime: &Runtime) -> Result<Expired> {
         let now = runtime.now();
         let found = *self.found.lock();
-        if let Some((_, expired)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
+        if let Some((_, expired)) = found.filter(|search| now.since(search.0) < SEARCH_EVERY) {
             return Ok(expired);
         }
         let by_age = match log.node.clock.older_than(self.wanted.age) {
@@ -122,7 +122,7 @@ async fn last_before(log: &Log, time: i64) -> Result<Index> {
     while low < high {
         let middle = low.midpoint(high);
         let entries = log.entries(Index(middle), 1).await?;
-        match entries.first().and_then(|it| it.time) {
+        match entries.first().and_then(|entry| entry.time) {
             Some(proposed) if proposed < time => low = middle + 1,
             _ => high = middle,
         }

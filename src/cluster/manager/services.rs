@@ -117,7 +117,7 @@ impl NodeServices {
         let mut leading = self.leading.subscribe();
         let begun = async {
             leading
-                .wait_for(|it| it.contains_key(&Some(cluster)))
+                .wait_for(|leading| leading.contains_key(&Some(cluster)))
                 .await
                 .is_ok()
         };
@@ -174,7 +174,7 @@ impl GroupServices {
         let services =
             GroupServices::new(node_services, group.clone(), OpenCluster::new(group), None);
         let mut following = node_services.following.lock();
-        following.retain(|_, it| it.strong_count() > 0);
+        following.retain(|_, services| services.strong_count() > 0);
         following.insert(log.cluster_id(), Arc::downgrade(&services));
         services
     }
@@ -292,7 +292,7 @@ impl GroupServices {
         self.node_services.leading.send_if_modified(|all| {
             let is_own = all
                 .get(&id)
-                .is_some_and(|it| std::ptr::eq(it.as_ptr(), self));
+                .is_some_and(|services| std::ptr::eq(services.as_ptr(), self));
             is_own && all.remove(&id).is_some()
         });
         self.group.end().await;

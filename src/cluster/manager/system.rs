@@ -65,7 +65,9 @@ impl SystemManager {
             .parts
             .link
             .set_service(Some(Arc::new(move |caller, call| {
-                let manager = weak.upgrade().filter(|it| !it.group.ended().is_cancelled());
+                let manager = weak
+                    .upgrade()
+                    .filter(|manager| !manager.group.ended().is_cancelled());
                 async move {
                     let manager =
                         manager.ok_or_else(|| Error::unavailable("another node leads"))?;
@@ -109,11 +111,16 @@ impl SystemManager {
             jobs.push(archive.backups.view("expire_archive", "databases", now));
         }
         self.nodes.note_additions();
-        jobs.extend(self.nodes.additions.iter().map(|it| JobView {
-            subject: catalog.nodes.get(it.key()).map(|it| it.name.clone()),
-            state: "running".into(),
-            note: Some(format!("node {} receives the log", it.key())),
-            ..it.view("add_node", "entries", now)
+        jobs.extend(self.nodes.additions.iter().map(|addition| {
+            JobView {
+                subject: catalog
+                    .nodes
+                    .get(addition.key())
+                    .map(|node| node.name.clone()),
+                state: "running".into(),
+                note: Some(format!("node {} receives the log", addition.key())),
+                ..addition.view("add_node", "entries", now)
+            }
         }));
         jobs
     }

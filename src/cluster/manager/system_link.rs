@@ -82,7 +82,7 @@ impl SystemLink {
     /// Waits until this node has applied the system log up to an index.
     pub(crate) async fn apply(&self, index: Index) -> Result<()> {
         let mut applied = self.log.applied();
-        let reached = async { applied.wait_for(|it| *it >= index).await.is_ok() };
+        let reached = async { applied.wait_for(|applied| *applied >= index).await.is_ok() };
         match self.runtime.timeout(APPLY_MAX.get(), reached).await {
             Ok(true) => Ok(()),
             _ => Err(Error::unavailable("this node does not receive the catalog")),

@@ -66,27 +66,27 @@ impl NodeManager {
                 .group
                 .retiring
                 .iter()
-                .map(|it| (it.node, MemberRole::Voter)),
+                .map(|member| (member.node, MemberRole::Voter)),
         );
         if roles.get(&id) != Some(&MemberRole::Voter) {
             return Ok(());
         }
         let damage = self.group.log.node.damage_summary(cluster.id);
-        if let Some(damage) = damage.filter(|it| it.is_stopped) {
+        if let Some(damage) = damage.filter(|damage| damage.is_stopped) {
             return Err(needed(id, &damage.text).hint(damage.way_out));
         }
         let answers = |node: NodeId| !self.group.log.node.neighbours.is_missing(node);
         let voters = || {
             roles
                 .iter()
-                .filter(|it| *it.1 == MemberRole::Voter)
-                .map(|it| *it.0)
+                .filter(|role| *role.1 == MemberRole::Voter)
+                .map(|entry| *entry.0)
         };
         let name = &cluster.name;
         // The directory does not know which new members have got their votes.
         let may_be_led =
             cluster.group.is_moving() && cluster.group.report.leader.is_some_and(answers);
-        if !may_be_led && voters().filter(|it| answers(*it)).count() <= voters().count() / 2 {
+        if !may_be_led && voters().filter(|voter| answers(*voter)).count() <= voters().count() / 2 {
             let reason = format!("database \"{name}\" has no majority that could remove it");
             return Err(needed(id, &reason)
                 .hint("Start its missing nodes, use pyql recover --cluster, or drop it."));
@@ -94,8 +94,8 @@ impl NodeManager {
         let mut others = catalog
             .nodes
             .values()
-            .filter(|it| it.id != id && !it.is_leaving);
-        if others.any(|it| roles.contains_key(&it.id) || cluster.placement.admits(it)) {
+            .filter(|node| node.id != id && !node.is_leaving);
+        if others.any(|node| roles.contains_key(&node.id) || cluster.placement.admits(node)) {
             return Ok(());
         }
         Err(needed(
@@ -111,11 +111,11 @@ impl NodeManager {
             .log
             .voters()
             .into_iter()
-            .filter(|it| stays(*it))
+            .filter(|voter| stays(*voter))
             .collect();
         match (
             rest.iter()
-                .filter(|it| !self.group.log.node.neighbours.is_quiet(**it))
+                .filter(|voter| !self.group.log.node.neighbours.is_quiet(**voter))
                 .count(),
             rest.len(),
         ) {
@@ -135,10 +135,13 @@ impl NodeManager {
         self.group.log.readmit_rolled_back().await?;
         let catalog = self.group.catalog();
         let members = self.group.log.members();
-        for member in members.keys().filter(|it| catalog.was_removed(it.node)) {
+        for member in members
+            .keys()
+            .filter(|member| catalog.was_removed(member.node))
+        {
             self.group.log.remove_learner(*member).await?;
         }
-        for node in catalog.nodes.values().filter(|it| it.peer.is_some()) {
+        for node in catalog.nodes.values().filter(|node| node.peer.is_some()) {
             let member = MemberId::of_system(node.id);
             if !members.contains_key(&member) {
                 self.group.log.add_learner(member).await?;
@@ -151,7 +154,7 @@ impl NodeManager {
                 removed = removed.and(self.continue_removal(node.id).await);
             } else if node
                 .successor
-                .is_some_and(|it| self.is_replaced(node.id, it))
+                .is_some_and(|successor| self.is_replaced(node.id, successor))
             {
                 removed = removed.and(self.dismiss(node.id).await);
             }
@@ -198,17 +201,22 @@ impl NodeManager {
             .log
             .followers()
             .get(&MemberId::of_system(new))
-            .is_some_and(|it| it.behind.is_some());
+            .is_some_and(|follower| follower.behind.is_some());
         has_answered && self.group.log.node.neighbours.is_missing(old)
     }
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
-        self.check_majority(id, |it| it != id)?;
+        self.check_majority(id, |voter| voter != id)?;
         let (log, catalog) = (&self.group.log, self.group.catalog());
-        let mut members = catalog.clusters.values().flat_map(|it| it.group.members());
+        let mut members = catalog
+            .clusters
+            .values()
+            .flat_map(|cluster| cluster.group.members());
         if id == self.group.node {
             self.group.leave_to(None);
-        } else if members.all(|member| member.node != id) && log.has_majority_among(|it| it != id) {
+        } else if members.all(|member| member.node != id)
+            && log.has_majority_among(|voter| voter != id)
+        {
             log.demote(&[MemberId::of_system(id)]).await?;
             self.group.agree(CatalogCommand::RemoveNode(id)).await?;
             tracing::warn!(node = %id, "a node was removed");

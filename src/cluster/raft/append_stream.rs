@@ -86,7 +86,8 @@ impl AppendStream<'_> {
         loop {
             let is_idle = self.calls.is_empty();
             let has_ended = self.requests.is_none();
-            let is_due = |it: &mut _| is_idle && (has_ended || !sender.is_delivered(it));
+            let is_due =
+                |announcement: &mut _| is_idle && (has_ended || !sender.is_delivered(announcement));
             if let Some(request) = self.announcement.take_if(is_due) {
                 sender.announce(request);
             }
@@ -165,7 +166,7 @@ impl Sender {
         }
         if let Some(index) = self.uncommitted_demotion(&request) {
             let mut applied = self.group.machine.applied();
-            let committed = async { applied.wait_for(|it| it.0 >= index).await.is_ok() };
+            let committed = async { applied.wait_for(|applied| applied.0 >= index).await.is_ok() };
             if node.runtime.timeout(DEMOTION_MAX, committed).await != Ok(true) {
                 return Err(unreachable());
             }
@@ -228,12 +229,17 @@ impl Sender {
     /// only voters campaign here.
     fn uncommitted_demotion(&self, request: &AppendEntriesRequest<Group>) -> Option<u64> {
         let latest = self.group.machine.store().last_membership();
-        let latest = latest.filter(|it| Some(*it) > request.leader_commit)?;
-        let entry = request.entries.iter().find(|it| it.log_id == latest)?;
+        let latest = latest.filter(|log_id| Some(*log_id) > request.leader_commit)?;
+        let entry = request
+            .entries
+            .iter()
+            .find(|entry| entry.log_id == latest)?;
         let EntryPayload::Membership(members) = &entry.payload else {
             return None;
         };
-        let votes = members.voter_ids().any(|it| it == raft_id(self.target));
+        let votes = members
+            .voter_ids()
+            .any(|voter| voter == raft_id(self.target));
         (!votes).then_some(latest.index)
     }
 
@@ -241,13 +247,14 @@ impl Sender {
     fn is_delivered(&self, announcement: &AppendEntriesRequest<Group>) -> bool {
         let machine = &self.group.machine;
         let committed = announcement.leader_commit;
-        let entry = committed.and_then(|it| machine.store().recent(it.index, 0).pop());
+        let entry =
+            committed.and_then(|committed| machine.store().recent(committed.index, 0).pop());
         let command = entry.as_ref().and_then(command).map(Arc::as_ref);
         let there = ReplicaLocation::Embedded(self.target.node);
         matches!(command, Some(Command::Batch(_)))
             && machine.with_state(|state| {
-                let mut in_sync = state.cluster.iter().flat_map(|it| it.in_sync());
-                in_sync.any(|it| it.location == there)
+                let mut in_sync = state.cluster.iter().flat_map(|cluster| cluster.in_sync());
+                in_sync.any(|replica| replica.location == there)
             })
     }
 }

@@ -146,7 +146,7 @@ pub(super) fn check_schema_work(schema: &Schema, changes: &[SchemaChange]) -> Re
     let mut work = 0;
     for change in changes {
         let Some(id) = change.table() else { continue };
-        let existing = || schema.table(id).map_or(0, |it| cost_of(it));
+        let existing = || schema.table(id).map_or(0, |table| cost_of(table));
         let cost = costs.entry(id).or_insert_with(existing);
         *cost = match change {
             S::CreateTable(table) => cost_of(table),
@@ -217,7 +217,8 @@ mod tests {
                     not_valid: false,
                 },
             });
-            check_schema_work(&Schema::empty(), &Vec::from_iter(changes)).map_err(|it| it.state())
+            check_schema_work(&Schema::empty(), &Vec::from_iter(changes))
+                .map_err(|error| error.state())
         };
         assert_eq!(check_on(100), Ok(()));
         assert_eq!(check_on(1), Err(SqlState::PROGRAM_LIMIT_EXCEEDED));

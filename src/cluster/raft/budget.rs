@@ -74,9 +74,10 @@ impl SchemaSizes {
                 ..
             } if location.is_remote() => {
                 let cluster = state(*cluster);
-                let replicas = cluster.iter().flat_map(|it| it.replicas.values());
-                let others =
-                    replicas.filter(|it| it.location.is_remote() && it.endpoint != *endpoint);
+                let replicas = cluster.iter().flat_map(|cluster| cluster.replicas.values());
+                let others = replicas.filter(|replica| {
+                    replica.location.is_remote() && replica.endpoint != *endpoint
+                });
                 if others.count() >= JOINED_MAX {
                     return Err(too_large(format!(
                         "at most {JOINED_MAX} databases can join a data cluster"
@@ -94,7 +95,7 @@ impl SchemaSizes {
         if self
             .0
             .get(&cluster)
-            .is_some_and(|it| Some(it.version) > version)
+            .is_some_and(|pending| Some(pending.version) > version)
         {
             self.0.remove(&cluster);
         }
@@ -108,7 +109,7 @@ impl SchemaSizes {
     ) -> Result<()> {
         self.0.retain(|id, _| catalog.clusters.contains_key(id));
         // The state machine refuses an entry for another version.
-        let cluster = state(entry.cluster).filter(|it| it.schema.version == entry.before);
+        let cluster = state(entry.cluster).filter(|cluster| cluster.schema.version == entry.before);
         let Some((cluster, listed)) = cluster.zip(catalog.cluster(entry.cluster)) else {
             return Ok(());
         };

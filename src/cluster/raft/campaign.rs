@@ -100,9 +100,9 @@ impl Log {
         // To openraft, a member that has abandoned its term still leads. It lets a leader campaign
         // only through a transfer to itself.
         let abandoned = *self.election.abandoned.borrow();
-        let predecessor = store.vote().filter(|it| {
+        let predecessor = store.vote().filter(|vote| {
             released.is_some()
-                || it.leader_id.node_id == id && abandoned == Some(Term(it.leader_id.term))
+                || vote.leader_id.node_id == id && abandoned == Some(Term(vote.leader_id.term))
         });
         // These fail only if the group has been shut down, or the transfer is outdated.
         match predecessor {
@@ -113,8 +113,8 @@ impl Log {
             None => drop(self.raft.trigger().elect(false).await),
         }
         // No proof may be confirmed until the new vote is stored, however long that takes.
-        while let Ok(vote) = self.raft.with_raft_state(|it| *it.vote_ref()).await
-            && vote.leader_id.term > store.vote().map_or(0, |it| it.leader_id.term)
+        while let Ok(vote) = self.raft.with_raft_state(|state| *state.vote_ref()).await
+            && vote.leader_id.term > store.vote().map_or(0, |vote| vote.leader_id.term)
         {
             let _ = self
                 .runtime
@@ -143,12 +143,12 @@ impl Log {
         let leader = self
             .members()
             .into_keys()
-            .find(|it| Some(it.node) == self.leader())?;
+            .find(|member| Some(member.node) == self.leader())?;
         let (Pulse::Leads(position), _) = self.network.poll(leader).await? else {
             return None;
         };
         self.applied()
-            .wait_for(|it| *it >= position.applied)
+            .wait_for(|applied| *applied >= position.applied)
             .await
             .ok()
             .map(drop)
@@ -198,8 +198,8 @@ impl Watcher {
     async fn tick(&mut self) -> Option<Duration> {
         let log = self.log.clone();
         let (node, requests) = (&log.node, &log.election.requests);
-        let minority = lacks_majority(node.id(), &log.voter_sets(), |it| {
-            node.neighbours.is_missing(it)
+        let minority = lacks_majority(node.id(), &log.voter_sets(), |voter| {
+            node.neighbours.is_missing(voter)
         });
         let leadership = log.leadership();
         // A leader has nobody to watch. It only reports whether it still reaches a majority.
@@ -218,7 +218,9 @@ impl Watcher {
             self.campaign_at = Some(log.runtime.now() + SPREAD.get());
             return Some(SPREAD.get());
         }
-        let mark = leadership.leader.and_then(|it| node.neighbours.mark(it));
+        let mark = leadership
+            .leader
+            .and_then(|leader| node.neighbours.mark(leader));
         let current = mark.map(|mark| (leadership.term, mark));
         let is_suspected = requests.suspects.swap(false, Ordering::AcqRel);
         let is_trusted = current.is_some() && current == self.trusted && !is_suspected;
@@ -270,7 +272,7 @@ impl Watcher {
         let log = &self.log;
         let members = log.members().into_keys();
         let marks = members
-            .map(|it| log.node.neighbours.mark(it.node))
+            .map(|member| log.node.neighbours.mark(member.node))
             .collect();
         // A node that has restarted or was unreachable may lack the commit index, and no periodic
         // heartbeat would bring it.
@@ -296,7 +298,9 @@ impl Watcher {
         };
         let mut others = log.voting_members();
         // Waiting for a quiet node would delay each poll by the whole timeout.
-        others.retain(|it| it.node != log.node() && !log.node.neighbours.is_quiet(it.node));
+        others.retain(|member| {
+            member.node != log.node() && !log.node.neighbours.is_quiet(member.node)
+        });
         join_all(others.into_iter().map(ask))
             .await
             .into_iter()
@@ -321,10 +325,10 @@ impl Watcher {
             return None;
         }
         let is_in_favour = |(pulse, other): &(Pulse, PreVote)| {
-            let has_other_leader = matches!(pulse, Pulse::Reaches(it) if *it != log.node());
+            let has_other_leader = matches!(pulse, Pulse::Reaches(leader) if *leader != log.node());
             !has_other_leader && !other.is_electing && other.last_entry <= own.last_entry
         };
-        let is_against = |it| it != log.node() && !poll.get(&it).is_some_and(is_in_favour);
+        let is_against = |voter| voter != log.node() && !poll.get(&voter).is_some_and(is_in_favour);
         if lacks_majority(log.node(), &log.voter_sets(), is_against).is_none() {
             log.campaign(None).await;
             self.campaign_at = Some(log.runtime.now() + SPREAD.get());
@@ -368,7 +372,7 @@ impl Watcher {
             Pulse::Reaches(leader) => *leader == log.node() || poll.contains_key(leader),
             Pulse::HearsNone => true,
         };
-        let is_against = |it| it != log.node() && !poll.get(&it).is_some_and(is_in_favour);
+        let is_against = |voter| voter != log.node() && !poll.get(&voter).is_some_and(is_in_favour);
         let can_win = lacks_majority(log.node(), &log.voter_sets(), is_against).is_none();
         // A hopeless campaign would only raise the term, which deposes any leader that hears of it.
         let pause = if is_able && can_win {
@@ -384,9 +388,11 @@ impl Watcher {
     /// Returns why this node is cut off if the others hear a leader that it cannot reach.
     fn unreachable_leader(&mut self, leader: Option<NodeId>, poll: &Poll) -> Option<String> {
         let log = &self.log;
-        let lost = leader.filter(|it| log.node.neighbours.is_missing(*it));
+        let lost = leader.filter(|leader| log.node.neighbours.is_missing(*leader));
         // During an election, it may be a candidate that they support.
-        let hears = |(pulse, it): &(Pulse, PreVote)| *pulse != Pulse::HearsNone && !it.is_electing;
+        let hears = |(pulse, pre_vote): &(Pulse, PreVote)| {
+            *pulse != Pulse::HearsNone && !pre_vote.is_electing
+        };
         let is_cut_off =
             lost.is_some() && poll.values().any(hears) && !log.election.pre_vote().is_electing;
         let now = log.runtime.now();
@@ -395,7 +401,7 @@ impl Watcher {
         let limit = UNREACHABLE_MAX.get() + SUPPORT.get() * u32::from(!self.has_found_leader);
         let lasts = self
             .unreachable_since
-            .is_some_and(|it| now.since(it) >= limit);
+            .is_some_and(|since| now.since(since) >= limit);
         if !lasts {
             return None;
         }

@@ -79,7 +79,11 @@ fn check_payers(
     let new = Footprint::of(after);
     let old = std::cell::LazyCell::new(|| Footprint::of(before));
     let per_user = Limit::CatalogBytesPerUser;
-    let holders = BTreeSet::from_iter(payers.iter().map(|it| after.quota_holder(per_user, *it)));
+    let holders = BTreeSet::from_iter(
+        payers
+            .iter()
+            .map(|payer| after.quota_holder(per_user, *payer)),
+    );
     let quotas = holders.into_iter().map(|holder| (per_user, holder));
     for (limit, holder) in quotas.chain([(Limit::CatalogBytes, UserId(uuid::Uuid::nil()))]) {
         let used = new.used(limit, holder);
@@ -103,7 +107,9 @@ fn check_payers(
 fn is_by_admin(conditions: &[Condition]) -> bool {
     let needs = |wanted: Authority| {
         let mut conditions = conditions.iter();
-        conditions.any(|it| matches!(it, Condition::Has(_, authority) if *authority == wanted))
+        conditions.any(
+            |condition| matches!(condition, Condition::Has(_, authority) if *authority == wanted),
+        )
     };
     needs(Authority::Admin) && !needs(Authority::User)
 }
@@ -115,7 +121,7 @@ fn is_by_admin(conditions: &[Condition]) -> bool {
 /// could block a role by granting something to it.
 fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
     use CatalogCommand as C;
-    let owner = |id: &ClusterId| Vec::from_iter(catalog.cluster(*id).map(|it| it.owner));
+    let owner = |id: &ClusterId| Vec::from_iter(catalog.cluster(*id).map(|cluster| cluster.owner));
     Some(match command {
         // Users who are over a limit need these to get below it.
         C::Roles(change) if change.is_revoke => return None,
@@ -204,8 +210,8 @@ fn check_created_roles(after: &Catalog, role: UserId) -> Result<()> {
     let created = after
         .users
         .values()
-        .filter(|it| it.options.creator.is_some());
-    let related = created.filter(|it| after.account_of(it.id) == account);
+        .filter(|user| user.options.creator.is_some());
+    let related = created.filter(|user| after.account_of(user.id) == account);
     let message = if lineage(&after.users, role).skip(1).count() > CREATORS_MAX {
         format!("roles that create each other can be nested at most {CREATORS_MAX} deep")
     } else if related.count() > CREATED_ROLES_MAX {

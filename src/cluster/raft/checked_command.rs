@@ -38,10 +38,10 @@ impl CheckedCommand {
             && !Condition::Has(*login, Authority::Admin).holds(seen)
         {
             let roles = others.iter().map(|role| Authority::SetRole(*role));
-            conditions.extend(roles.map(|it| Condition::Has(*login, it)));
+            conditions.extend(roles.map(|authority| Condition::Has(*login, authority)));
         }
         // A privilege that the user did not have cannot have permitted the command.
-        conditions.retain(|it| it.holds(seen));
+        conditions.retain(|condition| condition.holds(seen));
         conditions.extend(values_read(&command, seen));
         CheckedCommand {
             command,
@@ -121,22 +121,24 @@ fn values_read(command: &CatalogCommand, seen: &Catalog) -> Vec<Condition> {
     };
     match command {
         C::SetAccess { cluster, access } => {
-            let mut read = of(&[*cluster], |it| {
-                Condition::Access(it.id, it.access.clone())
+            let mut read = of(&[*cluster], |cluster| {
+                Condition::Access(cluster.id, cluster.access.clone())
             });
             read.push(Condition::RolesExist(access.clone()));
             read
         }
-        C::SetPlacement { cluster, .. } => of(&[*cluster], |it| {
-            Condition::Placement(it.id, it.placement.clone())
+        C::SetPlacement { cluster, .. } => of(&[*cluster], |cluster| {
+            Condition::Placement(cluster.id, cluster.placement.clone())
         }),
-        C::SetOwner { clusters, .. } => of(clusters, |it| Condition::Owner(it.id, it.owner)),
-        C::DropCluster { id, .. } | C::RenameCluster { id, .. } => {
-            of(&[*id], |it| Condition::ClusterName(it.id, it.name.clone()))
-        }
+        C::SetOwner { clusters, .. } => of(clusters, |cluster| {
+            Condition::Owner(cluster.id, cluster.owner)
+        }),
+        C::DropCluster { id, .. } | C::RenameCluster { id, .. } => of(&[*id], |cluster| {
+            Condition::ClusterName(cluster.id, cluster.name.clone())
+        }),
         C::DropUser { id } | C::RenameUser { id, .. } => {
             let user = seen.users.get(id);
-            Vec::from_iter(user.map(|it| Condition::RoleName(it.id, it.name.clone())))
+            Vec::from_iter(user.map(|user| Condition::RoleName(user.id, user.name.clone())))
         }
         C::SetLimit { user, .. } => vec![Condition::RolesExist(Vec::from_iter(*user))],
         C::Joins(JoinChange::SetUsers(Some(users))) => {

@@ -224,7 +224,8 @@ impl Agreement {
     /// Sets the offset and the state, given the offset of this machine's clock. If that is a jump,
     /// returns the period since the last agreement, by both the old and the new time.
     fn decide(&mut self, own: i64, now: i64, is_alone: bool) -> Option<(i64, i64)> {
-        self.readings.retain(|_, it| now - it.at <= READING_AGE_MAX);
+        self.readings
+            .retain(|_, reading| now - reading.at <= READING_AGE_MAX);
         let (old, since) = (self.offset, self.agreed_at);
         (self.offset, self.state) = if self.readings.is_empty() {
             self.judge_own(own, now, is_alone)
@@ -255,11 +256,11 @@ impl Agreement {
     }
 
     fn vote(&self, own: i64) -> (i64, ClockState) {
-        let estimate = |it: &Reading| {
-            if (it.low..=it.high).contains(&own) {
+        let estimate = |reading: &Reading| {
+            if (reading.low..=reading.high).contains(&own) {
                 own
             } else {
-                it.low.midpoint(it.high)
+                reading.low.midpoint(reading.high)
             }
         };
         let mut offsets = Vec::from_iter(self.readings.values().map(estimate).chain([own]));
@@ -272,7 +273,7 @@ impl Agreement {
         let trusted = self
             .readings
             .values()
-            .find(|it| it.is_trusted && !self.is_settled);
+            .find(|reading| reading.is_trusted && !self.is_settled);
         (trusted.map_or(self.offset, estimate), ClockState::Disputed)
     }
 }
@@ -296,7 +297,7 @@ impl Jumps {
 
     /// Merges in the periods of another list, as [`Jumps::add`] does.
     pub fn add_all(&mut self, other: &Jumps) {
-        other.0.iter().for_each(|it| self.add(*it));
+        other.0.iter().for_each(|period| self.add(*period));
     }
 
     /// The period that includes a time.
@@ -304,7 +305,7 @@ impl Jumps {
         self.0
             .iter()
             .copied()
-            .find(|it| (it.0..=it.1).contains(&time))
+            .find(|period| (period.0..=period.1).contains(&time))
     }
 }
 
@@ -377,9 +378,9 @@ mod tests {
     #[test]
     fn jumps_are_bounded_without_forgetting_a_period() {
         let mut jumps = Jumps::default();
-        (0..100).for_each(|it| jumps.add((10 * it, 10 * it + 2)));
+        (0..100).for_each(|number| jumps.add((10 * number, 10 * number + 2)));
         assert_eq!(jumps.0.len(), JUMPS_MAX);
-        assert!((0..100).all(|it| jumps.around(10 * it + 1).is_some()));
+        assert!((0..100).all(|number| jumps.around(10 * number + 1).is_some()));
         assert_eq!(jumps.around(985), None);
     }
 }

@@ -25,11 +25,15 @@ impl Log {
     /// Waits until this follower has received the entry `needed`, and then commits what it has of
     /// the entries up to `committed`. Does nothing unless it follows the leader of that entry.
     pub async fn learn_committed(&self, committed: EntryId, needed: Index) {
-        drop(self.appended().wait_for(|it| *it >= needed.0).await);
+        drop(
+            self.appended()
+                .wait_for(|appended| *appended >= needed.0)
+                .await,
+        );
         let store = self.machine.store();
         let is_news = store
             .committed()
-            .is_none_or(|it| it.index < committed.index.0);
+            .is_none_or(|stored| stored.index < committed.index.0);
         // A notice bypasses `Logs::receive`, which keeps all other messages from barred members.
         // A delayed notice of its own would make a former leader continue its term.
         let follows = committed.leader != raft_id(self.member)

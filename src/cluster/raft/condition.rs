@@ -64,24 +64,36 @@ impl Condition {
             Condition::Has(user, authority) => authority.is_held_by(*user, catalog),
             Condition::RolesExist(ids) => ids.iter().all(|id| catalog.users.contains_key(id)),
             Condition::RoleName(id, name) => {
-                catalog.users.get(id).is_none_or(|it| it.name == *name)
+                catalog.users.get(id).is_none_or(|user| user.name == *name)
             }
-            Condition::ClusterName(id, name) => cluster(id).is_none_or(|it| it.name == *name),
-            Condition::Owner(id, owner) => cluster(id).is_none_or(|it| it.owner == *owner),
-            Condition::Access(id, access) => cluster(id).is_none_or(|it| it.access == *access),
-            Condition::Placement(id, read) => cluster(id).is_none_or(|it| it.placement == *read),
+            Condition::ClusterName(id, name) => {
+                cluster(id).is_none_or(|cluster| cluster.name == *name)
+            }
+            Condition::Owner(id, owner) => {
+                cluster(id).is_none_or(|cluster| cluster.owner == *owner)
+            }
+            Condition::Access(id, access) => {
+                cluster(id).is_none_or(|cluster| cluster.access == *access)
+            }
+            Condition::Placement(id, read) => {
+                cluster(id).is_none_or(|cluster| cluster.placement == *read)
+            }
             Condition::Successor(id, node) => {
-                cluster(id).is_none_or(|it| it.group.successor == *node)
+                cluster(id).is_none_or(|cluster| cluster.group.successor == *node)
             }
-            Condition::NoDefault(of, name) => {
-                catalog.defaults_of(*of).iter().all(|it| it.0 != *name)
-            }
+            Condition::NoDefault(of, name) => catalog
+                .defaults_of(*of)
+                .iter()
+                .all(|setting| setting.0 != *name),
         }
     }
 
     /// Fails with 40001 unless all conditions hold.
     pub fn check_all(conditions: &[Condition], catalog: &Catalog) -> Result<()> {
-        let Some(broken) = conditions.iter().find(|it| !it.holds(catalog)) else {
+        let Some(broken) = conditions
+            .iter()
+            .find(|condition| !condition.holds(catalog))
+        else {
             return Ok(());
         };
         let subject = broken.subject(catalog);
@@ -93,7 +105,7 @@ impl Condition {
 
     fn subject(&self, catalog: &Catalog) -> String {
         let of_cluster = |part: &str, id: &ClusterId| {
-            let name = catalog.cluster(*id).map_or("", |it| &it.name);
+            let name = catalog.cluster(*id).map_or("", |cluster| &cluster.name);
             format!("the {part} of database \"{name}\"")
         };
         match self {
@@ -122,10 +134,12 @@ impl Authority {
             Authority::CreateDatabases => user.check_creates_databases().is_ok(),
             Authority::CreateRoles => user.creates_roles(),
             Authority::SetRole(role) => memberships(users, user.id, false).contains(role),
-            Authority::ManageRole(role) => users.get(role).is_none_or(|it| user.manages(it, users)),
+            Authority::ManageRole(role) => {
+                users.get(role).is_none_or(|role| user.manages(role, users))
+            }
             Authority::GrantRoles(roles) => {
                 let grantable = user.grantable(roles, users);
-                let mut existing = roles.iter().filter(|it| users.contains_key(it));
+                let mut existing = roles.iter().filter(|role| users.contains_key(role));
                 existing.all(|role| grantable.contains(role))
             }
         })

@@ -43,8 +43,8 @@ pub(super) fn lacks_majority(
     voters: &[BTreeSet<NodeId>],
     is_missing: impl Fn(NodeId) -> bool,
 ) -> Option<String> {
-    voters.iter().filter(|it| !it.is_empty()).find_map(|set| {
-        let reached = set.iter().filter(|it| !is_missing(**it)).count();
+    voters.iter().filter(|voter| !voter.is_empty()).find_map(|set| {
+        let reached = set.iter().filter(|voter| !is_missing(**voter)).count();
         let all = set.len();
         (reached < majority_of(all)).then(|| {
             format!("node {own} is not in quorum: it reaches {reached} of {all} voters, which is no majority")
@@ -62,6 +62,6 @@ mod tests {
         let reason = |voters: &[_]| lacks_majority(NodeId(1), voters, |node| node.0 > 2);
         assert_eq!(reason(&[set(&[1, 2, 3])]), None);
         let joint = reason(&[set(&[1, 2, 3]), set(&[1, 2, 3, 4])]);
-        assert!(joint.is_some_and(|it| it.contains("2 of 4 voters")));
+        assert!(joint.is_some_and(|reason| reason.contains("2 of 4 voters")));
     }
 }

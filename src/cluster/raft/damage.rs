@@ -62,8 +62,9 @@ impl LocalNode {
 
     /// The members that are damaged according to the directory or to this node.
     pub fn damaged_members(&self, cluster: &Cluster) -> BTreeSet<MemberId> {
-        let is_damaged =
-            |it: &MemberId| cluster.group.damaged.contains(it) || self.damaged.has(it.number);
+        let is_damaged = |member: &MemberId| {
+            cluster.group.damaged.contains(member) || self.damaged.has(member.number)
+        };
         cluster.group.members().filter(is_damaged).collect()
     }
 
@@ -71,13 +72,13 @@ impl LocalNode {
     pub fn damage_summary(&self, cluster: ClusterId) -> Option<DamageSummary> {
         let catalog = self.catalog();
         let cluster = catalog.cluster(cluster)?;
-        let damaged = Some(self.damaged_members(cluster)).filter(|it| !it.is_empty())?;
+        let damaged = Some(self.damaged_members(cluster)).filter(|members| !members.is_empty())?;
         let (group, name) = (&cluster.group, catalog.unambiguous_name(cluster));
-        let has_intact = group.members().any(|it| !damaged.contains(&it));
+        let has_intact = group.members().any(|member| !damaged.contains(&member));
         let assigned = group.assignment.members.iter();
         let voters = assigned
-            .filter(|it| *it.1 == MemberRole::Voter)
-            .map(|it| *it.0);
+            .filter(|entry| *entry.1 == MemberRole::Voter)
+            .map(|entry| *entry.0);
         // During a move, the directory does not know who votes.
         let lacks_majority =
             !group.is_moving() && !self.has_majority_without(&voters.collect(), &damaged);
@@ -94,7 +95,7 @@ impl LocalNode {
                 quote(&name)
             )
         };
-        let nodes = Vec::from_iter(damaged.iter().map(|it| format!("node {}", it.node)));
+        let nodes = Vec::from_iter(damaged.iter().map(|member| format!("node {}", member.node)));
         Some(DamageSummary {
             text: format!(
                 "the log of database \"{name}\" is damaged on {}",
@@ -111,8 +112,8 @@ impl LocalNode {
         voters: &BTreeSet<MemberId>,
         absent: &BTreeSet<MemberId>,
     ) -> bool {
-        has_majority(voters, |it| {
-            !absent.contains(&it) && !self.neighbours.is_missing(it.node)
+        has_majority(voters, |voter| {
+            !absent.contains(&voter) && !self.neighbours.is_missing(voter.node)
         })
     }
 }
@@ -122,7 +123,7 @@ impl Log {
     pub(super) fn damaged_others(&self) -> BTreeSet<MemberId> {
         let reported = self
             .node
-            .with_catalog(|it| Some(it.cluster(self.cluster_id?)?.group.damaged.clone()));
+            .with_catalog(|catalog| Some(catalog.cluster(self.cluster_id?)?.group.damaged.clone()));
         let mut damaged = reported.unwrap_or_default();
         damaged.remove(&self.member);
         damaged
@@ -131,7 +132,7 @@ impl Log {
     /// Returns the message for clients if the group has no majority without its damaged voters.
     /// Their nodes answer, so nothing else shows that.
     pub(super) fn stopped_by_damage(&self) -> Option<String> {
-        let damaged = Some(self.damaged_others()).filter(|it| !it.is_empty())?;
+        let damaged = Some(self.damaged_others()).filter(|members| !members.is_empty())?;
         let is_short = |voters: &BTreeSet<MemberId>| {
             !voters.is_disjoint(&damaged) && !self.node.has_majority_without(voters, &damaged)
         };
@@ -171,7 +172,7 @@ impl Log {
                 && self
                     .quorum_sets()
                     .iter()
-                    .all(|it| self.node.has_majority_without(it, &absent))
+                    .all(|voters| self.node.has_majority_without(voters, &absent))
             {
                 return error;
             }

@@ -43,7 +43,11 @@ impl DamagedMembers {
     pub async fn wait_for(&self, matches: impl Fn(&Damage) -> bool) -> Damage {
         let mut changes = self.changes();
         loop {
-            if let Some(found) = changes.borrow_and_update().values().find(|it| matches(it)) {
+            if let Some(found) = changes
+                .borrow_and_update()
+                .values()
+                .find(|damage| matches(damage))
+            {
                 return found.clone();
             }
             // This object has the sender.

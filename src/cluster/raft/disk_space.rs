@@ -127,10 +127,17 @@ impl DiskSpace {
         let of_log = self
             .files
             .iter()
-            .filter_map(|it| self.disk.growth(it))
+            .filter_map(|file| self.disk.growth(file))
             .min()?;
-        let replicas = self.replicas.get().and_then(|it| it.read_dir().ok());
-        let replicas = replicas.into_iter().flatten().flatten().map(|it| it.path());
+        let replicas = self
+            .replicas
+            .get()
+            .and_then(|directory| directory.read_dir().ok());
+        let replicas = replicas
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
         // A checkpoint may add the whole write-ahead log to its file.
         let of_replica = |file: PathBuf| {
             let pending = self.disk.length(&file.with_extension("db-wal"));
@@ -141,7 +148,7 @@ impl DiskSpace {
             )
         };
         replicas
-            .filter(|it| it.extension().is_some_and(|it| it == "db"))
+            .filter(|path| path.extension().is_some_and(|extension| extension == "db"))
             .filter_map(of_replica)
             .chain([of_log])
             .min()

@@ -162,7 +162,7 @@ impl ElectionState {
         let mut promises = self.promises.lock();
         let own = self.store.vote();
         // A vote that is on its way to the disk is not in `own` yet, but may elect another leader.
-        if promises.voting > 0 || own.is_some_and(|it| it.leader_id > leader.leader_id) {
+        if promises.voting > 0 || own.is_some_and(|vote| vote.leader_id > leader.leader_id) {
             return Err(own);
         }
         promises.proof = match promises.proof {
@@ -299,18 +299,18 @@ impl ElectionState {
     }
 
     pub(super) fn vote_after(&self, own: Vote) -> Option<Vote> {
-        self.promises.lock().later_vote.filter(|it| *it > own)
+        self.promises.lock().later_vote.filter(|vote| *vote > own)
     }
 
     fn since(&self, instant: Option<Instant>) -> Duration {
         const NEVER: Duration = Duration::from_secs(3600);
-        instant.map_or(NEVER, |it| self.runtime.now().since(it))
+        instant.map_or(NEVER, |instant| self.runtime.now().since(instant))
     }
 }
 
 /// Whether the candidate with this Raft id has itself appended the last entry of its log.
 pub(super) fn is_incumbent(candidate: u64, last_entry: Option<LogId>) -> bool {
-    last_entry.is_some_and(|it| it.leader_id.node_id == candidate)
+    last_entry.is_some_and(|entry| entry.leader_id.node_id == candidate)
 }
 
 impl Voting<'_> {

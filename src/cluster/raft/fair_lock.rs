@@ -31,9 +31,13 @@ mod tests {
     fn many_waiters_of_one_user_delay_another_user_once() {
         let lock = FairLock::default();
         let held = lock.lock(None).now_or_never().unwrap();
-        let mut waiting =
-            [1, 1, 1, 2].map(|it| Box::pin(lock.lock(Some(UserId(uuid::Uuid::from_u128(it))))));
-        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        let mut waiting = [1, 1, 1, 2]
+            .map(|number| Box::pin(lock.lock(Some(UserId(uuid::Uuid::from_u128(number))))));
+        assert!(
+            waiting
+                .iter_mut()
+                .all(|waiter| waiter.now_or_never().is_none())
+        );
         drop(held);
         for next in [0, 3, 1, 2] {
             assert!(waiting[next].as_mut().now_or_never().is_some());

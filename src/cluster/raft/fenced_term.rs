@@ -66,7 +66,7 @@ impl Log {
 
     /// The index of the fencing entry that [`Log::begin_term`] has logged.
     pub fn fencing_index(&self) -> Option<Index> {
-        self.fenced_term.as_ref().map(|it| it.fencing_index)
+        self.fenced_term.as_ref().map(|term| term.fencing_index)
     }
 
     /// The term in which [`Log::begin_term`] was called. Unlike [`Log::term`], it does not change when
@@ -96,10 +96,10 @@ impl Log {
         self.check_willing()?;
         let cut_offs = self.connectivity.borrow().cut_offs;
         let now = self.leadership();
-        let lasts = |it: &Arc<FencedTerm>| {
+        let lasts = |term: &Arc<FencedTerm>| {
             now.leads
-                && (it.term, it.cut_offs) == (now.term, cut_offs)
-                && !it.has_failed.load(Ordering::Acquire)
+                && (term.term, term.cut_offs) == (now.term, cut_offs)
+                && !term.has_failed.load(Ordering::Acquire)
         };
         if self.fenced_term.as_ref().is_none_or(lasts) {
             Ok(())
@@ -123,7 +123,7 @@ impl Log {
     pub fn is_stuck(&self) -> bool {
         let node = &self.node;
         let can_write = |voter: NodeId| {
-            let latency = node.with_health(voter, |it| it.disk_latency);
+            let latency = node.with_health(voter, |health| health.disk_latency);
             voter != node.id() && is_slower(node.file.write_time(), latency.unwrap_or_default())
         };
         node.condition.is_stuck.load(Ordering::Relaxed) && self.has_majority(can_write)
@@ -147,14 +147,18 @@ impl Log {
                 // No node applies an entry before it is on this disk, so a proof waits for no sync.
                 Some(_) => store
                     .committed()
-                    .map_or(0, |it| it.index.min(store.durable())),
+                    .map_or(0, |committed| committed.index.min(store.durable())),
                 None => store.end().saturating_sub(1),
             };
             let proof = async {
                 self.ask_majority().await?;
                 // ReadIndex: the caller reads the state next, which must include all earlier
                 // commits.
-                drop(self.applied().wait_for(|it| it.0 >= committed).await);
+                drop(
+                    self.applied()
+                        .wait_for(|applied| applied.0 >= committed)
+                        .await,
+                );
                 Ok(asked)
             };
             let late = |_| Err(Error::unavailable("no majority of the nodes responds"));
@@ -195,7 +199,8 @@ impl Log {
         let own = (now.term.0, raft_id(self.member));
         // The published leadership can lag behind the stored vote. Ask only if both name this
         // member in the same term.
-        let vote = vote.filter(|it| now.leads && (it.leader_id.term, it.leader_id.node_id) == own);
+        let vote =
+            vote.filter(|vote| now.leads && (vote.leader_id.term, vote.leader_id.node_id) == own);
         let vote = vote.ok_or_else(unconfirmed)?;
         self.election
             .confirm(vote, proof)
@@ -206,13 +211,13 @@ impl Log {
         let others = self
             .voting_members()
             .into_iter()
-            .filter(|it| *it != self.member);
+            .filter(|member| *member != self.member);
         let mut answers: FuturesUnordered<_> = others.map(ask).collect();
         let mut supporters = BTreeSet::from([self.member]);
         // During a joint change, the old and the new voters each need a majority.
         while !sets
             .iter()
-            .all(|set| has_majority(set, |it| supporters.contains(&it)))
+            .all(|set| has_majority(set, |voter| supporters.contains(&voter)))
         {
             match answers.next().await.ok_or_else(unconfirmed)? {
                 (voter, Some(ShortAnswer::Done)) => drop(supporters.insert(voter)),
@@ -229,7 +234,8 @@ impl Log {
 
     /// Whether the disk of this node is full, and the others could accept writes without it.
     pub fn is_unable_to_write(&self) -> bool {
-        self.node.has_full_disk(self.node()) && self.has_majority(|it| !self.node.has_full_disk(it))
+        self.node.has_full_disk(self.node())
+            && self.has_majority(|voter| !self.node.has_full_disk(voter))
     }
 
     /// Fails with 53100 if every majority includes a node with a full disk. Writes would exhaust
@@ -239,16 +245,16 @@ impl Log {
         // The last condition leaves the error to other checks if the cause is missing nodes or this
         // node's own disk.
         if !neighbours.is_any_disk_full()
-            || self.has_majority(|it| !self.node.has_full_disk(it))
-            || !self.has_majority(|it| it != self.node() || !self.node.has_full_disk(it))
+            || self.has_majority(|voter| !self.node.has_full_disk(voter))
+            || !self.has_majority(|voter| voter != self.node() || !self.node.has_full_disk(voter))
         {
             return Ok(());
         }
         let full = self
             .voters()
             .into_iter()
-            .filter(|it| neighbours.has_full_disk(*it));
-        let full = Vec::from_iter(full.map(|it| it.0));
+            .filter(|voter| neighbours.has_full_disk(*voter));
+        let full = Vec::from_iter(full.map(|node| node.0));
         Err(Error::new(
             SqlState::DISK_FULL,
             format!("the disks of the nodes {full:?} are full"),
@@ -258,8 +264,8 @@ impl Log {
 
     /// Whether a majority of the voters is not missing and has a property.
     fn has_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        has_majority(&self.voters(), |it| {
-            !self.node.neighbours.is_missing(it) && has(it)
+        has_majority(&self.voters(), |voter| {
+            !self.node.neighbours.is_missing(voter) && has(voter)
         })
     }
 }

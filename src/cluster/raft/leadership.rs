@@ -28,7 +28,7 @@ pub(super) fn read_leadership(
     announced: Option<Vote>,
     abandoned: Option<Term>,
 ) -> Leadership {
-    if let Some(later) = announced.filter(|it| *it > metrics.vote) {
+    if let Some(later) = announced.filter(|vote| *vote > metrics.vote) {
         return Leadership {
             term: Term(later.leader_id.term),
             leader: Some(member_of(later.leader_id.node_id).node),

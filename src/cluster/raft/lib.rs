@@ -201,7 +201,7 @@ impl Log {
         };
         let name = self
             .node
-            .with_catalog(|it| Some(it.cluster(id)?.name.clone()));
+            .with_catalog(|catalog| Some(catalog.cluster(id)?.name.clone()));
         name.unwrap_or_else(|| id.to_string())
     }
 
@@ -219,7 +219,9 @@ impl Log {
     /// Passes [`Log::cluster`] to `read`, and changes no counter that all threads share.
     pub fn with_cluster<T>(&self, read: impl FnOnce(&Arc<ClusterState>) -> T) -> Option<T> {
         let id = self.cluster_id?;
-        let exists = self.node.with_catalog(|it| it.clusters.contains_key(&id));
+        let exists = self
+            .node
+            .with_catalog(|catalog| catalog.clusters.contains_key(&id));
         if !exists {
             return None;
         }
@@ -252,19 +254,20 @@ impl Log {
             return None;
         }
         self.machine
-            .with_idempotency_table(|it| it.of_client(request))
+            .with_idempotency_table(|table| table.of_client(request))
     }
 
     /// Passes the advisory locks and recent notifications to `read`.
     pub fn with_signals<T>(&self, read: impl FnOnce(&Signals) -> T) -> T {
-        self.machine.with_idempotency_table(|it| read(&it.signals))
+        self.machine
+            .with_idempotency_table(|table| read(&table.signals))
     }
 
     /// The last idempotency record of a relayed session. Fails with 08007 if there may have been
     /// one after the entry `since` that is not remembered.
     pub fn record_of_session(&self, session: u64, since: Index) -> Result<Option<LoggedRecord>> {
         self.machine
-            .with_idempotency_table(|it| it.of_session(session, since))
+            .with_idempotency_table(|table| table.of_session(session, since))
             .ok_or_else(|| outcome_unknown("the log does not remember the request"))
     }
 
@@ -289,14 +292,16 @@ impl Log {
     /// `entries` entries are examined; if they fit, the result is 0.
     pub async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<Index> {
         let store = self.machine.store();
-        let found = store.with_sizes(|it| it.bytes_after(bytes, entries)).await;
+        let found = store
+            .with_sizes(|sizes| sizes.bytes_after(bytes, entries))
+            .await;
         found.map(Index).map_err(fatal)
     }
 
     /// The size in bytes of the readable entries up to `to`.
     pub async fn size_up_to(&self, to: Index) -> Result<u64> {
         let store = self.machine.store();
-        let size = store.with_sizes(|it| it.size_up_to(to.0)).await;
+        let size = store.with_sizes(|sizes| sizes.size_up_to(to.0)).await;
         size.map_err(fatal)
     }
 
@@ -410,7 +415,7 @@ impl Log {
     pub fn follows_leader(&self) -> bool {
         let called = self
             .leader()
-            .and_then(|it| self.node.neighbours.last_call(it));
+            .and_then(|leader| self.node.neighbours.last_call(leader));
         called.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX.get())
             && self.election.follows.load(Ordering::Acquire)
     }
@@ -450,7 +455,8 @@ impl Log {
 
     /// Stores a snapshot of the applied state, unless the stored one reaches an index.
     async fn snapshot_up_to(&self, index: Index) -> Result<()> {
-        let covered = |it: &RaftMetrics<Group>| it.snapshot.is_some_and(|id| id.index >= index.0);
+        let covered =
+            |metrics: &RaftMetrics<Group>| metrics.snapshot.is_some_and(|id| id.index >= index.0);
         if !covered(&self.raft.metrics().borrow_watched()) {
             self.raft.trigger().snapshot().await.map_err(fatal)?;
             self.wait_for_metrics(covered).await?;

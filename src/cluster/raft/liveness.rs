@@ -36,7 +36,7 @@ impl Logs {
         let start_deadline = self.node.runtime.now() + START_MAX.get();
         self.repeat("log-liveness", ROUND.get(), move |logs| {
             logs.poll_nodes(logs.node.runtime.now() < start_deadline);
-            let nodes = logs.system.members().into_keys().map(|it| it.node);
+            let nodes = logs.system.members().into_keys().map(|member| member.node);
             logs.node.clock.tick(nodes.eq([logs.node.id()]));
             let is_rolled_back = logs.node.is_rolled_back();
             if std::mem::replace(&mut was_rolled_back, is_rolled_back) != is_rolled_back {
@@ -70,17 +70,17 @@ impl Logs {
     }
 
     fn poll_nodes(&self, may_be_starting: bool) {
-        let members = self.system.members().into_keys().map(|it| it.node);
+        let members = self.system.members().into_keys().map(|member| member.node);
         let is_removed = self.node.removed().is_cancelled();
-        let others = members.filter(|it| *it != self.node.id() && !is_removed);
+        let others = members.filter(|member| *member != self.node.id() && !is_removed);
         let others: Vec<NodeId> = others.collect();
         let catalog = self.node.catalog();
         self.node
             .neighbours
-            .note_removed(catalog.removed.iter().map(|it| it.id));
+            .note_removed(catalog.removed.iter().map(|removed| removed.id));
         self.node.neighbours.begin_round(&others);
         // A starting node polls before it accepts calls, which would look like one-way links.
-        let has_called = |it: &NodeId| self.node.neighbours.last_call(*it).is_some();
+        let has_called = |node: &NodeId| self.node.neighbours.last_call(*node).is_some();
         if !may_be_starting || others.iter().any(has_called) {
             self.compare_health(&others);
         }
@@ -105,7 +105,7 @@ impl Logs {
         for other in others.values_mut() {
             other
                 .links
-                .retain(|it| *it == node.id() || polled.contains(it));
+                .retain(|link| *link == node.id() || polled.contains(link));
         }
         let before = node.weakness_of(node.id());
         node.condition.health.lock().advance(own, others);
@@ -133,11 +133,11 @@ impl Logs {
         let open = catalog
             .clusters
             .values()
-            .filter(|it| it.group.closure().is_none());
+            .filter(|cluster| cluster.group.closure().is_none());
         // The fault may keep the directory's changes from this node, so a member knows better.
-        let leaders = open.filter_map(|it| {
-            self.get(it.id)
-                .map_or(it.group.report.leader, |log| log.leader())
+        let leaders = open.filter_map(|cluster| {
+            self.get(cluster.id)
+                .map_or(cluster.group.report.leader, |log| log.leader())
         });
         let leaders = BTreeSet::from_iter(leaders.chain(self.system.leader()));
         health.lock().misses_leaders(&leaders)
@@ -167,7 +167,7 @@ impl Logs {
             loop {
                 runtime.tick(PROBE_EVERY).await;
                 let others = node.neighbours.health().into_values();
-                let others = Vec::from_iter(others.map(|it| it.disk_latency));
+                let others = Vec::from_iter(others.map(|health| health.disk_latency));
                 let is_due = probe
                     .lock()
                     .is_due(runtime.now(), node.file.write_time(), &others);
@@ -185,7 +185,7 @@ impl Logs {
     fn trim_records(&self) {
         let mut machines = Vec::from_iter(self.node.clusters.read().values().cloned());
         machines.push(self.node.system.clone());
-        let bytes = |machine: &StateMachine| machine.with_idempotency_table(|it| it.bytes());
+        let bytes = |machine: &StateMachine| machine.with_idempotency_table(|table| table.bytes());
         machines.sort_by_cached_key(bytes);
         let mut left = RECORD_BYTES_MAX;
         for (done, machine) in machines.iter().enumerate() {

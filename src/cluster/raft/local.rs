@@ -111,7 +111,7 @@ impl LocalNode {
     /// its leader has reported it.
     pub fn definition_bytes(&self, cluster: &Cluster) -> u64 {
         let machine = self.clusters.read().get(&cluster.id).cloned();
-        match machine.and_then(|it| it.with_state(|state| state.cluster.clone())) {
+        match machine.and_then(|machine| machine.with_state(|state| state.cluster.clone())) {
             Some(state) => self.schema_sizes.lock().size(&state, true),
             None => cluster.group.report.definition_bytes,
         }
@@ -120,8 +120,9 @@ impl LocalNode {
     /// The bytes of a data cluster's prepared transactions; 0 if it has no member here.
     pub fn prepared_bytes(&self, cluster: ClusterId) -> usize {
         let machine = self.clusters.read().get(&cluster).cloned();
-        let all = machine.map(|it| it.with_idempotency_table(|table| table.signals.prepared.all()));
-        all.iter().flatten().map(|it| it.bytes).sum()
+        let all = machine
+            .map(|machine| machine.with_idempotency_table(|table| table.signals.prepared.all()));
+        all.iter().flatten().map(|prepared| prepared.bytes).sum()
     }
 
     /// Fails with 53100 while writes are refused because the disk is full.
@@ -211,21 +212,23 @@ impl LocalNode {
 
     /// Why a node is a worse leader than some other node, if it is. It may be this node.
     pub fn weakness_of(&self, node: NodeId) -> Option<Weakness> {
-        self.with_health(node, |it| it.weakness)?
+        self.with_health(node, |health| health.weakness)?
     }
 
     /// Whether a node should get no more leaderships: it has a weakness, or has recently given up
     /// a leadership because of a weakness.
     pub fn is_impaired(&self, node: NodeId) -> bool {
-        self.with_health(node, |it| it.weakness.is_some() || it.is_on_probation) == Some(true)
+        self.with_health(node, |health| {
+            health.weakness.is_some() || health.is_on_probation
+        }) == Some(true)
     }
 
     /// The nodes whose disks have been slow for a while, and are much slower than this node's disk.
     pub fn slower_nodes(&self) -> Vec<NodeId> {
         let health = self.condition.health.lock();
-        let slower = health.others.iter().filter(|(_, it)| {
-            it.weakness == Some(Weakness::SlowDisk)
-                && is_slower(it.disk_latency, health.own.disk_latency)
+        let slower = health.others.iter().filter(|(_, other)| {
+            other.weakness == Some(Weakness::SlowDisk)
+                && is_slower(other.disk_latency, health.own.disk_latency)
         });
         slower.map(|(id, _)| *id).collect()
     }

@@ -92,7 +92,9 @@ impl Logs {
     /// The data clusters and the numbers of the members that have a log here, open or not.
     pub fn stored(&self) -> Vec<(ClusterId, u64)> {
         let members = self.node.file.members().into_iter();
-        members.map(|it| (it.cluster, it.number)).collect()
+        members
+            .map(|member| (member.cluster, member.number))
+            .collect()
     }
 
     /// Whether the member with this number has a log here.
@@ -129,7 +131,7 @@ impl Logs {
 
     /// Returns the log of a data cluster, and has it opened if it is closed.
     pub async fn wake(&self, cluster: ClusterId) -> Option<Arc<Log>> {
-        self.stored().iter().find(|it| it.0 == cluster)?;
+        self.stored().iter().find(|stored| stored.0 == cluster)?;
         self.demand.note(cluster);
         self.node
             .runtime
@@ -177,7 +179,7 @@ impl Logs {
             if is_new {
                 // A member that is added later starts empty, and gets its membership from the
                 // leader.
-                let is_founder = founders.iter().any(|it| it.member == member);
+                let is_founder = founders.iter().any(|founder| founder.member == member);
                 let first = is_founder.then(|| first_entry(founders));
                 file.create(stored, first.as_ref()).await.map_err(fatal)?;
             }
@@ -195,7 +197,10 @@ impl Logs {
                 open.by_cluster.insert(cluster, log.clone());
                 open.by_number.insert(number, log.clone());
             });
-            let is_first = is_new && founders.first().is_some_and(|it| it.member == member);
+            let is_first = is_new
+                && founders
+                    .first()
+                    .is_some_and(|founder| founder.member == member);
             // No leader exists that a campaign could disturb, so the pre-vote is skipped.
             if is_first || log.is_alone() && !log.is_leader() {
                 log.campaign(None).await;
@@ -240,7 +245,9 @@ impl Logs {
             let entry = catalog.cluster(cluster)?;
             Some(Vec::from_iter(entry.group.members()))
         });
-        let others = members?.into_iter().filter(|it| it.node != self.node.id());
+        let others = members?
+            .into_iter()
+            .filter(|member| member.node != self.node.id());
         let ask =
             async |member: MemberId| (member.node, self.network.ask(member, Question::Seek).await);
         let mut answers: FuturesUnordered<_> = others.map(ask).collect();
@@ -278,14 +285,16 @@ impl Logs {
 fn first_entry(founders: &[Founder]) -> Entry {
     Entry {
         log_id: log_id(0, 0, 0),
-        payload: EntryPayload::Membership(only_voters(founders.iter().map(|it| it.member))),
+        payload: EntryPayload::Membership(only_voters(
+            founders.iter().map(|founder| founder.member),
+        )),
     }
 }
 
 async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNode>> {
     let directory = &config.directory;
     let unreadable = |error: String| unreadable(directory, &error);
-    let mut applied = config.at_least.values().filter(|it| **it > Index(0));
+    let mut applied = config.at_least.values().filter(|index| **index > Index(0));
     if let Some(applied) = applied.next()
         && !Logs::exist(runtime, directory)
     {
@@ -335,7 +344,11 @@ async fn compare_with_replicas(file: &LogFile, config: &LogConfig) -> Result<Dam
         if file.generation().await.map_err(unreadable)? < config.generation {
             return Err(lost_entries(&config.directory, applied, Some(end)));
         }
-        let Some(newest) = file.members().into_iter().rfind(|it| it.cluster == cluster) else {
+        let Some(newest) = file
+            .members()
+            .into_iter()
+            .rfind(|member| member.cluster == cluster)
+        else {
             tracing::warn!(%cluster, "the file of a replica belongs to no log, and is not used");
             continue;
         };

@@ -53,14 +53,17 @@ impl Log {
     /// Whether the last change of the members is complete and committed.
     pub fn has_settled_members(&self) -> bool {
         let stored = self.membership();
-        let changed_at = stored.log_id().map_or(0, |it| it.index);
+        let changed_at = stored.log_id().map_or(0, |log_id| log_id.index);
         stored.membership().get_joint_config().len() == 1
             && changed_at <= self.with_state(|state| state.applied.0)
     }
 
     /// The nodes of the voters.
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.voting_members().iter().map(|it| it.node).collect()
+        self.voting_members()
+            .iter()
+            .map(|member| member.node)
+            .collect()
     }
 
     pub(super) fn voting_members(&self) -> Vec<MemberId> {
@@ -81,7 +84,7 @@ impl Log {
 
     pub(super) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         let sets = self.quorum_sets().into_iter();
-        sets.map(|set| set.iter().map(|it| it.node).collect())
+        sets.map(|set| set.iter().map(|member| member.node).collect())
             .collect()
     }
 
@@ -135,9 +138,9 @@ impl Log {
     /// Whether a majority of the voters that `stays` selects has answered this node's last call. A
     /// change of the voters cannot be taken back, so it must not rely on a node that was just lost.
     pub fn has_majority_among(&self, stays: impl Fn(NodeId) -> bool) -> bool {
-        let rest = Vec::from_iter(self.voters().into_iter().filter(|it| stays(*it)));
-        has_majority(&rest, |it| {
-            it == self.node() || self.node.neighbours.answers(it)
+        let rest = Vec::from_iter(self.voters().into_iter().filter(|voter| stays(*voter)));
+        has_majority(&rest, |voter| {
+            voter == self.node() || self.node.neighbours.answers(voter)
         })
     }
 
@@ -193,7 +196,10 @@ impl Log {
             let began = self.runtime.now();
             let end = self.raft.metrics().borrow_watched().last_log_index;
             let has_reached = self.wait_for_metrics(|metrics| {
-                let reached = metrics.replication.as_ref().and_then(|it| it.get(&id));
+                let reached = metrics
+                    .replication
+                    .as_ref()
+                    .and_then(|replication| replication.get(&id));
                 let reached = reached.copied().flatten().map(|reached| reached.index);
                 // Only a leader knows how far others are.
                 metrics.replication.is_none() || reached >= end

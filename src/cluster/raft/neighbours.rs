@@ -78,34 +78,39 @@ impl Neighbours {
         let nodes = self.nodes.lock();
         let missing = nodes
             .iter()
-            .filter(|it| it.1.silent_rounds >= MISSING_ROUNDS);
+            .filter(|node| node.1.silent_rounds >= MISSING_ROUNDS);
         missing
-            .map(|(id, it)| (*id, ROUND.get() * it.silent_rounds))
+            .map(|(id, neighbour)| (*id, ROUND.get() * neighbour.silent_rounds))
             .collect()
     }
 
     /// Whether a node was removed, or has been silent for so long that it counts for no majority.
     pub fn is_missing(&self, node: NodeId) -> bool {
-        self.read(node, |it| it.silent_rounds >= MISSING_ROUNDS)
+        self.read(node, |neighbour| neighbour.silent_rounds >= MISSING_ROUNDS)
     }
 
     /// Whether a node has not answered for about as long as it takes to replace a leader.
     pub fn is_quiet(&self, node: NodeId) -> bool {
-        self.read(node, |it| it.silent_rounds >= QUIET_ROUNDS)
+        self.read(node, |neighbour| neighbour.silent_rounds >= QUIET_ROUNDS)
     }
 
     /// Whether a node's disk was full at its last answer.
     pub fn has_full_disk(&self, node: NodeId) -> bool {
-        self.read(node, |it| it.has_full_disk)
+        self.read(node, |neighbour| neighbour.has_full_disk)
     }
 
     pub(super) fn is_any_disk_full(&self) -> bool {
-        self.nodes.lock().values().any(|it| it.has_full_disk)
+        self.nodes
+            .lock()
+            .values()
+            .any(|neighbour| neighbour.has_full_disk)
     }
 
     /// Whether a node has answered the last call, and is not quiet.
     pub fn answers(&self, node: NodeId) -> bool {
-        self.read(node, |it| !it.is_unreachable && it.mark.is_some()) && !self.is_quiet(node)
+        self.read(node, |neighbour| {
+            !neighbour.is_unreachable && neighbour.mark.is_some()
+        }) && !self.is_quiet(node)
     }
 
     /// Signals when a node becomes quiet or missing, answers again, or changes its mark.
@@ -119,9 +124,9 @@ impl Neighbours {
 
     /// The mark of a node; `None` if it is quiet or has never answered.
     pub(super) fn mark(&self, node: NodeId) -> Option<NodeMark> {
-        self.read(node, |it| {
-            if it.silent_rounds < QUIET_ROUNDS {
-                it.mark
+        self.read(node, |neighbour| {
+            if neighbour.silent_rounds < QUIET_ROUNDS {
+                neighbour.mark
             } else {
                 None
             }
@@ -130,16 +135,16 @@ impl Neighbours {
 
     /// Identifies the process of a node that has answered last.
     pub fn boot(&self, node: NodeId) -> Option<Boot> {
-        self.read(node, |it| it.mark.map(|mark| mark.boot))
+        self.read(node, |neighbour| neighbour.mark.map(|mark| mark.boot))
     }
 
     /// When a node last answered a call, even with a refusal; `None` if it never has.
     pub fn last_answer(&self, node: NodeId) -> Option<Instant> {
-        self.read(node, |it| it.answered)
+        self.read(node, |neighbour| neighbour.answered)
     }
 
     pub(super) fn last_call(&self, node: NodeId) -> Option<Instant> {
-        self.read(node, |it| it.called)
+        self.read(node, |neighbour| neighbour.called)
     }
 
     /// Whether all calls to a node fail, or the large ones.
@@ -152,15 +157,18 @@ impl Neighbours {
         self.nodes
             .lock()
             .values()
-            .any(|it| it.probe.is_merely_slow())
+            .any(|neighbour| neighbour.probe.is_merely_slow())
     }
 
     /// The nodes to which the link works in both directions.
     pub(super) fn linked(&self) -> BTreeSet<NodeId> {
         let nodes = self.nodes.lock();
-        let linked = nodes.iter().filter(|(_, it)| {
-            let is_one_way = it.health.as_ref().is_some_and(|it| it.misses_caller);
-            it.mark.is_some() && !it.loses_calls() && !is_one_way
+        let linked = nodes.iter().filter(|(_, node)| {
+            let is_one_way = node
+                .health
+                .as_ref()
+                .is_some_and(|health| health.misses_caller);
+            node.mark.is_some() && !node.loses_calls() && !is_one_way
         });
         linked.map(|(id, _)| *id).collect()
     }
@@ -168,9 +176,11 @@ impl Neighbours {
     /// The last reports of the nodes that are not quiet.
     pub(super) fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
         let nodes = self.nodes.lock();
-        let answering = nodes.iter().filter(|it| it.1.silent_rounds < QUIET_ROUNDS);
+        let answering = nodes
+            .iter()
+            .filter(|node| node.1.silent_rounds < QUIET_ROUNDS);
         answering
-            .filter_map(|(id, it)| Some((*id, it.health.as_ref()?.node.clone())))
+            .filter_map(|(id, neighbour)| Some((*id, neighbour.health.as_ref()?.node.clone())))
             .collect()
     }
 
@@ -252,7 +262,7 @@ impl Neighbours {
     pub(super) fn note_failure(&self, id: NodeId, error: &std::io::Error) {
         let mut nodes = self.nodes.lock();
         // A node that is not polled is forgotten in each round, and would be reported again.
-        if let Some(node) = nodes.get_mut(&id).filter(|it| it.is_polled)
+        if let Some(node) = nodes.get_mut(&id).filter(|neighbour| neighbour.is_polled)
             && !std::mem::replace(&mut node.is_unreachable, true)
         {
             tracing::warn!(node = id.0, %error, "a node cannot be reached");

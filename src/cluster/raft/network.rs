@@ -163,7 +163,7 @@ impl Network {
                 runtime,
                 ..
             } = &*network.node;
-            let padding = neighbours.with_probe(target, |it| it.due_padding());
+            let padding = neighbours.with_probe(target, |probe| probe.due_padding());
             let bytes = padding.unwrap_or(0);
             let deadline = runtime.now() + PROBE_MAX.get() + transfer_time(bytes);
             let poll = Request::Questions(Vec::new());
@@ -171,7 +171,7 @@ impl Network {
                 neighbours.note_health(target, reply.health);
                 if padding.is_some() {
                     let is_timely = runtime.now() <= deadline;
-                    neighbours.with_probe(target, |it| it.note_answer(bytes, is_timely));
+                    neighbours.with_probe(target, |probe| probe.note_answer(bytes, is_timely));
                 }
             }
         });
@@ -179,7 +179,8 @@ impl Network {
 
     async fn exchange(&self, target: NodeId, request: Request, padding: usize) -> Option<Reply> {
         let node = &self.node;
-        let is_for_commit = matches!(&request, Request::Append(1.., it) if !it.entries.is_empty());
+        let is_for_commit =
+            matches!(&request, Request::Append(1.., append) if !append.entries.is_empty());
         let body = codec::encode(&Envelope {
             group: node.group(),
             sender: node.id(),
@@ -202,7 +203,7 @@ impl Network {
         // The next probe is as large as the lost call, to find out whether its size was the cause.
         if padding == 0 && !matches!(answer, Ok(Ok(_))) {
             node.neighbours
-                .with_probe(target, |it| it.note_lost_call(bytes));
+                .with_probe(target, |probe| probe.note_lost_call(bytes));
         }
         let answer = answer
             .ok()?

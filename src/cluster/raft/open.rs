@@ -92,7 +92,7 @@ impl Log {
 
     /// Ensures that this member leads if it is the only voter.
     pub(super) async fn lead_alone(&self) -> Result<()> {
-        if self.voters().iter().any(|it| *it != self.node()) {
+        if self.voters().iter().any(|voter| *voter != self.node()) {
             return Ok(());
         }
         if !self.is_leader() {
@@ -155,7 +155,7 @@ impl Log {
                     .running_state
                     .clone()
                     .err();
-                let reason = reason.map_or("it has ended".to_owned(), |it| it.to_string());
+                let reason = reason.map_or("it has ended".to_owned(), |error| error.to_string());
                 format!("the log has failed: {reason}")
             };
             let failure = tokio::select! {

@@ -25,13 +25,13 @@ impl RaftStateMachine<Group> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<Group>>> + Unpin + OptionalSend,
     {
         let mut waiting: Vec<_> = entries.try_collect().await?;
-        while let Some(next) = waiting.first().map(|it| it.0.log_id.index) {
+        while let Some(next) = waiting.first().map(|entry| entry.0.log_id.index) {
             let synced = self.store().synced(next).await;
             let durable = synced.map_err(io::Error::other)?.max(next);
-            let count = waiting.partition_point(|it| it.0.log_id.index <= durable);
+            let count = waiting.partition_point(|entry| entry.0.log_id.index <= durable);
             let (entries, responders): (Vec<_>, Vec<_>) = waiting.drain(..count).unzip();
             let answers = self.apply_entries(entries);
-            let answers = answers.map_err(|it| io::Error::other(String::from(it)))?;
+            let answers = answers.map_err(|error| io::Error::other(String::from(error)))?;
             for (responder, answer) in responders.into_iter().zip(answers) {
                 if let Some(responder) = responder {
                     responder.send(answer);

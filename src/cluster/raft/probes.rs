@@ -101,7 +101,7 @@ pub(super) struct DiskProbe {
 
 impl DiskProbe {
     pub(super) fn latency(&self, now: Instant) -> Duration {
-        let running = self.running_since.map(|it| now.since(it));
+        let running = self.running_since.map(|since| now.since(since));
         self.last_latency.max(running.unwrap_or_default())
     }
 
@@ -112,11 +112,14 @@ impl DiskProbe {
             return false;
         }
         if self.last_latency < SLOW_DISK.get() {
-            return waited >= SLOW_DISK.get() / 2 || others.iter().any(|it| *it >= SLOW_DISK.get());
+            return waited >= SLOW_DISK.get() / 2
+                || others.iter().any(|latency| *latency >= SLOW_DISK.get());
         }
         let pause = (self.last_latency * DISK_PAUSE_FACTOR).min(DISK_PAUSE_MAX.get());
-        others.iter().any(|it| is_slower(self.last_latency, *it))
-            || self.last_end.is_none_or(|it| now.since(it) >= pause)
+        others
+            .iter()
+            .any(|latency| is_slower(self.last_latency, *latency))
+            || self.last_end.is_none_or(|end| now.since(end) >= pause)
     }
 
     pub(super) fn begin(&mut self, now: Instant) {

@@ -85,8 +85,8 @@ impl Log {
         bounds::check(&proposal.command, proposal.size())?;
         let mut alone = None;
         if budget::concerns(&proposal.command) {
-            let account =
-                budget::sender(&proposal.command).map(|it| self.node.catalog().account_of(it));
+            let account = budget::sender(&proposal.command)
+                .map(|sender| self.node.catalog().account_of(sender));
             alone = Some(self.budget.lock(account).await);
             self.check_leading()?;
             self.check_budget(&proposal.command).await?;
@@ -112,7 +112,9 @@ impl Log {
             if alone.is_some()
                 && let Some(cluster) = log.cluster_id
             {
-                let version = log.with_state(|it| it.cluster.as_ref().map(|it| it.schema.version));
+                let version = log.with_state(|state| {
+                    state.cluster.as_ref().map(|cluster| cluster.schema.version)
+                });
                 log.node.schema_sizes.lock().settle(cluster, version);
             }
             result.inspect_err(|_| log.end_fenced_term())
@@ -122,9 +124,9 @@ impl Log {
     /// If this member has just been elected, waits until its first entry is committed. Until then
     /// openraft may refuse commands and changes of the members.
     pub(super) async fn wait_for_first_commit(&self) -> Result<()> {
-        let ready = self.wait_for_metrics(|it| {
-            let committed = it.cluster_committed.map(|id| id.leader_id);
-            !it.state.is_leader() || committed == Some(it.vote.leader_id)
+        let ready = self.wait_for_metrics(|metrics| {
+            let committed = metrics.cluster_committed.map(|id| id.leader_id);
+            !metrics.state.is_leader() || committed == Some(metrics.vote.leader_id)
         });
         tokio::select! {
             biased;
@@ -141,7 +143,7 @@ impl Log {
             return self.runtime.blocking(check).await;
         }
         let states = self.node.clusters.read();
-        let state = |id| states.get(&id)?.with_state(|it| it.cluster.clone());
+        let state = |id| states.get(&id)?.with_state(|state| state.cluster.clone());
         let mut sizes = self.node.schema_sizes.lock();
         sizes.check(&catalog, state, command)
     }

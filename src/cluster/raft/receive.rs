@@ -38,7 +38,8 @@ impl Logs {
             let is_for_this_node = is_member
                 && node.witness.hear(envelope.sender.0, envelope.report)
                 && envelope.boot.is_none_or(|known| known == node.boot);
-            let is_poll = matches!(&envelope.request, Request::Questions(it) if it.is_empty());
+            let is_poll =
+                matches!(&envelope.request, Request::Questions(questions) if questions.is_empty());
             let mut pre_votes = BTreeMap::new();
             let response = if is_for_this_node {
                 node.neighbours.note_call(envelope.sender);
@@ -121,8 +122,8 @@ impl Logs {
     /// The member that is to answer the call of a leader or candidate with this vote.
     async fn addressed(&self, number: u64, vote: Vote) -> Option<Arc<Log>> {
         let log = self.awaited(number).await;
-        log.filter(|it| !it.is_of_earlier_epoch(vote))
-            .inspect(|it| it.note_leader(vote))
+        log.filter(|log| !log.is_of_earlier_epoch(vote))
+            .inspect(|log| log.note_leader(vote))
     }
 
     async fn awaited(&self, number: u64) -> Option<Arc<Log>> {
@@ -153,7 +154,7 @@ impl Log {
             && self.node.disk_latency() >= SLOW_DISK.get()
         {
             self.election.announced.send_if_modified(|known| {
-                let is_later = known.is_none_or(|it| vote > it);
+                let is_later = known.is_none_or(|known| vote > known);
                 if is_later {
                     *known = Some(vote);
                 }
@@ -168,7 +169,7 @@ impl Log {
             && last.index < before.index
         {
             let mut appended = self.appended();
-            let arrived = appended.wait_for(|it| *it >= before.index);
+            let arrived = appended.wait_for(|appended| *appended >= before.index);
             drop(self.runtime.timeout(OVERTAKEN_MAX, arrived).await);
         }
         let answer = match self.raft.append_entries(request).await.ok()? {

@@ -54,7 +54,7 @@ impl Log {
     /// Whether a vote is from before a recovery. Its sender must get no answer: the members that were
     /// given up would learn the new term from it, and could elect a leader with a higher one.
     pub(super) fn is_of_earlier_epoch(&self, vote: Vote) -> bool {
-        let epoch = |it: Vote| it.leader_id.term / EPOCH_TERMS;
+        let epoch = |vote: Vote| vote.leader_id.term / EPOCH_TERMS;
         Some(epoch(vote)) < self.machine.store().vote().map(epoch)
     }
 
@@ -69,7 +69,8 @@ impl StoppedLogs {
     /// Opens the file of the logs without starting Raft. Fails with 58030 if it is empty or
     /// unreadable.
     pub async fn open(runtime: &Runtime, directory: &Path) -> Result<StoppedLogs> {
-        let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
+        let stored =
+            |identity: Option<Identity>| identity.ok_or_else(|| "the log is empty".to_owned());
         let (file, identity) = LogFile::open(runtime, directory, stored)
             .await
             .map_err(fatal)?;
@@ -93,7 +94,10 @@ impl StoppedLogs {
             let machine = StateMachine::load(&self.runtime, &store)
                 .await
                 .map_err(fatal)?;
-            let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
+            let mut next = machine
+                .contents()
+                .applied
+                .map_or(0, |applied| applied.index + 1);
             while next < store.end() {
                 let entries = store.entries(next, store.end() - 1, READ_BYTES).await;
                 let entries = entries.map_err(fatal)?;

@@ -12,7 +12,7 @@ impl Log {
     /// The other members that report being rolled back.
     pub fn rolled_back(&self) -> Vec<NodeId> {
         let waiting = self.node.witness.rolled_back();
-        let members = self.members().into_keys().map(|it| it.node);
+        let members = self.members().into_keys().map(|member| member.node);
         members
             .filter(|node| waiting.contains_key(&node.0))
             .collect()
@@ -31,7 +31,7 @@ impl Log {
                 let barred_below = catalog
                     .nodes
                     .get(&member.node)
-                    .map_or(0, |it| it.barred_below);
+                    .map_or(0, |node| node.barred_below);
                 self.demote(&[member]).await?;
                 // Otherwise openraft would rely on the entries that the node has acknowledged.
                 self.remove_learner(member).await?;

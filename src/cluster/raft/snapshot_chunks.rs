@@ -63,7 +63,9 @@ impl Sender {
                 .call(Request::Snapshot(self.target.number, chunk))
                 .await
             {
-                Some(Response::Snapshot(Ok(it))) if done || it.vote > vote => return Some(it),
+                Some(Response::Snapshot(Ok(response))) if done || response.vote > vote => {
+                    return Some(response);
+                }
                 Some(Response::Snapshot(Ok(_))) => (offset, failures) = (end, 0),
                 _ => {
                     failures += 1;
@@ -79,7 +81,12 @@ impl Log {
     /// Keeps a chunk, and installs the snapshot after the last one. `None` if chunks are missing.
     pub(super) async fn receive_chunk(&self, chunk: SnapshotChunk) -> Option<Response> {
         let answer = |vote| Some(Response::Snapshot(Ok(SnapshotResponse::new(vote))));
-        if let Some(later) = self.machine.store().vote().filter(|it| *it > chunk.vote) {
+        if let Some(later) = self
+            .machine
+            .store()
+            .vote()
+            .filter(|vote| *vote > chunk.vote)
+        {
             return answer(later);
         }
         let snapshot = {

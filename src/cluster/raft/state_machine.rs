@@ -81,8 +81,8 @@ impl StateMachine {
     /// once whatever their size, which can take more memory than the node has.
     pub(super) async fn replay(&self) -> Result<(), String> {
         let store = self.store();
-        let end = store.committed().map_or(0, |it| it.index + 1);
-        let mut next = self.last_applied().map_or(0, |it| it.index + 1);
+        let end = store.committed().map_or(0, |committed| committed.index + 1);
+        let mut next = self.last_applied().map_or(0, |applied| applied.index + 1);
         while next < end {
             let entries = store.entries(next, end - 1, REPLAY_BYTES).await?;
             next += entries.len() as u64;
@@ -181,7 +181,7 @@ impl StateMachine {
                 let (after, next) = (contents.applied, entry.log_id);
                 self.store().check(Step::Apply { after, next })?;
                 invariant!(
-                    command(&entry).is_none_or(|it| it.format() <= Format::own()),
+                    command(&entry).is_none_or(|command| command.format() <= Format::own()),
                     "entry {next} was proposed before all nodes knew its format"
                 )?;
                 #[cfg(debug_assertions)]

@@ -85,7 +85,11 @@ impl Logs {
             .open_member(id, founder.member.number, &group.founders)
             .await?;
         let log = log.ok_or_else(|| Error::internal("the member was deleted"))?;
-        drop(log.watch_leadership().wait_for(|it| it.leads).await);
+        drop(
+            log.watch_leadership()
+                .wait_for(|leadership| leadership.leads)
+                .await,
+        );
         log.confirm_election().await?;
         let placed = |id: &ReplicaId| (*id, Uuid::from_u128(10 + u128::from(id.0)), NodeId(1));
         // A second one is refused, but applies the entries of earlier terms.

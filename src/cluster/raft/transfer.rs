@@ -93,7 +93,9 @@ impl Log {
     fn successor(&self, preferred: Option<NodeId>) -> Option<MemberId> {
         let voters = self.voting_members();
         let mut followers = self.followers();
-        followers.retain(|it, _| voters.contains(it) && self.node.neighbours.answers(it.node));
+        followers.retain(|member, _| {
+            voters.contains(member) && self.node.neighbours.answers(member.node)
+        });
         let best = followers.into_iter().min_by_key(|(member, follower)| {
             let is_other = Some(member.node) != preferred;
             let is_full = self.node.has_full_disk(member.node);
@@ -144,7 +146,7 @@ impl Log {
     pub fn can_be_led_by(&self, node: NodeId) -> bool {
         let voters = self.voters();
         self.node
-            .with_health(node, |it| it.can_serve(&voters, self.kind()))
+            .with_health(node, |health| health.can_serve(&voters, self.kind()))
             != Some(false)
     }
 
@@ -155,10 +157,10 @@ impl Log {
 
     /// Whether the other voters that answer and are not damaged are a majority.
     pub fn is_dispensable(&self) -> bool {
-        let answers = |it: NodeId| it != self.node() && !self.node.neighbours.is_quiet(it);
+        let answers = |node: NodeId| node != self.node() && !self.node.neighbours.is_quiet(node);
         let damaged = self.damaged_others();
-        let is_intact = |node: NodeId| damaged.iter().all(|it| it.node != node);
-        has_majority(&self.voters(), |it| answers(it) && is_intact(it))
+        let is_intact = |node: NodeId| damaged.iter().all(|member| member.node != node);
+        has_majority(&self.voters(), |voter| answers(voter) && is_intact(voter))
     }
 }
 

@@ -127,7 +127,10 @@ impl Witness {
         if state.is_readmitted {
             return;
         }
-        if let Some(readmission) = report.readmits.filter(|it| it.boot == self.boot) {
+        if let Some(readmission) = report
+            .readmits
+            .filter(|readmission| readmission.boot == self.boot)
+        {
             tracing::warn!("this node receives the log again, and votes when it has caught up");
             state.is_readmitted = true;
             state.record.barred_below = readmission.barred_below;
@@ -190,7 +193,7 @@ impl WitnessState {
             let is_due = self
                 .readmitted
                 .get(&node)
-                .is_none_or(|it| it.boot != report.boot);
+                .is_none_or(|readmission| readmission.boot != report.boot);
             if is_due && self.rolled_back.insert(node, report.boot).is_none() {
                 tracing::error!(
                     node,

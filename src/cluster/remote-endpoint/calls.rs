@@ -57,7 +57,8 @@ impl ReplicaClient {
             | EndpointRequest::Source(_) => PART_BYTES,
             _ => 0,
         };
-        let is_commit = matches!(&request, EndpointRequest::Apply(it) if !it.entries.is_empty());
+        let is_commit =
+            matches!(&request, EndpointRequest::Apply(batch) if !batch.entries.is_empty());
         let call = self.encode(request, Some(id))?;
         let transfer = transfer_max(call.len() + answer_bytes);
         let sent = async {

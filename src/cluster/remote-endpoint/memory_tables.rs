@@ -21,7 +21,7 @@ pub(crate) fn as_values(query: &Query, overlay: &Overlay) -> Option<Query> {
     let all = tables(query);
     let in_memory = all
         .iter()
-        .filter(|it| overlay.memory_tables.contains_key(*it));
+        .filter(|table| overlay.memory_tables.contains_key(*table));
     (1..all.len()).contains(&in_memory.count()).then(|| {
         let (mut query, mut room) = (query.clone(), VALUES_MAX);
         replace_in_query(&mut query, overlay, &mut room);
@@ -66,9 +66,9 @@ fn replace_in_item(item: &mut From, overlay: &Overlay, room: &mut usize) {
 fn values_of(table: &Table, rows: &[Row], room: &mut usize) -> Option<Query> {
     let width = table.columns.len();
     *room = room.checked_sub(rows.len() * width.max(1))?;
-    let columns = table.columns.iter().map(|it| OutputColumn {
-        name: it.name.clone(),
-        ty: it.ty.clone(),
+    let columns = table.columns.iter().map(|column| OutputColumn {
+        name: column.name.clone(),
+        ty: column.ty.clone(),
         collation: Default::default(),
         origin: None,
         domain: None,

@@ -74,8 +74,8 @@ impl PointReads {
     pub(super) async fn read(&self, read: &Read) -> Option<(QueryRows, Index)> {
         let query = self.recognise(read)?;
         let answer = |row: Option<&Row>, index| {
-            let row =
-                row.map(|row| Row::from_iter(query.columns.iter().map(|it| row[*it].clone())));
+            let row = row
+                .map(|row| Row::from_iter(query.columns.iter().map(|column| row[*column].clone())));
             QueryRows {
                 is_fetched: false,
                 index,
@@ -85,9 +85,9 @@ impl PointReads {
         let written = read
             .overlay
             .as_ref()
-            .and_then(|it| it.tables.get(&query.table.id));
+            .and_then(|overlay| overlay.tables.get(&query.table.id));
         // The transaction has locked its own rows, so no replica knows a later version.
-        if let Some(own) = written.and_then(|it| it.rows().get(&encode_key(&query.key))) {
+        if let Some(own) = written.and_then(|written| written.rows().get(&encode_key(&query.key))) {
             let index = match read.level {
                 ReadLevel::Evaluate(index) => index,
                 _ => Index(0),
@@ -109,7 +109,11 @@ impl PointReads {
             row.len() == columns.len()
                 && parts.all(|(position, part)| is_equal(&row[*position], part))
         };
-        let row = fetched.found.iter().flat_map(|it| &it.rows).find(is_it);
+        let row = fetched
+            .found
+            .iter()
+            .flat_map(|found| &found.rows)
+            .find(is_it);
         // The agent may be forged. The row cache refuses such values with an error.
         let mut values = row.into_iter().flatten().zip(columns);
         if !values.all(|(value, column)| value.has_form_of(&column.ty)) {
@@ -141,9 +145,11 @@ impl PointReads {
             return (!has_all && overlay.spilled.is_none()).then_some(query);
         }
         // A lookup returns the whole row. A pushdown to PostgreSQL takes no more round trips.
-        let skips_long_value = table.columns.iter().enumerate().any(|(position, it)| {
-            matches!(it.ty, Type::Text | Type::Bytea | Type::Json | Type::Jsonb)
-                && !query.columns.contains(&position)
+        let skips_long_value = table.columns.iter().enumerate().any(|(position, column)| {
+            matches!(
+                column.ty,
+                Type::Text | Type::Bytea | Type::Json | Type::Jsonb
+            ) && !query.columns.contains(&position)
         });
         let is_pushed =
             skips_long_value && self.engine == EngineKind::Postgres && !read.delegation.is_guarded;
@@ -191,13 +197,15 @@ impl PointReads {
         own: &Arc<Row>,
     ) -> Option<(Vec<Row>, Vec<PointReadReply>)> {
         let mut waiting = self.waiting.lock();
-        waiting.iter().find(|it| Arc::ptr_eq(&it.key, own))?;
-        waiting.retain(|it| !it.answer.is_closed());
-        let taken = waiting.extract_if(.., |it| it.target == target);
+        waiting
+            .iter()
+            .find(|waiter| Arc::ptr_eq(&waiter.key, own))?;
+        waiting.retain(|waiter| !waiter.answer.is_closed());
+        let taken = waiting.extract_if(.., |waiter| waiter.target == target);
         Some(
             taken
                 .take(KEYS_MAX)
-                .map(|it| (it.key.to_vec(), it.answer))
+                .map(|waiter| (waiter.key.to_vec(), waiter.answer))
                 .unzip(),
         )
     }

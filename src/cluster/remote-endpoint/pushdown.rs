@@ -217,7 +217,8 @@ impl PushdownClient {
         } else {
             None
         };
-        let with_values = overlay.and_then(|it| memory_tables::as_values(&read.query, it));
+        let with_values =
+            overlay.and_then(|overlay| memory_tables::as_values(&read.query, overlay));
         Ok(QueryRequest {
             format: Format::own(),
             account: QueryAccount {
@@ -393,7 +394,7 @@ impl PushedQuery {
         let columns = &self.query.columns;
         let fits = |row: &Row| {
             let mut values = row.iter().zip(columns);
-            row.len() == columns.len() && values.all(|(value, it)| value.is_of(&it.ty))
+            row.len() == columns.len() && values.all(|(value, column)| value.is_of(&column.ty))
         };
         Err(match answer {
             Ok(QueryAnswer::Rows(part)) if part.rows.iter().all(fits) => return Ok(part),
@@ -441,7 +442,7 @@ impl Drop for StreamEnd {
 
 /// Converts the error of a query. For one that an agent may not raise, the node runs the query.
 fn raised(sent: &SentError) -> ReadError {
-    let is_code = |it: &u8| it.is_ascii_digit() || it.is_ascii_uppercase();
+    let is_code = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();
     if !sent.state.iter().all(is_code) || !ERROR_CLASSES.contains(&&sent.state[..2]) {
         return ReadError::NotSent("an unusual error".to_owned());
     }

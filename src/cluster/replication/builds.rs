@@ -102,7 +102,7 @@ impl Build {
                 .replicas
                 .handles_in_sync()
                 .iter()
-                .any(|it| is_external(it))
+                .any(|handle| is_external(handle))
         {
             return Ok(None);
         }
@@ -130,14 +130,14 @@ impl Build {
         let cluster = calls.cluster.clone();
         let states = calls.poll().await.into_iter();
         let (mut declined, building): (Vec<_>, Vec<_>) =
-            states.partition(|it| it.1 == Some(BuildState::Declined));
+            states.partition(|entry| entry.1 == Some(BuildState::Declined));
         if building.is_empty() {
             return None;
         }
         // A mirror's build is no reason to do without the source or the embedded replicas.
-        if building.iter().all(|it| is_external(&it.0)) {
+        if building.iter().all(|entry| is_external(&entry.0)) {
             let source = calls.adopter();
-            declined.retain(|it| is_external(&it.0) && Some(it.0.id) != source);
+            declined.retain(|entry| is_external(&entry.0) && Some(entry.0.id) != source);
         }
         // A load is no reason to do without any replica.
         declined.retain(|_| calls.change().is_some());
@@ -146,7 +146,11 @@ impl Build {
         Some(Build {
             calls,
             _end: end.drop_guard(),
-            _declined: Vec::from_iter(declined.into_iter().map(|it| DeclinedBuild::new(it.0))),
+            _declined: Vec::from_iter(
+                declined
+                    .into_iter()
+                    .map(|entry| DeclinedBuild::new(entry.0)),
+            ),
         })
     }
 
@@ -155,7 +159,9 @@ impl Build {
         let Some(planned) = self.calls.change() else {
             return "";
         };
-        planned.index().map_or(&planned.table.name, |it| &it.name)
+        planned
+            .index()
+            .map_or(&planned.table.name, |index| &index.name)
     }
 
     /// Waits until the replicas in sync are ready or have declined. Returns whether one has found
@@ -186,8 +192,8 @@ impl BuildCalls {
     /// Each request for a load lists all its chunks, so a larger load is polled less often.
     fn poll_period(&self) -> Duration {
         match &self.request {
-            BuildRequest::Load(_, it) => {
-                POLL_PERIOD * it.chunks.len().div_ceil(LARGE_LOAD_CHUNKS) as u32
+            BuildRequest::Load(_, load) => {
+                POLL_PERIOD * load.chunks.len().div_ceil(LARGE_LOAD_CHUNKS) as u32
             }
             _ => POLL_PERIOD,
         }
@@ -200,7 +206,7 @@ impl BuildCalls {
         let replica = definition
             .replicas
             .values()
-            .find(|it| it.endpoint == endpoint)?;
+            .find(|replica| replica.endpoint == endpoint)?;
         definition.schema.is_source(endpoint).then_some(replica.id)
     }
 
@@ -212,7 +218,7 @@ impl BuildCalls {
             .definition()
             .is_some_and(|definition| {
                 let replica = definition.replicas.get(&handle.id);
-                replica.is_some_and(|it| definition.schema.is_source(it.endpoint))
+                replica.is_some_and(|replica| definition.schema.is_source(replica.endpoint))
             });
         !is_external(handle)
             || self.asks_servers && (!is_source || self.adopter() == Some(handle.id))
@@ -222,14 +228,16 @@ impl BuildCalls {
     async fn poll(&self) -> Vec<(Arc<ReplicaHandle>, Option<BuildState>)> {
         let handles = self.cluster.replicas.handles_in_sync();
         let request = &self.request;
-        let (asked, others): (Vec<_>, Vec<_>) = handles.into_iter().partition(|it| self.asks(it));
+        let (asked, others): (Vec<_>, Vec<_>) =
+            handles.into_iter().partition(|handle| self.asks(handle));
         let calls = asked.iter();
-        let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
+        let states =
+            join_all(calls.map(|handle| handle.endpoint.build_ahead(request.clone()))).await;
         let mut all = Vec::from_iter(asked.into_iter().zip(states.into_iter().map(Result::ok)));
         all.extend(
             others
                 .into_iter()
-                .map(|it| (it, Some(BuildState::Declined))),
+                .map(|handle| (handle, Some(BuildState::Declined))),
         );
         all
     }
@@ -240,13 +248,13 @@ impl BuildCalls {
         let mut failures = 0;
         loop {
             let polled = self.poll().await;
-            let states = Vec::from_iter(polled.iter().map(|it| it.1));
+            let states = Vec::from_iter(polled.iter().map(|entry| entry.1));
             // Without this index, the change would stop all writes while it is applied.
             let source = self.adopter();
             if polled
                 .iter()
-                .filter(|it| source.is_none_or(|id| id == it.0.id))
-                .map(|it| it.1 == Some(BuildState::Blocked))
+                .filter(|entry| source.is_none_or(|id| id == entry.0.id))
+                .map(|entry| entry.1 == Some(BuildState::Blocked))
                 .min()
                 == Some(true)
             {
@@ -270,8 +278,10 @@ impl BuildCalls {
                     // PostgreSQL compresses index entries, so its index proves nothing for others.
                     let are_alike = polled
                         .iter()
-                        .all(|it| it.0.endpoint.engine() == EngineKind::Postgres);
-                    let mut witnesses = polled.iter().filter(|it| are_alike || !is_external(&it.0));
+                        .all(|entry| entry.0.endpoint.engine() == EngineKind::Postgres);
+                    let mut witnesses = polled
+                        .iter()
+                        .filter(|entry| are_alike || !is_external(&entry.0));
                     return Ok(witnesses.any(|(_, state)| {
                         matches!(state, Some(BuildState::Ready { applied, is_valid: true })
                             if *applied >= committed)
@@ -294,7 +304,7 @@ impl BuildCalls {
         let handles = self.cluster.replicas.handles();
         let calls = handles.iter();
         // A replica that does not hear of it ends its build a little later.
-        join_all(calls.map(|it| it.endpoint.build_ahead(BuildRequest::End(self.id)))).await;
+        join_all(calls.map(|handle| handle.endpoint.build_ahead(BuildRequest::End(self.id)))).await;
     }
 }
 

@@ -191,7 +191,7 @@ impl DataCluster {
         let storage = &self.sequencer.storage;
         let mut measured = storage.measured();
         // This is read first, so that a commit in between counts twice rather than not at all.
-        let prepared_bytes = self.log.with_signals(|it| it.prepared.growth());
+        let prepared_bytes = self.log.with_signals(|signals| signals.prepared.growth());
         storage.await_measurement();
         if definition.last_write > definition.created_at
             && measured.is_outdated(definition.last_write, definition.replicas.values())
@@ -221,7 +221,7 @@ impl DataCluster {
         // The last report of a lost node must not block writes.
         let handles = definition
             .in_sync()
-            .filter_map(|it| self.replicas.handle(it.id));
+            .filter_map(|replica| self.replicas.handle(replica.id));
         let retained = handles.map(|handle| handle.endpoint.retained_bytes());
         storage.record(Measurement {
             prepared_bytes,
@@ -291,7 +291,10 @@ impl DataCluster {
     /// not long ago.
     pub fn earlier_schema(&self, version: SchemaVersion) -> Option<Arc<Schema>> {
         let schemas = self.schemas.lock();
-        schemas.iter().find(|it| it.version == version).cloned()
+        schemas
+            .iter()
+            .find(|schema| schema.version == version)
+            .cloned()
     }
 
     /// Returns the version of the data cluster's schema. Fails with 57P04 if the

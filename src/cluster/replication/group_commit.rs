@@ -262,7 +262,7 @@ mod tests {
                 delay.logged(entry.len(), queue.len(), now - SYNC..now);
                 written += entry.len() as u32;
                 entry.drain(..).for_each(&mut write);
-                if let Some(applied) = applying.map(|it| runtime.sleep(it)) {
+                if let Some(applied) = applying.map(|duration| runtime.sleep(duration)) {
                     delay
                         .hold_until(applied, (&runtime, now - SYNC), &mut queue, &mut entry)
                         .await;
@@ -302,7 +302,7 @@ mod tests {
             (delay.hold_until(applied, (&runtime, began), &mut queue, &mut entry)).await;
             let answered = runtime.now();
             let clients = runtime.sleep(millis(3)).map(|()| {
-                (0..returning).for_each(|it| submit.try_send(it).unwrap());
+                (0..returning).for_each(|client| submit.try_send(client).unwrap());
                 blocked.send_replace(blocking);
             });
             tokio::join!(delay.collect(&runtime, &mut queue, &mut entry, 64), clients);

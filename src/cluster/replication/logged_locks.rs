@@ -59,9 +59,9 @@ pub fn release(cluster: &Arc<DataCluster>, session: u64, owner: Owner) {
 
 /// Reacquires the logged advisory locks before a new leader serves any session.
 pub fn restore(cluster: &Arc<DataCluster>) {
-    let mut all = Vec::from_iter(cluster.log.with_signals(|it| it.locks.clone()));
+    let mut all = Vec::from_iter(cluster.log.with_signals(|signals| signals.locks.clone()));
     // If two have the same lock, the earlier one was releasing it.
-    all.sort_by_key(|(_, it)| Reverse(it.index));
+    all.sort_by_key(|(_, locks)| Reverse(locks.index));
     for (session, locks) in all {
         cluster
             .advisory

@@ -83,8 +83,13 @@ impl Pipeline {
         if pyql_base::runtime::Rule::InFlightWrites.is_off() {
             return self.recent.conflict(reads, snapshot, admitted);
         }
-        let in_flight = self.in_flight.iter().flat_map(|it| &it.batch.transactions);
-        let earlier = in_flight.flat_map(|it| &it.writes).chain(admitted);
+        let in_flight = self
+            .in_flight
+            .iter()
+            .flat_map(|entry| &entry.batch.transactions);
+        let earlier = in_flight
+            .flat_map(|transaction| &transaction.writes)
+            .chain(admitted);
         self.recent.conflict(reads, snapshot, earlier)
     }
 
@@ -104,7 +109,7 @@ impl Pipeline {
         // it.
         let batch = Arc::new(batch);
         let log = &self.replicas.log;
-        let has_source = log.with_cluster(|it| it.schema.source.is_some()) == Some(true);
+        let has_source = log.with_cluster(|cluster| cluster.schema.source.is_some()) == Some(true);
         let began = self.replicas.runtime.now();
         let submitted = log.submit(Command::Batch(batch.clone())).await;
         match submitted {
@@ -128,7 +133,7 @@ impl Pipeline {
         };
         let result = (&mut oldest.committed).await;
         let oldest = self.in_flight.pop_front().expect("it was just awaited");
-        match result.and_then(|it| self.accept(it, oldest.began)) {
+        match result.and_then(|committed| self.accept(committed, oldest.began)) {
             Ok(Proposed { index, answer, .. }) => {
                 for (transaction, refusal) in oldest.batch.transactions.iter().zip(oldest.refusals)
                 {

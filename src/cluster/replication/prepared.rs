@@ -27,7 +27,9 @@ impl PreparedOwners {
         if all.contains_key(name) {
             return Err(name_in_use(name));
         }
-        let taken = all.values().filter(|it| guest.is_some() && it.1 == guest);
+        let taken = all
+            .values()
+            .filter(|entry| guest.is_some() && entry.1 == guest);
         if taken.count() >= PREPARED_MAX.saturating_sub(all.len()) * TAKEN_PER_FREE {
             let message = "maximum number of prepared transactions reached";
             return Err(Error::new(SqlState::OUT_OF_MEMORY, message)

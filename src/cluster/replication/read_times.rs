@@ -72,11 +72,13 @@ impl ReadTimes {
         let mut estimates = self.estimates.lock();
         let earlier = estimates.remove(&key);
         if estimates.len() >= ESTIMATES_MAX {
-            let first = estimates.iter().min_by_key(|(_, it)| it.expires);
+            let first = estimates
+                .iter()
+                .min_by_key(|(_, estimate)| estimate.expires);
             let first = first.map(|(key, _)| *key);
             first.and_then(|key| estimates.remove(&key));
         }
-        let time = earlier.map_or(took, |it| took.min((took + it.time) / 2));
+        let time = earlier.map_or(took, |estimate| took.min((took + estimate.time) / 2));
         let expires = now + LIFETIME_MIN.max(time * LIFETIME_FACTOR);
         estimates.insert(key, Estimate { time, expires });
     }

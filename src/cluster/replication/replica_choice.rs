@@ -50,7 +50,9 @@ impl ChosenReplica {
         (entry, definition): (&Cluster, &ClusterState),
         user: &User,
     ) -> Result<()> {
-        if self.of(definition).is_ok_and(|it| it.weight == 0) && !entry.is_administered_by(user) {
+        if self.of(definition).is_ok_and(|replica| replica.weight == 0)
+            && !entry.is_administered_by(user)
+        {
             let message = format!("permission denied for replica \"{self}\"");
             let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message);
             return Err(error.detail("Only the owner and admins may read a replica of weight 0."));

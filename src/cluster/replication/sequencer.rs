@@ -285,7 +285,11 @@ impl SequencerTask {
     ) -> bool {
         while !self.pipeline.is_empty() {
             let is_filled = waiting.len() >= OVERLAP_TRANSACTIONS_MIN
-                || waiting.iter().map(|it| it.bytes).sum::<usize>() >= OVERLAP_BYTES_MIN;
+                || waiting
+                    .iter()
+                    .map(|submission| submission.bytes)
+                    .sum::<usize>()
+                    >= OVERLAP_BYTES_MIN;
             let room = BATCH_TRANSACTIONS_MAX.saturating_sub(waiting.len());
             let has_room = self.pipeline.has_room();
             tokio::select! {
@@ -302,11 +306,11 @@ impl SequencerTask {
     fn has_costly_entries(&self, clients: usize) -> bool {
         let here = ReplicaLocation::Embedded(self.log.node());
         self.replicas.definition().is_some_and(|definition| {
-            let locations = || definition.in_sync().map(|it| &it.location);
+            let locations = || definition.in_sync().map(|replica| &replica.location);
             if locations().any(ReplicaLocation::is_remote) {
                 locations().all(ReplicaLocation::is_remote)
             } else {
-                clients > 1 && locations().any(|it| *it != here)
+                clients > 1 && locations().any(|location| *location != here)
             }
         })
     }
@@ -325,14 +329,15 @@ impl SequencerTask {
     /// concurrent and not validated yet, so their order is free.
     fn by_source(&self, waiting: Vec<Submission>) -> Vec<(Option<uuid::Uuid>, Vec<Submission>)> {
         let definition = self.replicas.definition();
-        let Some(definition) = definition.filter(|it| has_several_sources(it)) else {
+        let Some(definition) = definition.filter(|definition| has_several_sources(definition))
+        else {
             return vec![(None, waiting)];
         };
         let current = self.replicas.deciding_source.current(&definition.schema);
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for submission in waiting {
             let source = source_of(&definition, &submission.order.content);
-            let next = source.filter(|it| Some(*it) != current);
+            let next = source.filter(|source| Some(*source) != current);
             groups.entry(next).or_default().push(submission);
         }
         groups.into_iter().collect()
@@ -341,8 +346,8 @@ impl SequencerTask {
     /// The last entry that has changed the data cluster since its creation; 0 if there is none.
     fn last_write(&self) -> Index {
         let written = self.replicas.definition();
-        let written = written.filter(|it| it.last_write > it.created_at);
-        written.map_or(Index(0), |it| it.last_write)
+        let written = written.filter(|definition| definition.last_write > definition.created_at);
+        written.map_or(Index(0), |definition| definition.last_write)
     }
 
     /// Waits until the replicas have applied enough of the log.
@@ -351,8 +356,8 @@ impl SequencerTask {
         let change = self
             .replicas
             .definition()
-            .and_then(|it| it.undo.as_ref().map(|undo| undo.index));
-        if let Some(index) = change.filter(|it| *it > self.replicas.stable())
+            .and_then(|definition| definition.undo.as_ref().map(|undo| undo.index));
+        if let Some(index) = change.filter(|index| *index > self.replicas.stable())
             && self.replicas.source().is_some()
         {
             self.wait_until_applied(index).await;
@@ -400,7 +405,7 @@ impl SequencerTask {
                 } => {
                     schema
                         .idempotency_records
-                        .extend(idempotency_record.map(|it| (0, it)));
+                        .extend(idempotency_record.map(|record| (0, record)));
                     // The transactions so far were checked against the old schema, so they must
                     // precede the change.
                     self.propose_batch(std::mem::take(&mut entry)).await;
@@ -543,7 +548,9 @@ impl SequencerTask {
             return Ok(());
         };
         // Transactions earlier in the same entry are not proposed yet, but they commit first.
-        let admitted = before.iter().flat_map(|it| &it.transaction.writes);
+        let admitted = before
+            .iter()
+            .flat_map(|admitted| &admitted.transaction.writes);
         if self.pipeline.conflict(reads, *snapshot, admitted) {
             Err(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
@@ -563,7 +570,9 @@ impl SequencerTask {
         let idempotency_records = entry
             .iter_mut()
             .enumerate()
-            .filter_map(|(position, it)| Some((position, it.idempotency_record.take()?)))
+            .filter_map(|(position, admitted)| {
+                Some((position, admitted.idempotency_record.take()?))
+            })
             .collect();
         let (transactions, refused): (Vec<_>, Vec<_>) = entry
             .into_iter()
@@ -642,7 +651,7 @@ impl SequencerTask {
         batch.chunks = Some(chunked);
         batch
             .idempotency_records
-            .extend(admitted.idempotency_record.map(|it| (0, it)));
+            .extend(admitted.idempotency_record.map(|record| (0, record)));
         let sequence_values = batch.sequence_values.clone();
         let command = Command::Batch(Arc::new(batch));
         match self.pipeline.propose_alone(id, command).await {
@@ -690,7 +699,7 @@ impl SequencerTask {
             tables.extend(
                 changes
                     .iter()
-                    .flat_map(|it| it.regrouped_tables(&definition.schema)),
+                    .flat_map(|change| change.regrouped_tables(&definition.schema)),
             );
         }
 

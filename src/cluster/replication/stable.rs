@@ -13,7 +13,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Has the leader run [`confirm_evaluation`](crate::replica::Replicas::confirm_evaluation).
 /// `None` if no other node leads, or if the leader is lost before it answers.
 pub async fn wait_at_leader(log: &Log, peers: &Peers, runtime: &Runtime) -> Option<()> {
-    let leader = log.leader().filter(|it| *it != log.node.id())?;
+    let leader = log.leader().filter(|leader| *leader != log.node.id())?;
     let request = msgpack::encode(&log.cluster_id()?).ok()?;
     // A write can take any time, so there is no timeout.
     let lost = async {

@@ -29,7 +29,7 @@ pub async fn submit(
     let submitted = async move {
         let id = order.id;
         // The transaction can only be in a later entry, which bounds the search after a failover.
-        let since = own.log.with_state(|it| it.applied);
+        let since = own.log.with_state(|state| state.applied);
         let mut decided = own.sequencer.submit(order, &cancel).await;
 
         // This node lost its leadership with the write in flight. The next leader knows whether it
@@ -78,7 +78,10 @@ fn count_rows(cluster: &DataCluster, content: &CommitContent) {
         CommitContent::Chunked(completed) => count(&completed.last),
         CommitContent::Schema { entry, .. } => {
             count(&entry.writes);
-            entry.then.iter().for_each(|it| count(&it.writes));
+            entry
+                .then
+                .iter()
+                .for_each(|transaction| count(&transaction.writes));
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) async fn ask(
                 .call(leader, Service::Outcome, request.clone())
                 .await
                 .ok();
-            match answer.and_then(|it| msgpack::decode(&it).ok()) {
+            match answer.and_then(|answer| msgpack::decode(&answer).ok()) {
                 Some(StoredOutcome::Outcome(outcome)) => return Some(Ok((index, outcome))),
                 Some(StoredOutcome::Skipped) => return Some(Err(leader_has_changed())),
                 Some(StoredOutcome::Forgotten) => return None,
@@ -96,7 +96,7 @@ async fn next_fencing_index(log: &Log) -> Option<Index> {
     let own = log.fencing_index()?;
     let mut applied = log.applied();
     loop {
-        if let Some(next) = log.state().fencing_entry.filter(|it| it.index > own) {
+        if let Some(next) = log.state().fencing_entry.filter(|entry| entry.index > own) {
             return Some(next.index);
         }
         applied.changed().await.ok()?;
@@ -112,7 +112,10 @@ async fn find(log: &Log, id: TransactionId, mut after: Index, end: Index) -> Res
             .ok_or_else(|| Error::internal("an applied entry is missing"))?;
         after = last.index;
         let found = entries.iter().find(|entry| match entry.command.as_deref() {
-            Some(Command::Batch(batch)) => batch.transactions.iter().any(|it| it.id == id),
+            Some(Command::Batch(batch)) => batch
+                .transactions
+                .iter()
+                .any(|transaction| transaction.id == id),
             Some(Command::Schema(schema)) => schema.id == id,
             _ => false,
         });

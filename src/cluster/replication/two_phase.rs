@@ -154,7 +154,7 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
         .prepared
         .enter(name, guest, || lock(&cluster, &prepared))?;
     // Another session may have finished it meanwhile.
-    if logged(&cluster, name).is_none_or(|it| it.number != prepared.number) {
+    if logged(&cluster, name).is_none_or(|current| current.number != prepared.number) {
         settle(&cluster, (name, owner), None);
         return Err(unknown(name));
     }
@@ -174,7 +174,7 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
 
 /// Takes the locks of the prepared transactions, before a new leader serves any session.
 pub fn restore(cluster: &DataCluster) {
-    for prepared in cluster.log.with_signals(|it| it.prepared.all()) {
+    for prepared in cluster.log.with_signals(|signals| signals.prepared.all()) {
         let guest = guest_account(cluster, prepared.user);
         if cluster
             .prepared
@@ -262,7 +262,7 @@ fn settle(cluster: &DataCluster, (name, owner): (&str, Owner), written: Option<I
 fn lock(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
     let owner = cluster.locks.new_owner();
     for (key, bit) in &prepared.locks {
-        for mode in Mode::ALL.into_iter().filter(|it| *it as u16 == *bit) {
+        for mode in Mode::ALL.into_iter().filter(|mode| *mode as u16 == *bit) {
             // Only after a skipped commit can another have the key. Replicas then notice if the row
             // has changed.
             cluster.locks.try_acquire(owner, LockKey(*key), mode);
@@ -272,7 +272,9 @@ fn lock(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
 }
 
 fn logged(cluster: &DataCluster, name: &str) -> Option<Arc<PreparedTransaction>> {
-    cluster.log.with_signals(|it| it.prepared.get(name))
+    cluster
+        .log
+        .with_signals(|signals| signals.prepared.get(name))
 }
 
 fn check_right(Participant { cluster, user, .. }: &Participant, preparer: UserId) -> Result<()> {

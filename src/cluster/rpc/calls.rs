@@ -77,7 +77,7 @@ pub enum CallRefusal {
 
 /// Whether a call has failed because the other node knows that this one was removed.
 pub fn says_removed(error: &io::Error) -> bool {
-    error.get_ref().and_then(|it| it.downcast_ref()) == Some(&CallRefusal::Removed)
+    error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&CallRefusal::Removed)
 }
 
 /// The end of a connection at which calls arrive.
@@ -89,7 +89,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingCalls<S> {
     pub async fn next(&mut self) -> io::Result<(Service, Vec<u8>)> {
         loop {
             let call = read_frame(&mut self.0).await?;
-            match Service::ALL.into_iter().find(|it| *it as u8 == call.code) {
+            match Service::ALL
+                .into_iter()
+                .find(|service| *service as u8 == call.code)
+            {
                 Some(service) if call.has_same_scale => return Ok((service, call.bytes)),
                 _ => write_frame(&mut self.0, INVALID, &[]).await?,
             }
@@ -128,14 +131,14 @@ pub(super) async fn call(
     let silent =
         |kind, error| io::Error::new(kind, format!("node {node} does not answer: {error}"));
     let taken = pool.take(node).await;
-    let mut connection = taken.map_err(|it| silent(io::ErrorKind::NotConnected, it))?;
+    let mut connection = taken.map_err(|error| silent(io::ErrorKind::NotConnected, error))?;
     // A part of a frame has no effect.
     let written = write_frame(&mut connection, service as u8, &bytes).await;
-    written.map_err(|it| silent(io::ErrorKind::NotConnected, it))?;
+    written.map_err(|error| silent(io::ErrorKind::NotConnected, error))?;
     drop(bytes);
     let answer = read_frame(&mut connection)
         .await
-        .map_err(|it| silent(io::ErrorKind::Other, it))?;
+        .map_err(|error| silent(io::ErrorKind::Other, error))?;
     pool.put(node, connection);
     if !answer.has_same_scale {
         let message = format!("node {node} has another --timeout-scale");
@@ -159,9 +162,9 @@ async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<CallFrame
     // The message of rustls would speak of its own protocol.
     from.read_exact(&mut header)
         .await
-        .map_err(|it| match it.kind() {
+        .map_err(|error| match error.kind() {
             kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, "the connection has ended"),
-            _ => it,
+            _ => error,
         })?;
     let [code, scale, length @ ..] = header;
     let mut bytes = vec![0; checked_length(u32::from_be_bytes(length) as usize)?];

@@ -49,7 +49,10 @@ pub(super) async fn forward(
     node: NodeId,
     mut request: Request<Body>,
 ) -> io::Result<Answer> {
-    let path = request.uri().path_and_query().map_or("/", |it| it.as_str());
+    let path = request
+        .uri()
+        .path_and_query()
+        .map_or("/", |path| path.as_str());
     // The host selects the connection; see `node_of`.
     let uri = format!("http://{node}{path}");
     *request.uri_mut() = uri.parse().map_err(io::Error::other)?;

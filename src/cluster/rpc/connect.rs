@@ -101,7 +101,9 @@ impl Connector {
                 let trusting = builder.dangerous().with_custom_certificate_verifier(server);
                 trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
             });
-        let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
+        let mut config = configured
+            .and_then(|builder| builder)
+            .map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.name().to_vec()];
         Ok(TlsConnector::from(Arc::new(config)))
     }
@@ -144,7 +146,7 @@ async fn connect_at(
     if let Some(pause) = turns.and_then(TurnRequest::stranger_pause)
         && shaken
             .as_ref()
-            .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
+            .is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
     {
         runtime.sleep(pause).await;
     }

@@ -129,7 +129,10 @@ impl Peers {
             Protocol::Http,
             Protocol::Sessions,
         ];
-        config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
+        config.alpn_protocols = protocols
+            .iter()
+            .map(|protocol| protocol.name().to_vec())
+            .collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 

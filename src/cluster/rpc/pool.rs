@@ -87,7 +87,7 @@ impl ConnectionPool {
                 return Ok(connection);
             }
             let (sender, freed) = oneshot::channel();
-            connections.waiting.retain(|it| !it.is_closed());
+            connections.waiting.retain(|waiter| !waiter.is_closed());
             connections.waiting.push_back(sender);
             freed
         };
@@ -120,7 +120,7 @@ impl ConnectionPool {
         // Some nodes are never called again.
         self.nodes
             .iter_mut()
-            .for_each(|mut it| it.close_old(IDLE_MAX));
+            .for_each(|mut connections| connections.close_old(IDLE_MAX));
         let (sender, opened) = oneshot::channel();
         let (caller, _waiting) = watch::channel(());
         let pool = self.clone();

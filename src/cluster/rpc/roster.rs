@@ -60,8 +60,8 @@ impl Peers {
             .known
             .read()
             .values()
-            .find(|it| it.peer.certificate == certificate)
-            .map(|it| it.id)
+            .find(|node| node.peer.certificate == certificate)
+            .map(|node| node.id)
     }
 
     /// Whether the node was passed to [`Peers::refuse`].
@@ -75,7 +75,7 @@ impl Peers {
         let _ = self
             .removed
             .subscribe()
-            .wait_for(|it| it.contains(&node))
+            .wait_for(|removed| removed.contains(&node))
             .await;
     }
 }

@@ -32,8 +32,11 @@ impl Routes {
     pub(super) fn of(&self, node: NodeId, advertised: &str) -> Vec<(Route, String)> {
         let mut all = vec![(Route::Advertised, advertised.to_owned())];
         if advertised.parse::<SocketAddr>().is_err()
-            && let Some(port) = advertised.rsplit(':').next().and_then(|it| it.parse().ok())
-            && let Some((address, working)) = self.0.get(&node).map(|it| *it)
+            && let Some(port) = advertised
+                .rsplit(':')
+                .next()
+                .and_then(|port| port.parse().ok())
+            && let Some((address, working)) = self.0.get(&node).map(|route| *route)
         {
             all.push((Route::Seen, SocketAddr::new(address, port).to_string()));
             all.sort_by_key(|(route, _)| *route != working);

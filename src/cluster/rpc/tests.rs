@@ -33,8 +33,8 @@ async fn serve(listener: TcpListener, peers: Arc<Peers>) {
                 session.write_u8(byte).await.expect("it is read");
             };
             Multiplexer::default()
-                .run(stream, multiplex::Side::Accepts, |it| {
-                    drop(tasks.spawn("echo", echo(it)))
+                .run(stream, multiplex::Side::Accepts, |stream| {
+                    drop(tasks.spawn("echo", echo(stream)))
                 })
                 .await;
             continue;
@@ -75,9 +75,9 @@ async fn nodes_accept_only_those_that_they_know() {
     let answer = client.call(SERVER, Service::Log, b"bc".to_vec()).await;
     assert_eq!(answer.expect("both know each other"), b"bc");
     // The server accepts one connection at a time, so these calls take turns on it.
-    let calls = (1..4).map(|it| client.call(SERVER, Service::Log, vec![it; 1 << 20]));
+    let calls = (1..4).map(|byte| client.call(SERVER, Service::Log, vec![byte; 1 << 20]));
     for (byte, answer) in (1..).zip(futures::future::join_all(calls).await) {
-        assert!(answer.is_ok_and(|it| it == vec![byte; 1 << 20]));
+        assert!(answer.is_ok_and(|answer| answer == vec![byte; 1 << 20]));
     }
     // The certificate is kept in the directory.
     let again = Peers::open(directory.path(), &Runtime::real()).expect("it is there");

@@ -81,7 +81,7 @@ impl AdvisoryLocks {
             .holders
             .lock()
             .get_mut(&owner)
-            .and_then(|it| it.awaited.take())
+            .and_then(|holder| holder.awaited.take())
         {
             self.locks.release_one(owner, key(lock), mode(lock));
         }
@@ -105,7 +105,7 @@ impl AdvisoryLocks {
             let locks = holder
                 .counts
                 .keys()
-                .filter(|it| !it.is_of_transaction)
+                .filter(|lock| !lock.is_of_transaction)
                 .copied()
                 .collect();
             self.remove(owner, holder, locks);
@@ -122,7 +122,10 @@ impl AdvisoryLocks {
     /// Returns at most `count_max` of a session's session-level locks.
     pub fn held(&self, owner: Owner, count_max: usize) -> Vec<HeldLock> {
         let holders = self.holders.lock();
-        let all = holders.get(&owner).into_iter().flat_map(|it| &it.counts);
+        let all = holders
+            .get(&owner)
+            .into_iter()
+            .flat_map(|holder| &holder.counts);
         let held = all
             .filter(|(lock, _)| !lock.is_of_transaction)
             .take(count_max);
@@ -168,7 +171,7 @@ impl AdvisoryLocks {
         let untold = holder
             .counts
             .keys()
-            .filter(|it| !told.contains_key(it))
+            .filter(|lock| !told.contains_key(lock))
             .copied()
             .collect();
         self.remove(owner, holder, untold);
@@ -237,15 +240,15 @@ fn mode(lock: AdvisoryLock) -> Mode {
 }
 
 fn counts(held: &[HeldLock]) -> impl Iterator<Item = (AdvisoryLock, u64)> {
-    held.iter().map(|it| {
+    held.iter().map(|lock| {
         (
             AdvisoryLock {
-                key: it.key,
-                is_pair: it.is_pair,
-                is_shared: it.is_shared,
+                key: lock.key,
+                is_pair: lock.is_pair,
+                is_shared: lock.is_shared,
                 is_of_transaction: false,
             },
-            it.count,
+            lock.count,
         )
     })
 }

@@ -30,7 +30,7 @@ pub async fn log_chunk(
     writes: &[Write],
 ) -> Result<ChunkRef> {
     let bytes = chunk::pack(writes)?;
-    let has_source = log.with_cluster(|it| it.schema.source.is_some()) == Some(true);
+    let has_source = log.with_cluster(|cluster| cluster.schema.source.is_some()) == Some(true);
     if bytes.len() > MAX_COMMAND_BYTES && !has_source {
         return Err(entry_too_large(MAX_COMMAND_BYTES));
     }

@@ -40,7 +40,7 @@ impl CommitRequest {
         let phase = self
             .idempotency_record
             .as_ref()
-            .and_then(|it| it.phase.as_ref());
+            .and_then(|record| record.phase.as_ref());
         phase.is_some_and(|phase| matches!(phase.step, TwoPhaseStep::Finish(_)))
     }
 }

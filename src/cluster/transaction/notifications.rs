@@ -104,7 +104,7 @@ impl Channels {
         let inbox = Arc::<Inbox>::default();
         for notification in missed(state.delivered)?
             .iter()
-            .filter(|it| channels.contains(&it.channel))
+            .filter(|notification| channels.contains(&notification.channel))
         {
             inbox.put(notification, CommitOutcome::Committed);
         }

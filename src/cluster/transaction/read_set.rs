@@ -74,7 +74,7 @@ impl ReadSet {
 
     /// Counts all tables as read whole.
     pub fn widen(&mut self) {
-        self.tables.values_mut().for_each(|it| *it = None);
+        self.tables.values_mut().for_each(|table| *table = None);
     }
 
     /// Adds the rows that satisfy all of these conditions.
@@ -101,8 +101,8 @@ impl ReadSet {
         self.tables.values_mut().flatten().flat_map(|reads| {
             let (table, key) = (&reads.table, &reads.key);
             let ranges = reads.ranges.iter_mut();
-            let indexed = ranges.filter(move |it| it.has_index(table, key));
-            indexed.map(move |it| (table, it))
+            let indexed = ranges.filter(move |range| range.has_index(table, key));
+            indexed.map(move |range| (table, range))
         })
     }
 
@@ -114,14 +114,21 @@ impl ReadSet {
             _ => 1,
         };
         let tables = write.tables().iter();
-        let reads = tables.filter_map(|it| self.tables.get(it)?.as_ref());
-        reads.map(|it| rows * (1 + it.ranges.len())).sum()
+        let reads = tables.filter_map(|table| self.tables.get(table)?.as_ref());
+        reads.map(|reads| rows * (1 + reads.ranges.len())).sum()
     }
 
     /// Whether a write may add, change or remove a row that was read.
     pub(crate) fn is_changed_by(&self, write: &Write) -> bool {
-        let mut tables = write.tables().iter().filter_map(|it| self.tables.get(it));
-        tables.any(|reads| reads.as_ref().is_none_or(|it| it.is_changed_by(write)))
+        let mut tables = write
+            .tables()
+            .iter()
+            .filter_map(|table| self.tables.get(table));
+        tables.any(|reads| {
+            reads
+                .as_ref()
+                .is_none_or(|reads| reads.is_changed_by(write))
+        })
     }
 }
 
@@ -139,26 +146,33 @@ impl TableReads {
     fn add(&mut self, conditions: Vec<Condition>) -> usize {
         let value_of = |position: &usize| {
             let mut equal = conditions.iter();
-            let found =
-                equal.find(|it| it.position == *position && it.comparison == Comparison::Equal);
-            found.map(|it| it.value.clone())
+            let found = equal.find(|condition| {
+                condition.position == *position && condition.comparison == Comparison::Equal
+            });
+            found.map(|condition| condition.value.clone())
         };
         // A lookup by the full primary key goes into a hash set, which costs one test for each
         // write.
         if let Some(key) = self.key.iter().map(value_of).collect::<Option<Row>>() {
             return ITEM_BYTES * usize::from(self.keys.insert(self.lock_key(&key)));
         }
-        if self.ranges.iter().any(|it| it.conditions == conditions) {
+        if self
+            .ranges
+            .iter()
+            .any(|range| range.conditions == conditions)
+        {
             return 0;
         }
-        let in_key = |it: &Condition| {
-            let position = self.key.iter().position(|at| *at == it.position)?;
+        let in_key = |condition: &Condition| {
+            let position = self.key.iter().position(|at| *at == condition.position)?;
             Some(Condition {
                 position,
-                ..it.clone()
+                ..condition.clone()
             })
         };
-        let bytes = |it: &Condition| ITEM_BYTES + estimated_bytes(std::slice::from_ref(&it.value));
+        let bytes = |condition: &Condition| {
+            ITEM_BYTES + estimated_bytes(std::slice::from_ref(&condition.value))
+        };
         let bytes = conditions.iter().map(bytes).sum();
         self.ranges.push(ReadRange {
             of_key: Vec::from_iter(conditions.iter().filter_map(in_key)),
@@ -174,12 +188,15 @@ impl TableReads {
 
     fn is_changed_by(&self, write: &Write) -> bool {
         match write {
-            Write::Insert { rows, .. } => rows.iter().any(|it| self.would_have(it)),
+            Write::Insert { rows, .. } => rows.iter().any(|row| self.would_have(row)),
             Write::Update { key, set, .. } => self.had(key) || self.may_gain(key, set),
             Write::Delete { key, .. } => self.had(key),
-            Write::Rows { changes, .. } => changes.iter().any(|it| {
-                it.before.is_some() && self.had(&it.key)
-                    || it.after.as_ref().is_some_and(|row| self.would_have(row))
+            Write::Rows { changes, .. } => changes.iter().any(|change| {
+                change.before.is_some() && self.had(&change.key)
+                    || change
+                        .after
+                        .as_ref()
+                        .is_some_and(|row| self.would_have(row))
             }),
             Write::Truncate { .. } | Write::EndOfStatement => true,
         }
@@ -189,7 +206,11 @@ impl TableReads {
     fn had(&self, key: &Row) -> bool {
         let lock = self.lock_key(key);
         let had = |range: &ReadRange| {
-            range.allows(key) && range.members.as_ref().is_none_or(|it| it.contains(&lock))
+            range.allows(key)
+                && range
+                    .members
+                    .as_ref()
+                    .is_none_or(|members| members.contains(&lock))
         };
         // A write with another shape comes from another schema. It cannot be compared, so it
         // conflicts.
@@ -199,7 +220,12 @@ impl TableReads {
     /// Whether a new version of a row would have been read.
     fn would_have(&self, row: &Row) -> bool {
         let key = || Vec::from_iter(self.key.iter().map(|at| row[*at].clone()));
-        let has = |range: &ReadRange| range.conditions.iter().all(|it| it.holds(row));
+        let has = |range: &ReadRange| {
+            range
+                .conditions
+                .iter()
+                .all(|condition| condition.holds(row))
+        };
         row.len() != self.table.columns.len()
             || self.keys.contains(&self.lock_key(&key()))
             || self.ranges.iter().any(has)
@@ -212,23 +238,24 @@ impl TableReads {
             let mut changed = range.conditions.iter().filter_map(|condition| {
                 let assigned = set
                     .iter()
-                    .rfind(|it| usize::from(it.column) == condition.position)?;
+                    .rfind(|assignment| usize::from(assignment.column) == condition.position)?;
                 Some(match &assigned.value {
                     Assigned::Constant(value) => condition.holds_for(value),
                     // Only the replicas compute the new value.
                     Assigned::Expression { .. } => true,
                 })
             });
-            range.allows(key) && changed.next() == Some(true) && changed.all(|it| it)
+            range.allows(key) && changed.next() == Some(true) && changed.all(|may_hold| may_hold)
         };
-        set.iter().any(|it| self.key.contains(&it.column.into()))
+        set.iter()
+            .any(|assignment| self.key.contains(&assignment.column.into()))
             || self.ranges.iter().any(may_enter)
     }
 }
 
 impl ReadRange {
     fn allows(&self, key: &Row) -> bool {
-        self.of_key.iter().all(|it| it.holds(key))
+        self.of_key.iter().all(|condition| condition.holds(key))
     }
 
     /// Whether an index finds the rows by a column outside the primary key.
@@ -236,8 +263,11 @@ impl ReadRange {
         table.built_indexes().any(|index| {
             let mut known = index.columns.iter().map_while(|part| match part.key {
                 IndexKey::Column(id) => {
-                    let is_tested =
-                        |at: &usize| self.conditions.iter().any(|it| it.position == *at);
+                    let is_tested = |at: &usize| {
+                        self.conditions
+                            .iter()
+                            .any(|condition| condition.position == *at)
+                    };
                     table.position(id).filter(is_tested)
                 }
                 IndexKey::Expression(..) => None,
@@ -300,31 +330,39 @@ mod tests {
             comparison,
             value: Value::Int(1),
         };
-        let of = |at| [Comparison::Equal, Comparison::Greater].map(|it| condition(at, it));
-        let mut ranges = Vec::from_iter(of(0).into_iter().chain(of(1)).map(|it| vec![it]));
-        ranges.extend(of(1).map(|it| vec![condition(0, Comparison::Greater), it]));
+        let of = |at| {
+            [Comparison::Equal, Comparison::Greater].map(|comparison| condition(at, comparison))
+        };
+        let mut ranges = Vec::from_iter(
+            of(0)
+                .into_iter()
+                .chain(of(1))
+                .map(|condition| vec![condition]),
+        );
+        ranges.extend(of(1).map(|second| vec![condition(0, Comparison::Greater), second]));
         let versions = || rows().map(Some).chain([None]);
         let pairs = versions().flat_map(|old| versions().map(move |new| (old.clone(), new)));
         let pairs = pairs.filter(|pair| match pair {
             (Some(old), Some(new)) => old[0] == new[0],
             (old, new) => old.is_some() || new.is_some(),
         });
-        for ((old, new), range) in pairs.flat_map(|it| ranges.iter().map(move |r| (it.clone(), r)))
+        for ((old, new), range) in
+            pairs.flat_map(|pair| ranges.iter().map(move |r| (pair.clone(), r)))
         {
-            let is_in = |row: &&Row| range.iter().all(|it| it.holds(row));
-            let conflicts = old.iter().chain(&new).any(|it| is_in(&it));
+            let is_in = |row: &&Row| range.iter().all(|condition| condition.holds(row));
+            let conflicts = old.iter().chain(&new).any(|row| is_in(&row));
             let mut reads = ReadSet::default();
             reads.add_range(&table, range.clone());
             let all = writes(old.as_ref(), new.as_ref());
-            assert!(!conflicts || all.iter().all(|it| reads.is_changed_by(it)));
+            assert!(!conflicts || all.iter().all(|write| reads.is_changed_by(write)));
             let members = old.iter().filter(is_in);
-            let members = HashSet::from_iter(members.map(|it| LockKey::primary(TABLE, &it[..1])));
+            let members = HashSet::from_iter(members.map(|row| LockKey::primary(TABLE, &row[..1])));
             let known = reads
                 .tables
                 .values_mut()
                 .flatten()
-                .flat_map(|it| &mut it.ranges);
-            known.for_each(|it| it.members = Some(members.clone()));
+                .flat_map(|reads| &mut reads.ranges);
+            known.for_each(|range| range.members = Some(members.clone()));
             for write in all {
                 let is_computed = format!("{write:?}").contains("Expression");
                 let found = reads.is_changed_by(&write);

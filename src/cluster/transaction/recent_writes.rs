@@ -67,7 +67,10 @@ impl RecentWrites {
 
     /// Records a logged batch. Indexes must rise from call to call.
     pub fn add(&mut self, index: Index, batch: Arc<Batch>) {
-        let sizes = batch.transactions.iter().map(|it| size_of(&it.writes));
+        let sizes = batch
+            .transactions
+            .iter()
+            .map(|transaction| size_of(&transaction.writes));
         let bytes = ENTRY_BYTES + sizes.sum::<usize>();
         self.bytes += bytes;
         self.entries.push_back((index, batch, bytes));
@@ -102,8 +105,12 @@ impl RecentWrites {
         admitted: impl Iterator<Item = &'a Write>,
     ) -> bool {
         let has_changed = |table| self.other_changes.get(&table) > Some(&snapshot);
-        let later = self.entries.iter().rev().take_while(|it| it.0 > snapshot);
-        let mut writes = admitted.chain(later.flat_map(|it| writes_of(&it.1)));
+        let later = self
+            .entries
+            .iter()
+            .rev()
+            .take_while(|entry| entry.0 > snapshot);
+        let mut writes = admitted.chain(later.flat_map(|entry| writes_of(&entry.1)));
         let mut comparisons = 0;
         reads.tables().any(has_changed)
             || writes.any(|write| {
@@ -114,5 +121,8 @@ impl RecentWrites {
 }
 
 fn writes_of(batch: &Batch) -> impl Iterator<Item = &Write> {
-    batch.transactions.iter().flat_map(|it| &it.writes)
+    batch
+        .transactions
+        .iter()
+        .flat_map(|transaction| &transaction.writes)
 }

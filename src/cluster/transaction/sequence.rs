@@ -34,7 +34,7 @@ impl SequenceAllocator {
     pub fn new(values: &pyql_catalog::SequenceValues) -> SequenceAllocator {
         SequenceAllocator {
             state: Mutex::new(AllocatorState {
-                values: values.iter().map(|(id, it)| (*id, *it)).collect(),
+                values: values.iter().map(|(id, value)| (*id, *value)).collect(),
                 dirty: BTreeSet::new(),
             }),
         }

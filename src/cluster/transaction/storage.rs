@@ -61,7 +61,8 @@ impl Measurement {
     ) -> bool {
         self.is_changing
             || last_write > self.at
-            || replicas.any(|it| it.state == ReplicaState::InSync && it.since > self.at)
+            || replicas
+                .any(|replica| replica.state == ReplicaState::InSync && replica.since > self.at)
     }
 }
 

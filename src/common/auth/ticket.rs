@@ -49,14 +49,18 @@ impl Ticket {
         cookies: impl Iterator<Item = &'a str>,
         now: f64,
     ) -> Result<(), TokenError> {
-        let end = self.0.split('.').nth(1).and_then(|it| it.parse().ok());
+        let end = self
+            .0
+            .split('.')
+            .nth(1)
+            .and_then(|expiry| expiry.parse().ok());
         let end: u64 = end.ok_or(TokenError::Invalid)?;
         if end as f64 <= now {
             return Err(TokenError::Expired);
         }
         let wanted = format!("{}={}", self.cookie_name(), self.signature(key));
         let mut cookies = cookies.flat_map(|header| header.split(';'));
-        if cookies.any(|it| same_secret(it.trim().as_bytes(), wanted.as_bytes())) {
+        if cookies.any(|cookie| same_secret(cookie.trim().as_bytes(), wanted.as_bytes())) {
             Ok(())
         } else {
             Err(TokenError::Invalid)
@@ -73,7 +77,9 @@ mod tests {
         let user = UserId(Uuid::from_u128(7));
         let ticket = Ticket::new(user, 100, 1);
         let cookie = |of: &Ticket| format!("a=b; {}={}", of.cookie_name(), ticket.signature(b"k"));
-        let check = |it: &Ticket, key: &[u8], now| it.check(key, [&*cookie(it)].into_iter(), now);
+        let check = |ticket: &Ticket, key: &[u8], now| {
+            ticket.check(key, [&*cookie(ticket)].into_iter(), now)
+        };
         assert_eq!(ticket.claimed_id(), Some(user));
         assert_eq!(check(&ticket, b"k", 99.5), Ok(()));
         assert_eq!(check(&ticket, b"k", 100.0), Err(TokenError::Expired));

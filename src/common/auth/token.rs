@@ -110,7 +110,9 @@ pub fn listed_id(token: &str) -> Option<Uuid> {
 
 /// The unverified number of key rotations before a join token was created.
 pub fn rotations_before(token: &str) -> u64 {
-    claims_of(token).and_then(|it| it.rotations).unwrap_or(0)
+    claims_of(token)
+        .and_then(|claims| claims.rotations)
+        .unwrap_or(0)
 }
 
 fn claims_of(token: &str) -> Option<Claims> {

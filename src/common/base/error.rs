@@ -22,7 +22,7 @@ macro_rules! states {
             /// Finds a state by the name of its condition, such as `unique_violation`.
             pub fn named(name: &str) -> Option<SqlState> {
                 let mut all = [$((stringify!($name), SqlState::$name)),*].into_iter();
-                all.find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1)
+                all.find(|entry| entry.0.eq_ignore_ascii_case(name)).map(|entry| entry.1)
             }
         }
     };

@@ -144,7 +144,7 @@ impl ReadLoad {
     pub fn running(&self) -> usize {
         self.running
             .iter()
-            .map(|it| it.load(Ordering::Relaxed))
+            .map(|counter| counter.load(Ordering::Relaxed))
             .sum()
     }
 
@@ -232,7 +232,10 @@ impl ReplicaReads {
 
     /// The reads that this node has sent, by the replica's id.
     pub fn of_this_node(&self) -> Vec<(u64, ReadCounts)> {
-        self.own.iter().map(|it| (*it.key(), it.get())).collect()
+        self.own
+            .iter()
+            .map(|entry| (*entry.key(), entry.get()))
+            .collect()
     }
 
     /// Stores the result of [`ReplicaReads::of_this_node`] on another node.
@@ -250,13 +253,13 @@ impl ReplicaReads {
         let mut sum = self
             .own
             .get(&replica)
-            .map(|it| it.get())
+            .map(|counters| counters.get())
             .unwrap_or_default();
         for counts in self
             .reported
             .get(&replica)
             .iter()
-            .flat_map(|it| it.values())
+            .flat_map(|reports| reports.values())
         {
             sum.whole += counts.whole;
             sum.fetched += counts.fetched;

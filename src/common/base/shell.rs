@@ -4,7 +4,7 @@
 pub fn shell_word(name: &str) -> String {
     if name
         .chars()
-        .all(|it| it.is_ascii_alphanumeric() || "_-./:".contains(it))
+        .all(|character| character.is_ascii_alphanumeric() || "_-./:".contains(character))
     {
         return name.to_owned();
     }

@@ -20,11 +20,15 @@ pub fn account_of(users: &BTreeMap<UserId, Arc<User>>, user: UserId) -> UserId {
 /// Returns a role, its creator, the creator of that role, and so on. Admins do not count as
 /// creators, since they have no quotas that they could pass on.
 pub fn lineage(users: &BTreeMap<UserId, Arc<User>>, user: UserId) -> impl Iterator<Item = UserId> {
-    let is_admin = |id: &UserId| users.get(id).is_some_and(|it| it.kind == UserKind::Admin);
+    let is_admin = |id: &UserId| {
+        users
+            .get(id)
+            .is_some_and(|user| user.kind == UserKind::Admin)
+    };
     let next = move |id: &UserId| {
-        let user = users.get(id).filter(|it| it.kind != UserKind::Admin)?;
+        let user = users.get(id).filter(|user| user.kind != UserKind::Admin)?;
         let creator = user.options.charged_to.or(user.options.creator);
-        user.parent.or(creator.filter(|it| !is_admin(it)))
+        user.parent.or(creator.filter(|creator| !is_admin(creator)))
     };
     // A restored catalog is input from outside, and could have a cycle of creators.
     std::iter::successors(Some(user), next).take(users.len() + 1)
@@ -55,8 +59,8 @@ impl Catalog {
     /// Anybody else may have picked the name to receive what a dump or a script grants to it.
     pub fn trusts_name(&self, user: UserId, role: UserId) -> bool {
         self.creator_of(role).is_none_or(|creator| {
-            lineage(&self.users, user).any(|it| it == creator)
-                || lineage(&self.users, role).any(|it| it == user)
+            lineage(&self.users, user).any(|ancestor| ancestor == creator)
+                || lineage(&self.users, role).any(|ancestor| ancestor == user)
         })
     }
 

@@ -58,11 +58,13 @@ pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> 
     let mut seen = BTreeSet::from([user]);
     let mut at = 0;
     while let Some(id) = found.get(at) {
-        let options = users.get(id).map(|it| &it.options);
-        let options = options.filter(|it| !(inherited && it.no_inherit));
-        let roles = options.into_iter().flat_map(|it| it.member_of.keys());
+        let options = users.get(id).map(|user| &user.options);
+        let options = options.filter(|options| !(inherited && options.no_inherit));
+        let roles = options
+            .into_iter()
+            .flat_map(|option| option.member_of.keys());
         let implied: &[UserId] = if *id == MONITOR { &OF_MONITOR } else { &[] };
-        found.extend(roles.chain(implied).filter(|it| seen.insert(**it)));
+        found.extend(roles.chain(implied).filter(|role| seen.insert(**role)));
         at += 1;
     }
     found
@@ -82,7 +84,7 @@ impl User {
     /// Whether the user may alter, grant and drop a role. With CREATEROLE these are the roles that
     /// it has created, unless an admin has given them more than it could, also by a membership.
     pub fn manages(&self, role: &User, users: &Users) -> bool {
-        let is_ordinary = |id: &UserId| users.get(id).is_none_or(|it| !it.is_privileged());
+        let is_ordinary = |id: &UserId| users.get(id).is_none_or(|user| !user.is_privileged());
         self.kind == UserKind::Admin
             || self.has_created(role) && memberships(users, role.id, false).iter().all(is_ordinary)
     }
@@ -96,13 +98,16 @@ impl User {
         }
         let own = memberships(users, self.id, false).into_iter();
         let own = own.filter_map(|id| users.get(&id));
-        let options = own.flat_map(|it| &it.options.member_of).filter(|it| *it.1);
-        let options = BTreeSet::from_iter(options.map(|it| *it.0));
+        let options = own
+            .flat_map(|user| &user.options.member_of)
+            .filter(|membership| *membership.1);
+        let options = BTreeSet::from_iter(options.map(|membership| *membership.0));
         let near_privileges = LazyCell::new(|| {
-            let privileged = users.values().filter(|it| it.is_privileged());
-            RoleGraph::new(users, false).members(privileged.map(|it| it.id))
+            let privileged = users.values().filter(|user| user.is_privileged());
+            RoleGraph::new(users, false).members(privileged.map(|user| user.id))
         });
-        let is_ordinary = |it: &User| !it.is_privileged() && !near_privileges.contains(&it.id);
+        let is_ordinary =
+            |user: &User| !user.is_privileged() && !near_privileges.contains(&user.id);
         let grantable = roles.filter(|role| {
             role.kind != UserKind::Admin && options.contains(&role.id)
                 || self.has_created(role) && is_ordinary(role)
@@ -127,17 +132,22 @@ impl Roles {
         let cluster = catalog.cluster(cluster);
         Arc::new(Roles {
             users: catalog.users.clone(),
-            owner: cluster.map_or(user, |it| it.owner),
-            sharers: cluster.map(|it| it.access.clone()).unwrap_or_default(),
-            granted: cluster.map(|it| it.granted.clone()).unwrap_or_default(),
+            owner: cluster.map_or(user, |cluster| cluster.owner),
+            sharers: cluster
+                .map(|cluster| cluster.access.clone())
+                .unwrap_or_default(),
+            granted: cluster
+                .map(|cluster| cluster.granted.clone())
+                .unwrap_or_default(),
         })
     }
 
     /// Whether the users, and the owner and grants of `cluster`, are unchanged since this snapshot.
     pub fn is_current(&self, catalog: &Catalog, cluster: Option<&Cluster>) -> bool {
         Arc::ptr_eq(&self.users, &catalog.users)
-            && cluster.is_none_or(|it| {
-                (self.owner, &self.sharers, &self.granted) == (it.owner, &it.access, &it.granted)
+            && cluster.is_none_or(|cluster| {
+                (self.owner, &self.sharers, &self.granted)
+                    == (cluster.owner, &cluster.access, &cluster.granted)
             })
     }
 
@@ -151,7 +161,7 @@ impl Roles {
     pub fn trusts_name(&self, catalog: &Catalog, role: UserId) -> bool {
         catalog.trusts_name(self.owner, role)
             || self.granted.contains_key(&role)
-            || lineage(&self.users, role).any(|it| self.is_sharer(it))
+            || lineage(&self.users, role).any(|ancestor| self.is_sharer(ancestor))
     }
 
     /// The role that a stored owner stands for.
@@ -161,13 +171,13 @@ impl Roles {
 
     /// Returns the stored form of an owner; the inverse of [`Roles::owning`].
     pub fn as_owner(&self, role: Role) -> Option<Role> {
-        Some(role).filter(|it| *it != Role::User(self.owner))
+        Some(role).filter(|role| *role != Role::User(self.owner))
     }
 
     /// The stored owner of the objects that a role creates. Those of users who share the data
     /// cluster belong to its owner.
     pub fn creator(&self, role: Role) -> Option<Role> {
-        Some(role).filter(|it| !matches!(it, Role::User(id) if self.is_sharer(*id)))
+        Some(role).filter(|role| !matches!(role, Role::User(id) if self.is_sharer(*id)))
     }
 }
 
@@ -198,7 +208,7 @@ impl Actor {
             ),
             _ => (None, Vec::new()),
         };
-        let is_sharer = ids.iter().any(|it| roles.is_sharer(*it));
+        let is_sharer = ids.iter().any(|id| roles.is_sharer(*id));
         if is_sharer && !ids.contains(&roles.owner) {
             ids.extend(memberships(&roles.users, roles.owner, true));
         }
@@ -206,13 +216,16 @@ impl Actor {
         held.extend(ids.into_iter().skip(1).map(Role::User));
         held.extend(is_sharer.then_some(Role::DatabaseOwner));
         held.push(Role::Public);
-        let name: Arc<str> = Arc::from(user.as_ref().map_or("", |it| it.name.as_str()));
+        let name: Arc<str> = Arc::from(user.as_ref().map_or("", |user| user.name.as_str()));
         Actor {
             roles: roles.clone(),
             login: name.clone(),
             name,
             filters_rows,
-            is_superuser: is_sharer && user.as_ref().is_some_and(|it| it.kind == UserKind::Admin),
+            is_superuser: is_sharer
+                && user
+                    .as_ref()
+                    .is_some_and(|user| user.kind == UserKind::Admin),
             user,
             held,
         }
@@ -290,7 +303,7 @@ impl Actor {
     pub fn is_member_of(&self, role: UserId) -> bool {
         let mut own = self.user.iter();
         self.is_superuser
-            || own.any(|it| memberships(&self.roles.users, it.id, false).contains(&role))
+            || own.any(|user| memberships(&self.roles.users, user.id, false).contains(&role))
     }
 
     /// Whether the actor may grant a role to others.
@@ -311,7 +324,7 @@ impl Actor {
         }
         let granted = self.roles.granted.iter();
         let own = granted.filter(|(id, _)| self.acts_as(Role::User(**id)));
-        let own = own.fold(Privileges::NONE, |all, (_, it)| all | *it);
+        let own = own.fold(Privileges::NONE, |all, (_, privileges)| all | *privileges);
         if own.contains(Privileges::CONNECT) {
             own | Privileges::TEMPORARY
         } else {
@@ -344,7 +357,7 @@ impl Actor {
             (Role::User(WRITE_ALL), Kind::Sequence) => Privileges::UPDATE,
             _ => Privileges::NONE,
         });
-        given.fold(Privileges::NONE, |all, it| all | it)
+        given.fold(Privileges::NONE, |all, privileges| all | privileges)
     }
 
     /// Returns the actor's privileges and grant options on a column, including those on the whole
@@ -357,7 +370,7 @@ impl Actor {
     ) -> (Privileges, Privileges) {
         let whole = self.privileges(schema, table.0, Kind::Table);
         let grants = schema.privileges_of(table.0).columns.get(&column);
-        let own = grants.map(|it| self.among(it, self.owns(schema, table.0)));
+        let own = grants.map(|grants| self.among(grants, self.owns(schema, table.0)));
         let own = own.unwrap_or_default();
         (whole.0 | own.0, whole.1 | own.1)
     }
@@ -374,7 +387,7 @@ impl Actor {
     }
 
     fn among(&self, grants: &Grants, owns: bool) -> (Privileges, Privileges) {
-        grants.held_by(|it| match it {
+        grants.held_by(|role| match role {
             Role::Owner => owns,
             other => self.held.contains(&other),
         })
@@ -407,7 +420,7 @@ impl Actor {
         let mut own = self.user.iter();
         privileges.has_row_security
             && !self.is_superuser
-            && !own.any(|it| it.options.bypasses_row_security)
+            && !own.any(|user| user.options.bypasses_row_security)
             && (privileges.is_forced || !self.owns(schema, table.0))
     }
 

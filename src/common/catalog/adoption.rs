@@ -59,7 +59,7 @@ impl Share {
 
     /// Whether the source is importing the object.
     pub fn is_arriving(&self, oid: u32) -> bool {
-        let range = self.arrival.as_ref().map(|it| it.oids);
+        let range = self.arrival.as_ref().map(|arrival| arrival.oids);
         range.is_some_and(|(start, end)| (start..end).contains(&oid))
     }
 
@@ -73,7 +73,7 @@ impl Share {
     fn has(&self, oid: u32) -> bool {
         let contains = |range: &(u32, u32)| (range.0..range.1).contains(&oid);
         let ranges = self.adopted.as_ref();
-        !self.is_arriving(oid) && ranges.is_none_or(|it| it.iter().any(contains))
+        !self.is_arriving(oid) && ranges.is_none_or(|ranges| ranges.iter().any(contains))
     }
 }
 
@@ -89,27 +89,33 @@ impl Schema {
 
     /// The source in the database with this uuid.
     pub fn source_in(&self, database: Uuid) -> Option<&Arc<Source>> {
-        self.sources().find(|it| it.database == database)
+        self.sources().find(|source| source.database == database)
     }
 
     /// The source that is bringing tables. There is at most one at a time.
     pub fn arriving_source(&self) -> Option<&Arc<Source>> {
-        self.sources().find(|it| it.share.arrival.is_some())
+        self.sources().find(|source| source.share.arrival.is_some())
     }
 
     /// Whether there is a source that has not adopted all objects.
     pub fn is_shared(&self) -> bool {
-        self.source.as_ref().is_some_and(|it| !it.share.is_whole())
+        self.source
+            .as_ref()
+            .is_some_and(|source| !source.share.is_whole())
     }
 
     /// The source that keeps an object in place.
     pub fn adopter(&self, oid: u32) -> Option<Uuid> {
-        Some(self.sources().find(|it| it.share.has(oid))?.database)
+        Some(
+            self.sources()
+                .find(|source| source.share.has(oid))?
+                .database,
+        )
     }
 
     /// The source that has to make a change of this schema in place.
     pub fn adopter_of_change(&self, change: &SchemaChange) -> Option<Uuid> {
-        if self.sources().any(|it| it.share.is_defining) {
+        if self.sources().any(|source| source.share.is_defining) {
             return None;
         }
         self.adopter(self.subject_of(change)?)
@@ -129,13 +135,15 @@ impl Schema {
     pub fn subject_of(&self, change: &SchemaChange) -> Option<u32> {
         use SchemaChange as Change;
         Some(match change {
-            Change::CreateNamespace(it) | Change::DropNamespace(it) => it.oid(),
+            Change::CreateNamespace(namespace) | Change::DropNamespace(namespace) => {
+                namespace.oid()
+            }
             Change::PutView(view) => view.id.0,
             Change::DropView(id) => id.0,
-            Change::CreateSequence(it) | Change::AlterSequence(it) => it.id.0,
+            Change::CreateSequence(sequence) | Change::AlterSequence(sequence) => sequence.id.0,
             Change::PutRoutine(routine) => routine.id.0,
             Change::PutTypes(types) => types.first()?.id().0,
-            Change::Objects(ObjectChange::Put(it)) => it.id.0,
+            Change::Objects(ObjectChange::Put(object)) => object.id.0,
             Change::DropSequence(id)
             | Change::DropRoutine(id)
             | Change::DropType(id)
@@ -145,7 +153,9 @@ impl Schema {
             Change::Comment { on, .. } => match *on {
                 CommentTarget::Relation(id)
                 | CommentTarget::Constraint(id)
-                | CommentTarget::Type(id) => self.table_with_part(id).map_or(id.0, |it| it.id.0),
+                | CommentTarget::Type(id) => {
+                    self.table_with_part(id).map_or(id.0, |table| table.id.0)
+                }
                 CommentTarget::Column(table, _) => table.0,
                 CommentTarget::Namespace(oid) => oid,
                 CommentTarget::Schema | CommentTarget::Database => return None,
@@ -165,28 +175,31 @@ impl Schema {
             Change::CreateNamespace(_) | Change::DropNamespace(_) => return oid >= FIRST_USER_OID,
             Change::PutView(_) | Change::DropView(_) => (
                 "DROP VIEW ",
-                self.heading(TableId(oid)).map(|it| it.qualified()),
+                self.heading(TableId(oid))
+                    .map(|heading| heading.qualified()),
             ),
             Change::PutRoutine(_) | Change::DropRoutine(_) => {
                 let routine = self.routines.get(&ObjectId(oid));
                 (
                     "DROP FUNCTION ",
-                    routine.map(|it| it.namespace.qualify(&it.name)),
+                    routine.map(|routine| routine.namespace.qualify(&routine.name)),
                 )
             }
             Change::PutTypes(_) | Change::DropType(_) => {
                 let ty = self.types.get(&ObjectId(oid));
                 (
                     "DROP TYPE ",
-                    ty.map(|it| it.namespace.qualify(&it.defined.name)),
+                    ty.map(|ty| ty.namespace.qualify(&ty.defined.name)),
                 )
             }
             _ => return false,
         };
-        let mut imported = self.sources().flat_map(|it| it.imported.values());
+        let mut imported = self.sources().flat_map(|source| source.imported.values());
         name.is_none_or(|name| {
             let quoted = name.trim_start_matches("public.");
-            !imported.any(|it| it.drop.starts_with(kind) && it.drop.contains(quoted))
+            !imported.any(|definition| {
+                definition.drop.starts_with(kind) && definition.drop.contains(quoted)
+            })
         })
     }
 
@@ -196,10 +209,10 @@ impl Schema {
             return self.clone();
         }
         let mut own = self.with_relations(&|oid| self.adopter(oid) == Some(source));
-        own.source = self.source_in(source).map(|it| {
+        own.source = self.source_in(source).map(|source| {
             Arc::new(Source {
                 share: Share::default(),
-                ..Source::clone(it)
+                ..Source::clone(source)
             })
         });
         own
@@ -222,16 +235,16 @@ impl Schema {
             return BTreeSet::new();
         };
         let mut oids = BTreeSet::from([table.namespace.oid()]);
-        oids.extend(table.foreign_keys.iter().map(|it| it.parent.0));
+        oids.extend(table.foreign_keys.iter().map(|key| key.parent.0));
         for column in &table.columns {
             oids.insert(column.declared().element().oid());
-            oids.extend(column.collation.map(|it| it.oid()));
+            oids.extend(column.collation.map(|collation| collation.oid()));
         }
         let triggers = self.triggers.get(&id).into_iter().flatten();
-        oids.extend(triggers.map(|it| it.routine.0));
+        oids.extend(triggers.map(|trigger| trigger.routine.0));
         let view = self.views.get(&id);
-        oids.extend(view.iter().flat_map(|it| it.uses.keys().copied()));
-        for sql in table.expressions().chain(view.map(|it| &it.query)) {
+        oids.extend(view.iter().flat_map(|view| view.uses.keys().copied()));
+        for sql in table.expressions().chain(view.map(|view| &view.query)) {
             oids.extend(sql.dependencies().map(ObjectRef::oid));
         }
         oids.split_off(&FIRST_USER_OID)
@@ -240,20 +253,37 @@ impl Schema {
     /// The oid and the name of each object that a source can adopt, the tables first.
     pub fn adoptable(&self) -> Vec<(u32, String)> {
         let tables = self.tables.values().chain(self.view_headings());
-        let mut all = Vec::from_iter(tables.map(|it| (it.id.0, it.flat_name().into_owned())));
-        all.extend(self.sequences.values().map(|it| (it.id.0, it.name.clone())));
+        let mut all =
+            Vec::from_iter(tables.map(|table| (table.id.0, table.flat_name().into_owned())));
+        all.extend(
+            self.sequences
+                .values()
+                .map(|sequence| (sequence.id.0, sequence.name.clone())),
+        );
         all.extend(
             self.types
                 .values()
-                .map(|it| (it.id().0, it.ty().to_string())),
+                .map(|user_type| (user_type.id().0, user_type.ty().to_string())),
         );
-        all.extend(self.routines.values().map(|it| (it.id.0, it.name.clone())));
-        all.extend(self.objects.values().map(|it| (it.id.0, it.name.clone())));
-        all.extend(self.extensions.iter().map(|it| (it.1.id.0, it.0.clone())));
+        all.extend(
+            self.routines
+                .values()
+                .map(|routine| (routine.id.0, routine.name.clone())),
+        );
+        all.extend(
+            self.objects
+                .values()
+                .map(|object| (object.id.0, object.name.clone())),
+        );
+        all.extend(
+            self.extensions
+                .iter()
+                .map(|extension| (extension.1.id.0, extension.0.clone())),
+        );
         all.extend(
             self.created_namespaces
                 .iter()
-                .map(|it| (it.oid(), it.name().to_owned())),
+                .map(|namespace| (namespace.oid(), namespace.name().to_owned())),
         );
         all
     }
@@ -261,8 +291,11 @@ impl Schema {
     /// The change that adds or replaces the source in a database, or with `None` removes it. A source
     /// that is left with all objects gets the future ones, too.
     pub fn source_change(&self, database: Uuid, new: Option<&Source>) -> SchemaChange {
-        let mut all = Vec::from_iter(self.sources().map(|it| Source::clone(it)));
-        match (all.iter().position(|it| it.database == database), new) {
+        let mut all = Vec::from_iter(self.sources().map(|source| Source::clone(source)));
+        match (
+            all.iter().position(|source| source.database == database),
+            new,
+        ) {
             (Some(at), Some(new)) => all[at].clone_from(new),
             (Some(at), None) => drop(all.remove(at)),
             (None, new) => all.extend(new.cloned()),
@@ -270,20 +303,21 @@ impl Schema {
         let is_alone = all.len() == 1;
         let objects = all
             .iter()
-            .any(|it| it.share.adopted.is_some())
+            .any(|source| source.share.adopted.is_some())
             .then(|| self.adoptable());
-        let oids = BTreeSet::from_iter(objects.into_iter().flatten().map(|it| it.0));
-        for share in all.iter_mut().map(|it| &mut it.share) {
+        let oids = BTreeSet::from_iter(objects.into_iter().flatten().map(|object| object.0));
+        for share in all.iter_mut().map(|source| &mut source.share) {
             share.later.clear();
             match &mut share.adopted {
                 // So there are never more ranges than objects.
                 Some(ranges) => ranges.retain(|&(start, end)| {
-                    end > self.next_object || oids.range(start..).next().is_some_and(|it| *it < end)
+                    end > self.next_object
+                        || oids.range(start..).next().is_some_and(|oid| *oid < end)
                 }),
                 None if is_alone => {}
                 None => share.adopted = Some(vec![(FIRST_USER_OID, self.next_object)]),
             }
-            if is_alone && share.arrival.is_none() && oids.iter().all(|it| share.has(*it)) {
+            if is_alone && share.arrival.is_none() && oids.iter().all(|oid| share.has(*oid)) {
                 share.adopted = None;
             }
         }

@@ -31,7 +31,9 @@ impl Schema {
     ) -> Result<()> {
         for changes in steps {
             let touched = self.touched_by(changes);
-            changes.iter().try_for_each(|it| self.apply_one(it))?;
+            changes
+                .iter()
+                .try_for_each(|change| self.apply_one(change))?;
             self.remove_orphans(touched.as_ref());
         }
         self.version.0 += 1;
@@ -53,7 +55,7 @@ impl Schema {
                 Ok(())
             }
             SchemaChange::RenameTable { table, name } => {
-                self.edit_table(*table, |it| it.name.clone_from(name))?;
+                self.edit_table(*table, |table| table.name.clone_from(name))?;
                 self.name_table_storage(*table);
                 Ok(())
             }
@@ -137,7 +139,7 @@ impl Schema {
                 self.triggers.remove(id);
             }
             SchemaChange::SetNamespace { table, namespace } => {
-                self.edit_table(*table, |it| it.namespace = *namespace)?;
+                self.edit_table(*table, |table| table.namespace = *namespace)?;
                 self.name_table_storage(*table);
             }
             other => return self.routine_step(other),
@@ -157,7 +159,9 @@ impl Schema {
                 self.triggers.remove(table);
             }
             SchemaChange::PutTriggers { table, triggers } => {
-                triggers.iter().for_each(|it| self.use_object(it.id));
+                triggers
+                    .iter()
+                    .for_each(|trigger| self.use_object(trigger.id));
                 let mut triggers: Vec<_> = triggers.iter().cloned().map(Arc::new).collect();
                 triggers.sort_by(|one, other| one.name.cmp(&other.name));
                 self.triggers.insert(*table, triggers);
@@ -187,10 +191,10 @@ impl Schema {
         match remark {
             Remark::Text(Some(text)) => self.comments.insert(on, text.as_str().into()),
             Remark::Text(None) => self.comments.remove(&on),
-            Remark::Properties(it) if *it == Properties::default() => {
+            Remark::Properties(properties) if *properties == Properties::default() => {
                 self.properties.remove(&on);
             }
-            Remark::Properties(it) => self.properties.insert(on, it.clone()),
+            Remark::Properties(properties) => self.properties.insert(on, properties.clone()),
         }
     }
 
@@ -201,37 +205,41 @@ impl Schema {
                 column,
                 name,
             } => {
-                self.edit_column(*table, *column, |it| it.name.clone_from(name))?;
+                self.edit_column(*table, *column, |column| column.name.clone_from(name))?;
                 self.edit_table(*table, |table| table.name_column_storage(*column))
             }
             SchemaChange::AddColumn { table, column, .. } => {
-                self.edit_table(*table, |it| it.add_column(column))
+                self.edit_table(*table, |table| table.add_column(column))
             }
             SchemaChange::SetType {
                 table, column, ty, ..
-            } => self.edit_column(*table, *column, |it| {
-                (it.ty, it.domain) = (ty.clone(), None)
+            } => self.edit_column(*table, *column, |column| {
+                (column.ty, column.domain) = (ty.clone(), None)
             }),
             SchemaChange::SetDefault {
                 table,
                 column,
                 default,
-            } => self.edit_column(*table, *column, |it| it.default.clone_from(default)),
+            } => self.edit_column(*table, *column, |column| column.default.clone_from(default)),
             SchemaChange::SetGenerated {
                 table,
                 column,
                 generated,
-            } => self.edit_column(*table, *column, |it| it.generated.clone_from(generated)),
+            } => self.edit_column(*table, *column, |column| {
+                column.generated.clone_from(generated)
+            }),
             SchemaChange::SetNotNull {
                 table,
                 column,
                 not_null,
-            } => self.edit_column(*table, *column, |it| it.not_null = *not_null),
+            } => self.edit_column(*table, *column, |column| column.not_null = *not_null),
             SchemaChange::SetIdentity {
                 table,
                 column,
                 identity,
-            } => self.edit_column(*table, *column, |it| it.identity.clone_from(identity)),
+            } => self.edit_column(*table, *column, |column| {
+                column.identity.clone_from(identity)
+            }),
             other => self.type_step(other),
         }
     }
@@ -242,14 +250,14 @@ impl Schema {
                 table,
                 column,
                 declared,
-            } => self.edit_column(*table, *column, |it| {
-                (it.ty, it.domain) = (declared.base(), declared.as_domain());
+            } => self.edit_column(*table, *column, |column| {
+                (column.ty, column.domain) = (declared.base(), declared.as_domain());
             })?,
             SchemaChange::SetCollation {
                 table,
                 column,
                 collation,
-            } => self.edit_column(*table, *column, |it| it.collation = *collation)?,
+            } => self.edit_column(*table, *column, |column| column.collation = *collation)?,
             SchemaChange::PutTypes(types) => {
                 for ty in types {
                     self.use_object(ty.last_object());
@@ -270,24 +278,24 @@ impl Schema {
         match change {
             SchemaChange::AddIndex { table, index } => {
                 self.use_object(index.id);
-                self.edit_table(*table, |it| it.indexes.push(index.clone()))
+                self.edit_table(*table, |table| table.indexes.push(index.clone()))
             }
-            SchemaChange::DropIndex { table, index } => self.edit_table(*table, |it| {
-                remove_one(&mut it.indexes, |found| found.id == *index)
+            SchemaChange::DropIndex { table, index } => self.edit_table(*table, |table| {
+                remove_one(&mut table.indexes, |found| found.id == *index)
             })?,
             SchemaChange::RenameIndex { table, index, name }
             | SchemaChange::RenameConstraint {
                 table,
                 constraint: index,
                 name,
-            } => self.edit_table(*table, |it| it.rename_object(*index, name))?,
+            } => self.edit_table(*table, |table| table.rename_object(*index, name))?,
             SchemaChange::AddForeignKey { table, key } => {
                 self.use_object(key.id);
-                self.edit_table(*table, |it| it.foreign_keys.push(key.clone()))
+                self.edit_table(*table, |table| table.foreign_keys.push(key.clone()))
             }
             SchemaChange::AddCheck { table, check } => {
                 self.use_object(check.id);
-                self.edit_table(*table, |it| it.checks.push(check.clone()))
+                self.edit_table(*table, |table| table.checks.push(check.clone()))
             }
             SchemaChange::SetTriggers { table, enabled } => {
                 self.disabled_triggers
@@ -338,16 +346,18 @@ impl Schema {
     }
 
     fn drop_column(&mut self, table: TableId, column: ColumnId) -> Result<()> {
-        self.edit_table(table, |it| {
-            remove_one(&mut it.columns, |found| found.id == column)
+        self.edit_table(table, |table| {
+            remove_one(&mut table.columns, |found| found.id == column)
         })??;
-        self.drop_owned_sequences(table, |it| it.owner == Some((table, column)));
+        self.drop_owned_sequences(table, |sequence| sequence.owner == Some((table, column)));
         Ok(())
     }
 
     fn drop_owned_sequences(&mut self, table: TableId, is_dropped: impl Fn(&Sequence) -> bool) {
-        let dropped = self.sequences_of(table).filter(|it| is_dropped(it));
-        for id in Vec::from_iter(dropped.map(|it| it.id)) {
+        let dropped = self
+            .sequences_of(table)
+            .filter(|sequence| is_dropped(sequence));
+        for id in Vec::from_iter(dropped.map(|sequence| sequence.id)) {
             self.sequences.remove(&id);
         }
     }
@@ -401,8 +411,12 @@ impl Schema {
         id: ColumnId,
         edit: impl FnOnce(&mut Column),
     ) -> Result<()> {
-        self.edit_table(table, |it| {
-            it.columns.iter_mut().find(|it| it.id == id).map(edit)
+        self.edit_table(table, |table| {
+            table
+                .columns
+                .iter_mut()
+                .find(|column| column.id == id)
+                .map(edit)
         })?
         .ok_or_else(|| mismatch("column", u32::from(id.0)))
     }

@@ -104,10 +104,11 @@ impl Catalog {
     pub fn quota_holder(&self, limit: Limit, role: UserId) -> UserId {
         let has_own = |user| {
             let mut settings = self.limits.iter();
-            settings.any(|it| it.limit == limit && it.user == Some(user))
+            settings.any(|setting| setting.limit == limit && setting.user == Some(user))
         };
         let lineage = lineage(&self.users, role);
-        let holder = lineage.reduce(|it, creator| if has_own(it) { it } else { creator });
+        let holder =
+            lineage.reduce(|holder, creator| if has_own(holder) { holder } else { creator });
         holder.unwrap_or(role)
     }
 
@@ -118,7 +119,7 @@ impl Catalog {
         let owner = self.quota_holder(limit, owner);
         let set_for = |user| {
             let mut settings = self.limits.iter();
-            let found = settings.find(|it| it.limit == limit && it.user == user);
+            let found = settings.find(|setting| setting.limit == limit && setting.user == user);
             found.map(|setting| setting.value)
         };
         let user = self.users.get(&owner);
@@ -155,14 +156,15 @@ impl Catalog {
     pub fn counted(&self, limit: Limit, owner: UserId) -> impl Iterator<Item = &Arc<Cluster>> {
         let holder = self.quota_holder(limit, owner);
         let clusters = self.clusters.values();
-        clusters
-            .filter(move |it| !limit.is_per_user() || self.quota_holder(limit, it.owner) == holder)
+        clusters.filter(move |cluster| {
+            !limit.is_per_user() || self.quota_holder(limit, cluster.owner) == holder
+        })
     }
 
     /// Sets a limit for `user`, or for everyone. A `value` of `None` restores the default.
     pub fn set_limit(&mut self, limit: Limit, user: Option<UserId>, value: Option<u64>) {
         let settings = Arc::make_mut(&mut self.limits);
-        settings.retain(|it| it.limit != limit || it.user != user);
+        settings.retain(|setting| setting.limit != limit || setting.user != user);
         settings.extend(value.map(|value| Setting { limit, user, value }));
     }
 

@@ -317,7 +317,8 @@ impl SchemaChange {
     pub fn widening(table: &Table, column: ColumnId, ty: &Type) -> Option<SchemaChange> {
         let old = table.column(column)?;
         let mut expressions = table.indexes.iter().flat_map(Index::expressions);
-        let keeps_all = old.ty.widens_to(ty) && !expressions.any(|it| it.uses_column(column));
+        let keeps_all =
+            old.ty.widens_to(ty) && !expressions.any(|expression| expression.uses_column(column));
         keeps_all.then(|| SchemaChange::SetType {
             table: table.id,
             column,
@@ -335,7 +336,11 @@ impl SchemaChange {
             return false;
         };
         let widening = |table| SchemaChange::widening(table, *column, ty);
-        before.table(*table).and_then(|it| widening(it)).as_ref() == Some(self)
+        before
+            .table(*table)
+            .and_then(|table| widening(table))
+            .as_ref()
+            == Some(self)
     }
 
     /// The table whose rows get other values or keys with this step, or are dropped.
@@ -377,7 +382,7 @@ impl SchemaChange {
             return Vec::new();
         }
         let parents = old.into_iter().chain(new);
-        parents.flat_map(|it| before.ancestry(it)).collect()
+        parents.flat_map(|parent| before.ancestry(parent)).collect()
     }
 
     /// The table that the step creates, changes or drops; `None` for steps on

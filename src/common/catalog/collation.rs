@@ -89,12 +89,14 @@ impl Collation {
 
     /// Finds a collation of `pg_catalog` by its name.
     pub fn built_in_named(name: &str) -> Option<Collation> {
-        Self::built_in().find(|it| it.built_in_name() == Some(name))
+        Self::built_in().find(|collation| collation.built_in_name() == Some(name))
     }
 
     /// The inverse of [`Collation::oid`]. It does not check that the collation exists.
     pub fn with_oid(oid: u32) -> Collation {
-        let basic = Self::BASIC.into_iter().find(|it| it.oid() == oid);
+        let basic = Self::BASIC
+            .into_iter()
+            .find(|collation| collation.oid() == oid);
         basic.unwrap_or(Self::Other(oid))
     }
 
@@ -147,7 +149,7 @@ fn of_locale(oid: u32) -> Option<&'static (String, String, bool)> {
 impl Definition {
     /// Fails with 22023 if a name is no locale in UTF-8. Its order is that of ICU for the language.
     pub fn of_libc(collate: &str, ctype: &str) -> Result<Definition> {
-        let has_own_case = Locale::of_libc(ctype)?.is_some_and(|it| it.has_own_case());
+        let has_own_case = Locale::of_libc(ctype)?.is_some_and(|locale| locale.has_own_case());
         let collator = Locale::of_libc(collate)?.map(|locale| Collator {
             maps_case: has_own_case && locale.has_own_case(),
             locale,
@@ -181,7 +183,12 @@ impl Definition {
 
     /// The locale that the options of CREATE DATABASE ask for; `None` if that is `C`.
     pub fn of_database(options: &[(String, String)]) -> Result<Option<Definition>> {
-        let option = |name: &str| options.iter().find(|it| it.0 == name).map(|it| &*it.1);
+        let option = |name: &str| {
+            options
+                .iter()
+                .find(|option| option.0 == name)
+                .map(|option| &*option.1)
+        };
         let of_libc = |name| option(name).or(option("locale")).unwrap_or("C");
         let libc = Definition::of_libc(of_libc("lc_collate"), of_libc("lc_ctype"));
         let libc =
@@ -195,7 +202,7 @@ impl Definition {
                 let names = [&libc.collate, &libc.ctype];
                 let is_plain = names
                     .iter()
-                    .all(|it| matches!(it.as_deref(), Some("C" | "POSIX")));
+                    .all(|name| matches!(name.as_deref(), Some("C" | "POSIX")));
                 Ok((!is_plain).then_some(libc))
             }
             (true, locale) => match locale.or(option("locale")) {
@@ -217,12 +224,14 @@ impl Definition {
     /// Whether it has the [rules](pyql_types::collation::MysqlRules) of a collation of MySQL.
     pub fn is_of_mysql(&self) -> bool {
         let collator = self.collator.as_ref();
-        collator.is_some_and(|it| it.locale.mysql_rules().is_some())
+        collator.is_some_and(|collator| collator.locale.mysql_rules().is_some())
     }
 
     /// Whether only identical texts compare as equal.
     pub fn is_deterministic(&self) -> bool {
-        self.collator.as_ref().is_none_or(|it| it.is_deterministic)
+        self.collator
+            .as_ref()
+            .is_none_or(|collator| collator.is_deterministic)
     }
 }
 
@@ -241,14 +250,20 @@ pub fn is_icu(provider: Option<&str>) -> Result<bool> {
 impl Schema {
     /// Whether only the letters of ASCII have a case in `citext`, or would if it were created now.
     pub fn has_ascii_citext(&self) -> bool {
-        if let Some(existing) = self.types.values().find(|it| it.ty().is_citext()) {
+        if let Some(existing) = self
+            .types
+            .values()
+            .find(|user_type| user_type.ty().is_citext())
+        {
             return existing.ty().is_ascii_citext();
         }
-        self.locale.as_ref().is_some_and(|it| it.has_ascii_citext)
+        self.locale
+            .as_ref()
+            .is_some_and(|locale| locale.has_ascii_citext)
             || self
                 .native
                 .profile()
-                .is_some_and(|it| it.knows_only_ascii())
+                .is_some_and(|profile| profile.knows_only_ascii())
     }
 
     /// Whether no object was ever created. The locale is then the one in the directory.
@@ -259,7 +274,7 @@ impl Schema {
     /// The built-in collations, followed by the collations of `CREATE COLLATION`.
     pub fn all_collations(&self) -> impl Iterator<Item = Collation> {
         let own = self.objects_of_kind(ObjectKind::Collation);
-        Collation::built_in().chain(own.map(|it| Collation::Other(it.id.0)))
+        Collation::built_in().chain(own.map(|object| Collation::Other(object.id.0)))
     }
 
     /// Finds a built-in or user-defined collation in one namespace.
@@ -326,7 +341,7 @@ impl Index {
     /// Whether the index takes some different texts as equal.
     pub fn is_nondeterministic(&self) -> bool {
         let mut collators = self.options.collators.iter().flatten();
-        collators.any(|it| !it.is_deterministic)
+        collators.any(|collator| !collator.is_deterministic)
     }
 }
 

@@ -44,8 +44,8 @@ const SETTINGS_MAX: usize = 100;
 impl Catalog {
     /// The names and values that are set for exactly this scope.
     pub fn defaults_of(&self, of: DefaultScope) -> &[(String, String)] {
-        let found = self.defaults.iter().find(|it| it.of == of);
-        found.map_or(&[], |it| &it.settings)
+        let found = self.defaults.iter().find(|defaults| defaults.of == of);
+        found.map_or(&[], |defaults| &defaults.settings)
     }
 
     /// The settings for a session. Later ones override earlier ones.
@@ -65,11 +65,13 @@ impl Catalog {
     pub fn change_defaults(&mut self, of: DefaultScope, change: &DefaultChange) -> Result<()> {
         let mut settings = self.defaults_of(of).to_vec();
         match change {
-            DefaultChange::Set(name, value) => match settings.iter_mut().find(|it| it.0 == *name) {
-                Some(known) => known.1.clone_from(value),
-                None => settings.push((name.clone(), value.clone())),
-            },
-            DefaultChange::Reset(name) => settings.retain(|it| it.0 != *name),
+            DefaultChange::Set(name, value) => {
+                match settings.iter_mut().find(|setting| setting.0 == *name) {
+                    Some(known) => known.1.clone_from(value),
+                    None => settings.push((name.clone(), value.clone())),
+                }
+            }
+            DefaultChange::Reset(name) => settings.retain(|setting| setting.0 != *name),
             DefaultChange::ResetAll => settings.clear(),
         }
         if settings.len() > SETTINGS_MAX {
@@ -77,7 +79,7 @@ impl Catalog {
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
         let all = Arc::make_mut(&mut self.defaults);
-        all.retain(|it| it.of != of);
+        all.retain(|defaults| defaults.of != of);
         all.extend((!settings.is_empty()).then_some(Defaults { of, settings }));
         // Filled system relations, such as `pg_roles`, are kept while the users have the same
         // address.
@@ -89,9 +91,12 @@ impl Catalog {
     pub fn forget_defaults(&mut self) {
         let users = &self.users;
         let clusters = &self.clusters;
-        Arc::make_mut(&mut self.defaults).retain(|it| {
-            it.of.user.is_none_or(|id| users.contains_key(&id))
-                && it.of.cluster.is_none_or(|id| clusters.contains_key(&id))
+        Arc::make_mut(&mut self.defaults).retain(|defaults| {
+            defaults.of.user.is_none_or(|id| users.contains_key(&id))
+                && defaults
+                    .of
+                    .cluster
+                    .is_none_or(|id| clusters.contains_key(&id))
         });
     }
 }

@@ -97,9 +97,9 @@ impl Schema {
             }
         }
         for object in schema.objects.values_mut().map(Arc::make_mut) {
-            if let ObjectDefinition::Statistics(it) = &mut object.definition {
-                let kind = over(it.table);
-                (it.expressions.iter_mut()).try_for_each(|sql| replace(sql, kind))?;
+            if let ObjectDefinition::Statistics(statistics) = &mut object.definition {
+                let kind = over(statistics.table);
+                (statistics.expressions.iter_mut()).try_for_each(|sql| replace(sql, kind))?;
             }
         }
         for (id, old) in &self.triggers {
@@ -173,17 +173,24 @@ impl Index {
     pub fn expressions(&self) -> impl Iterator<Item = &StoredSql> {
         let inlined = self.options.inlined.iter();
         self.computed_expressions()
-            .chain(inlined.flat_map(|it| it.keys.values().chain(&it.predicate)))
+            .chain(inlined.flat_map(|inlined| inlined.keys.values().chain(&inlined.predicate)))
     }
 
     /// The keys as they were written, with calls in place of the bodies of routines.
     pub fn written_columns(&self, table: &Table) -> Vec<IndexColumn> {
         let mut columns = self.columns.clone();
-        for (at, sql) in self.options.inlined.iter().flat_map(|it| &it.keys) {
+        for (at, sql) in self
+            .options
+            .inlined
+            .iter()
+            .flat_map(|inlined| &inlined.keys)
+        {
             if let Some(column) = columns.get_mut(*at) {
                 let ty = match &column.key {
                     IndexKey::Expression(_, ty) => ty,
-                    IndexKey::Column(id) => table.column(*id).map_or(&Type::Unknown, |it| &it.ty),
+                    IndexKey::Column(id) => table
+                        .column(*id)
+                        .map_or(&Type::Unknown, |column| &column.ty),
                 };
                 column.key = IndexKey::Expression(sql.clone(), ty.clone());
             }
@@ -195,7 +202,7 @@ impl Index {
     pub fn written_predicate(&self) -> Option<&StoredSql> {
         let inlined = self.options.inlined.as_ref();
         inlined
-            .and_then(|it| it.predicate.as_ref())
+            .and_then(|inlined| inlined.predicate.as_ref())
             .or(self.predicate.as_ref())
     }
 
@@ -216,8 +223,9 @@ impl Index {
             IndexKey::Column(_) => None,
         });
         let inlined = self.options.inlined.iter_mut();
-        keys.chain(&mut self.predicate)
-            .chain(inlined.flat_map(|it| it.keys.values_mut().chain(&mut it.predicate)))
+        keys.chain(&mut self.predicate).chain(
+            inlined.flat_map(|inlined| inlined.keys.values_mut().chain(&mut inlined.predicate)),
+        )
     }
 }
 

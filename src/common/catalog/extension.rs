@@ -120,12 +120,12 @@ const fn offer(name: &'static str, version: &'static str, comment: &'static str)
 impl Available {
     /// Finds an extension in [`AVAILABLE`].
     pub fn named(name: &str) -> Option<&'static Available> {
-        AVAILABLE.iter().find(|it| it.name == name)
+        AVAILABLE.iter().find(|extension| extension.name == name)
     }
 
     /// Returns the installed form of the extension if every data cluster has it.
     pub fn permanent(&self) -> Option<Extension> {
-        let (_, oid, namespace) = PERMANENT.into_iter().find(|it| it.0 == self.name)?;
+        let (_, oid, namespace) = PERMANENT.into_iter().find(|entry| entry.0 == self.name)?;
         Some(Extension {
             id: ObjectId(oid),
             namespace,

@@ -68,13 +68,16 @@ impl<'a> Footprint<'a> {
         let catalog = self.catalog;
         let is_own = |user| catalog.quota_holder(Limit::CatalogBytesPerUser, user) == holder;
         let users = catalog.users.values();
-        let related = users.filter(|it| it.kind == UserKind::Admin || is_own(it.id));
-        let related = BTreeSet::from_iter(related.map(|it| it.id));
-        let guests = catalog.clusters.values().map(|it| (it.owner, &it.guests));
-        let lists = guests.chain(catalog.names.iter().map(|it| (it.owner, &it.users)));
+        let related = users.filter(|user| user.kind == UserKind::Admin || is_own(user.id));
+        let related = BTreeSet::from_iter(related.map(|user| user.id));
+        let guests = catalog
+            .clusters
+            .values()
+            .map(|cluster| (cluster.owner, &cluster.guests));
+        let lists = guests.chain(catalog.names.iter().map(|name| (name.owner, &name.users)));
         let entries = lists
-            .filter(|it| is_own(it.0))
-            .flat_map(|it| it.1.difference(&related));
+            .filter(|list| is_own(list.0))
+            .flat_map(|list| list.1.difference(&related));
         (entries.count() * ENTRY_BYTES) as u64
     }
 }
@@ -107,8 +110,11 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
         defined_at: _,
         revoked_at: _,
     } = catalog;
-    for user in users.values().filter(|it| it.parent.is_none()) {
-        let salt = user.verifier.as_ref().map_or(0, |it| it.salt.len());
+    for user in users.values().filter(|user| user.parent.is_none()) {
+        let salt = user
+            .verifier
+            .as_ref()
+            .map_or(0, |verifier| verifier.salt.len());
         charge(Some(user.id), ROLE_BYTES + salt.saturating_sub(SALT_BYTES));
         for role in user.options.member_of.keys() {
             charge(Some(*role), MEMBERSHIP_BYTES);
@@ -119,7 +125,11 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
         let entries = cluster.access.len() + cluster.granted.len() + cluster.guests.len();
         charge(Some(cluster.owner), entries * ENTRY_BYTES);
     }
-    let live = BTreeSet::from_iter(clusters.values().map(|it| (it.owner, &it.name)));
+    let live = BTreeSet::from_iter(
+        clusters
+            .values()
+            .map(|cluster| (cluster.owner, &cluster.name)),
+    );
     for binding in names.iter() {
         charge(Some(binding.owner), binding.users.len() * ENTRY_BYTES);
         if !live.contains(&(binding.owner, &binding.name)) {
@@ -135,7 +145,7 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
     for token in joins.tokens.values() {
         charge(Some(token.user), TOKEN_BYTES);
     }
-    for tombstone in nodes.values().flat_map(|it| &it.tombstones) {
+    for tombstone in nodes.values().flat_map(|node| &node.tombstones) {
         charge(tombstone.charged_to, ENTRY_BYTES);
     }
 }

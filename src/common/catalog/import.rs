@@ -15,14 +15,14 @@ impl Schema {
     /// Whether the replica at this endpoint is a source.
     pub fn is_source(&self, endpoint: uuid::Uuid) -> bool {
         let source = self.source_in(endpoint);
-        source.is_some_and(|it| it.phase != Phase::HandedOver)
+        source.is_some_and(|source| source.phase != Phase::HandedOver)
     }
 
     /// Whether clients may not write, because another database accepts the writes.
     pub fn is_closed(&self) -> bool {
         self.source
             .as_ref()
-            .is_some_and(|it| it.phase != Phase::Serving)
+            .is_some_and(|source| source.phase != Phase::Serving)
     }
 
     /// Fails with 25006 if the data cluster [is closed](Schema::is_closed).
@@ -44,13 +44,18 @@ impl Schema {
 
     /// Whether the oid belongs to the hidden table with the position in the source's change stream.
     pub fn is_progress_table(&self, oid: u32) -> bool {
-        let table = self.source.as_ref().and_then(|it| it.progress_table);
+        let table = self
+            .source
+            .as_ref()
+            .and_then(|source| source.progress_table);
         table == Some(TableId(oid))
     }
 
     /// Whether clients see none of the objects, because a source is not imported yet.
     pub fn is_hidden(&self) -> bool {
-        self.source.as_ref().is_some_and(|it| it.hides_all())
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.hides_all())
     }
 
     /// Whether a table, index or sequence is hidden from clients because of an import.
@@ -60,7 +65,7 @@ impl Schema {
 
     /// Whether an import has created a relation for its own use.
     pub fn is_internal(&self, oid: u32) -> bool {
-        self.is_progress_table(oid) || self.sources().any(|it| it.share.is_arriving(oid))
+        self.is_progress_table(oid) || self.sources().any(|source| source.share.is_arriving(oid))
     }
 
     /// The schema as clients see it, and as a backup has it: without a source.
@@ -79,8 +84,12 @@ impl Schema {
             visible.types.retain(|id, _| stays(id.0));
             visible.routines.retain(|id, _| stays(id.0));
             visible.objects.retain(|id, _| stays(id.0));
-            visible.extensions.retain(|_, it| stays(it.id.0));
-            visible.created_namespaces.retain(|it| stays(it.oid()));
+            visible
+                .extensions
+                .retain(|_, extension| stays(extension.id.0));
+            visible
+                .created_namespaces
+                .retain(|namespace| stays(namespace.oid()));
             visible.remove_orphans(None);
         }
         visible.source = None;

@@ -73,8 +73,10 @@ impl Index {
 
     /// The operators of an exclusion constraint, each with the type that it compares.
     pub fn operators<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (&'a str, &'a Type)> {
-        let types = self.columns.iter().map(|it| match &it.key {
-            IndexKey::Column(id) => table.column(*id).map_or(&Type::Unknown, |it| &it.ty),
+        let types = self.columns.iter().map(|column| match &column.key {
+            IndexKey::Column(id) => table
+                .column(*id)
+                .map_or(&Type::Unknown, |column| &column.ty),
             IndexKey::Expression(_, ty) => ty,
         });
         self.options.operators.iter().map(String::as_str).zip(types)
@@ -82,14 +84,15 @@ impl Index {
 
     /// Whether the index is a B-tree over columns alone that has all rows, which SQLite builds itself.
     pub fn is_plain_tree(&self) -> bool {
-        let is_column = |it: &IndexColumn| matches!(it.key, IndexKey::Column(_));
+        let is_column = |column: &IndexColumn| matches!(column.key, IndexKey::Column(_));
         self.is_built() && self.columns.iter().all(is_column) && !self.leaves_out_rows()
     }
 
     /// Whether a file stores only the rows that satisfy the index's condition. It stores all if
     /// constraints search the index, as those of foreign keys do one that only leaves out NULLs.
     fn leaves_out_rows(&self) -> bool {
-        let leaves_out = |it: &StoredSql| !it.has_calls() && !it.is_null_test();
+        let leaves_out =
+            |predicate: &StoredSql| !predicate.has_calls() && !predicate.is_null_test();
         self.predicate.as_ref().is_some_and(leaves_out) && !self.unique && !self.is_exclusion()
     }
 
@@ -98,8 +101,8 @@ impl Index {
     pub fn is_built(&self) -> bool {
         let operators = &self.options.operators;
         self.options.method.is_built()
-            || operators.first().is_some_and(|it| it == "=")
-                && operators.iter().all(|it| it != "~=")
+            || operators.first().is_some_and(|operator| operator == "=")
+                && operators.iter().all(|operator| operator != "~=")
     }
 
     /// The columns of the index; `None` if it has expressions.

@@ -48,7 +48,7 @@ impl IndexMethod {
 
     /// Finds a method by its name in `pg_am`.
     pub fn named(name: &str) -> Option<IndexMethod> {
-        Self::ALL.into_iter().find(|it| it.name() == name)
+        Self::ALL.into_iter().find(|method| method.name() == name)
     }
 
     /// The name in `pg_am`, such as `btree`.
@@ -92,14 +92,15 @@ impl IndexMethod {
 
     /// Finds an operator class of this method.
     pub fn class_named(self, name: &str) -> Option<&'static OperatorClass> {
-        OperatorClass::all().find(|it| it.method == self && it.name == name)
+        OperatorClass::all().find(|class| class.method == self && class.name == name)
     }
 
     /// Returns the default operator class of this method for a type.
     pub fn default_class(self, ty: &Type) -> Option<&'static OperatorClass> {
         let input = input_name(ty);
-        let mut defaults = OperatorClass::all().filter(|it| it.method == self && it.is_default);
-        defaults.find(|it| it.input == input || it.is_for_paths(ty))
+        let mut defaults =
+            OperatorClass::all().filter(|class| class.method == self && class.is_default);
+        defaults.find(|class| class.input == input || class.is_for_paths(ty))
     }
 }
 
@@ -175,7 +176,7 @@ impl OperatorClass {
             name: words.next()?,
             input: words.next()?,
             is_default: words.next()? == "t",
-            extension: words.next().filter(|it| *it != "-"),
+            extension: words.next().filter(|word| *word != "-"),
             family: words.next()?.parse().ok()?,
             family_name: words.next()?,
             key_type: words.next()?.parse().ok()?,

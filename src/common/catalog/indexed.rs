@@ -69,7 +69,7 @@ impl<T: Searchable> Indexed<T> {
     pub fn candidates(&self, key: SearchKey<'_>) -> impl Iterator<Item = &Arc<T>> + use<'_, T> {
         let hash = key.hashed();
         let entries = self.index.starting_at((hash, T::FIRST_ID));
-        let entries = entries.take_while(move |((it, _), ())| *it == hash);
+        let entries = entries.take_while(move |((entry_hash, _), ())| *entry_hash == hash);
         entries.filter_map(|((_, id), ())| self.objects.get(id))
     }
 
@@ -102,7 +102,7 @@ impl<T: Searchable> Indexed<T> {
 
     pub fn retain(&mut self, keep: impl Fn(&T::Id) -> bool) {
         let ids = self.objects.keys().copied();
-        for id in Vec::from_iter(ids.filter(|it| !keep(it))) {
+        for id in Vec::from_iter(ids.filter(|id| !keep(id))) {
             self.remove(&id);
         }
     }
@@ -119,10 +119,10 @@ impl<T: Searchable> Indexed<T> {
     }
 
     fn exchange(&mut self, id: T::Id, old: &[u64], new: &[u64]) {
-        for hash in old.iter().filter(|it| new.binary_search(it).is_err()) {
+        for hash in old.iter().filter(|key| new.binary_search(key).is_err()) {
             self.index.remove(&(*hash, id));
         }
-        for hash in new.iter().filter(|it| old.binary_search(it).is_err()) {
+        for hash in new.iter().filter(|key| old.binary_search(key).is_err()) {
             self.index.insert((*hash, id), ());
         }
     }
@@ -148,7 +148,9 @@ impl<T: Searchable> Default for Indexed<T> {
 impl<T: Searchable> FromIterator<(T::Id, Arc<T>)> for Indexed<T> {
     fn from_iter<I: IntoIterator<Item = (T::Id, Arc<T>)>>(objects: I) -> Self {
         let mut all = Indexed::default();
-        objects.into_iter().for_each(|(id, it)| all.insert(id, it));
+        objects
+            .into_iter()
+            .for_each(|(id, object)| all.insert(id, object));
         all
     }
 }
@@ -199,14 +201,14 @@ mod tests {
         const FIRST_ID: u8 = 0;
 
         fn search_keys(&self, add: &mut dyn FnMut(SearchKey<'_>)) {
-            (self.0.iter()).for_each(|it| add(SearchKey::Part(ObjectId(*it))));
+            (self.0.iter()).for_each(|part| add(SearchKey::Part(ObjectId(*part))));
         }
     }
 
     fn assert_same(indexed: &Indexed<Parts>, plain: &BTreeMap<u8, Parts>) {
         for part in 0..6 {
             let found = indexed.candidates(SearchKey::Part(ObjectId(part)));
-            let expected = plain.values().filter(|it| it.0.contains(&part));
+            let expected = plain.values().filter(|parts| parts.0.contains(&part));
             assert!(found.map(Arc::as_ref).eq(expected));
         }
         let encoded = msgpack::encode(plain).unwrap();
@@ -232,8 +234,8 @@ mod tests {
                     }
                     1 => assert_eq!(indexed.remove(&id).as_deref(), plain.remove(&id).as_ref()),
                     _ => {
-                        indexed.update(id, |it| it.clone_from(&parts));
-                        plain.entry(id).and_modify(|it| *it = parts);
+                        indexed.update(id, |object| object.clone_from(&parts));
+                        plain.entry(id).and_modify(|object| *object = parts);
                     }
                 }
                 assert_same(&indexed, &plain);

@@ -40,12 +40,12 @@ impl Schema {
     /// The tables that inherit directly from a table, the oldest first.
     pub fn inheritors(&self, table: TableId) -> Vec<TableId> {
         let own = self.partitioning.get(&table);
-        if !own.is_some_and(|it| it.inheritance.was_parent) {
+        if !own.is_some_and(|partitioning| partitioning.inheritance.was_parent) {
             return Vec::new();
         }
         let all = self.partitioning.iter();
-        all.filter(|it| it.1.inheritance.parent == Some(table))
-            .map(|it| *it.0)
+        all.filter(|entry| entry.1.inheritance.parent == Some(table))
+            .map(|entry| *entry.0)
             .collect()
     }
 
@@ -61,7 +61,7 @@ impl Schema {
 
     /// Like [`Schema::lineage`], also by inheritance.
     pub fn ancestry(&self, table: TableId) -> impl Iterator<Item = TableId> {
-        successors(Some(table), |it| self.table_above(*it))
+        successors(Some(table), |table| self.table_above(*table))
     }
 
     /// Like [`Schema::partition_tree`], also by inheritance: the tables whose rows a table shows.

@@ -51,7 +51,7 @@ impl Catalog {
     /// between the two steps.
     pub fn rotate_key(&mut self, step: &RotationStep) -> Result<()> {
         let refused = |message| Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-        if let Some(node) = self.nodes.values().find(|it| it.is_leaving) {
+        if let Some(node) = self.nodes.values().find(|node| node.is_leaving) {
             return Err(refused(format!(
                 "node {} is still being removed and would receive the new key: wait until it is gone",
                 node.id
@@ -61,7 +61,7 @@ impl Catalog {
         match step {
             RotationStep::Prepare(key) => rotation.prepared = Some(key.clone()),
             RotationStep::Activate(key) => {
-                let Some(key) = rotation.prepared.take_if(|it| *it == *key) else {
+                let Some(key) = rotation.prepared.take_if(|prepared| *prepared == *key) else {
                     return Err(refused("another key rotation has begun".to_owned()));
                 };
                 if let Some(old) = self.token_key.replace(key) {
@@ -109,7 +109,7 @@ mod tests {
             catalog.rotate_key(&Prepare(key(byte))).unwrap();
             catalog.rotate_key(&Activate(key(byte))).unwrap();
         }
-        let kept = catalog.key_rotation.other_keys().map(|it| it.0[0]);
+        let kept = catalog.key_rotation.other_keys().map(|key| key.0[0]);
         assert!(kept.eq((4..20).rev()));
     }
 }

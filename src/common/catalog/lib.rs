@@ -393,19 +393,19 @@ impl Catalog {
             .nodes
             .keys()
             .copied()
-            .chain(self.removed.iter().map(|it| it.id));
+            .chain(self.removed.iter().map(|removed| removed.id));
         ids.chain(self.skipped_node).max().unwrap_or(NodeId(0))
     }
 
     /// Whether the node was once a part of the cluster and has been removed.
     pub fn was_removed(&self, node: NodeId) -> bool {
-        self.removed.iter().any(|it| it.id == node)
+        self.removed.iter().any(|removed| removed.id == node)
     }
 
     /// Whether a node is being removed, or was removed.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         let known = self.nodes.get(&node);
-        known.map_or_else(|| self.was_removed(node), |it| it.is_leaving)
+        known.map_or_else(|| self.was_removed(node), |node| node.is_leaving)
     }
 
     /// Finds a user by name, ignoring service accounts.

@@ -76,7 +76,7 @@ impl Statistics {
     /// Its columns, and those in its expressions.
     pub fn used_columns(&self) -> impl Iterator<Item = ColumnId> {
         let fragments = self.expressions.iter().flat_map(StoredSql::fragments);
-        let named = fragments.filter_map(|it| match it {
+        let named = fragments.filter_map(|fragment| match fragment {
             Fragment::Column(id) => Some(id),
             _ => None,
         });
@@ -142,7 +142,7 @@ impl NamedObject {
         self.mapping()
             .into_iter()
             .flatten()
-            .flat_map(|it| it.1.iter().copied())
+            .flat_map(|mapping| mapping.1.iter().copied())
     }
 
     /// The definition, if the object is a statistics object.
@@ -212,13 +212,15 @@ impl ObjectKind {
 impl Schema {
     /// The named objects of one kind, in oid order.
     pub fn objects_of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Arc<NamedObject>> {
-        self.objects.values().filter(move |it| it.kind() == kind)
+        self.objects
+            .values()
+            .filter(move |object| object.kind() == kind)
     }
 
     /// Finds a named object by oid; `None` also if it has another kind.
     pub fn object_with(&self, kind: ObjectKind, oid: i64) -> Option<&Arc<NamedObject>> {
         let found = self.objects.get(&ObjectId(oid.try_into().ok()?));
-        found.filter(|it| it.kind() == kind)
+        found.filter(|object| object.kind() == kind)
     }
 
     /// Finds an object in the first of these namespaces that has one with the name.
@@ -230,21 +232,26 @@ impl Schema {
     ) -> Option<&Arc<NamedObject>> {
         searched.iter().find_map(|namespace| {
             let mut all = self.objects_of_kind(kind);
-            all.find(|it| it.namespace == *namespace && it.name == name)
+            all.find(|object| object.namespace == *namespace && object.name == name)
         })
     }
 
     /// Removes the statistics objects that name something that no longer exists.
     pub(super) fn remove_orphaned_statistics(&mut self) {
-        let is_whole = |it: &Statistics| {
-            let mut named = it.expressions.iter().flat_map(StoredSql::dependencies);
-            self.table(it.table)
-                .is_some_and(|table| it.used_columns().all(|id| table.column(id).is_some()))
-                && named.all(|object| self.contains(object))
+        let is_whole = |statistics: &Statistics| {
+            let mut named = statistics
+                .expressions
+                .iter()
+                .flat_map(StoredSql::dependencies);
+            self.table(statistics.table).is_some_and(|table| {
+                statistics
+                    .used_columns()
+                    .all(|id| table.column(id).is_some())
+            }) && named.all(|object| self.contains(object))
         };
         let all = self.objects.values();
-        let orphans = all.filter(|it| !it.statistics().is_none_or(is_whole));
-        for id in Vec::from_iter(orphans.map(|it| it.id)) {
+        let orphans = all.filter(|object| !object.statistics().is_none_or(is_whole));
+        for id in Vec::from_iter(orphans.map(|object| object.id)) {
             self.objects.remove(&id);
         }
     }

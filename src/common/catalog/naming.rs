@@ -31,9 +31,14 @@ impl Catalog {
     /// find only data clusters to which they have access.
     pub fn clusters_named(&self, name: &str, user: &User) -> Vec<&Arc<Cluster>> {
         let of_owner = |owner: Option<UserId>, name: &str| -> Vec<_> {
-            let named = self.clusters.values().filter(|it| it.name == name);
-            let owned = named.filter(|it| owner.is_none_or(|owner| it.owner == owner));
-            owned.filter(|it| it.is_visible_to(user)).collect()
+            let named = self
+                .clusters
+                .values()
+                .filter(|cluster| cluster.name == name);
+            let owned = named.filter(|cluster| owner.is_none_or(|owner| cluster.owner == owner));
+            owned
+                .filter(|cluster| cluster.is_visible_to(user))
+                .collect()
         };
         if let Some((owner, name)) = name.split_once('/') {
             let owner = self.user_named(owner);
@@ -49,7 +54,7 @@ impl Catalog {
 
     fn bound_owner(&self, name: &str, user: UserId) -> Option<UserId> {
         let mut bindings = self.names.iter();
-        let found = bindings.find(|it| it.name == name && it.users.contains(&user));
+        let found = bindings.find(|binding| binding.name == name && binding.users.contains(&user));
         found.map(|binding| binding.owner)
     }
 
@@ -63,7 +68,9 @@ impl Catalog {
         let admins = users.values().filter(|user| user.kind == UserKind::Admin);
         let admins: Vec<UserId> = admins.map(|user| user.id).collect();
         // The names of the system's database work for everybody, so only an admin may take them.
-        clusters.retain(|it| !SYSTEM_NAMES.contains(&&*it.name) || admins.contains(&it.owner));
+        clusters.retain(|cluster| {
+            !SYSTEM_NAMES.contains(&&*cluster.name) || admins.contains(&cluster.owner)
+        });
         let mut bindings = BindingIndex::new(Arc::make_mut(&mut self.names));
         bindings.inherit(graph);
         for cluster in &clusters {
@@ -116,7 +123,7 @@ impl Catalog {
         };
         let users = BTreeSet::from_iter(users.iter().copied());
         let names = Arc::make_mut(&mut self.names);
-        for binding in names.iter_mut().filter(|it| it.name == cluster.name) {
+        for binding in names.iter_mut().filter(|name| name.name == cluster.name) {
             binding.users.retain(|user| !users.contains(user));
         }
         BindingIndex::new(names).bind(&cluster, users.into_iter());
@@ -132,7 +139,9 @@ impl Catalog {
 
     fn forget_retired_names(&mut self) {
         let clusters = self.clusters.values();
-        let live: BTreeSet<_> = clusters.map(|it| (it.owner, it.name.as_str())).collect();
+        let live: BTreeSet<_> = clusters
+            .map(|cluster| (cluster.owner, cluster.name.as_str()))
+            .collect();
         // All owners that were dropped count as one.
         let mut retired = BTreeMap::<Option<UserId>, usize>::new();
         let names = Arc::make_mut(&mut self.names);
@@ -173,8 +182,11 @@ impl Catalog {
             || self
                 .clusters
                 .values()
-                .any(|it| is_other(&it.name, it.owner))
-            || self.names.iter().any(|it| is_other(&it.name, it.owner))
+                .any(|cluster| is_other(&cluster.name, cluster.owner))
+            || self
+                .names
+                .iter()
+                .any(|name| is_other(&name.name, name.owner))
         {
             return self.qualified_name(cluster);
         }
@@ -231,7 +243,11 @@ impl<'a> BindingIndex<'a> {
             for position in &name.positions {
                 let users = &mut self.bindings[*position].users;
                 let members = graph.more_members(users.iter().copied());
-                users.extend(members.into_iter().filter(|it| name.bound.insert(*it)));
+                users.extend(
+                    members
+                        .into_iter()
+                        .filter(|member| name.bound.insert(*member)),
+                );
             }
         }
     }
@@ -239,7 +255,7 @@ impl<'a> BindingIndex<'a> {
     /// Binds the name of a data cluster for those of these users who have no binding for it.
     fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
         let name = self.by_name.entry(cluster.name.clone()).or_default();
-        let users = BTreeSet::from_iter(users.filter(|it| name.bound.insert(*it)));
+        let users = BTreeSet::from_iter(users.filter(|user| name.bound.insert(*user)));
         if let Some(position) = name.by_owner.get(&cluster.owner) {
             self.bindings[*position].users.extend(users);
         } else if !users.is_empty() {

@@ -73,7 +73,9 @@ impl ServerProfile {
                 &expected.collation_version,
             ),
         ];
-        let (name, found, expected) = properties.into_iter().find(|it| it.1 != it.2)?;
+        let (name, found, expected) = properties
+            .into_iter()
+            .find(|property| property.1 != property.2)?;
         Some(format!("{name} \"{found}\" instead of \"{expected}\""))
     }
 

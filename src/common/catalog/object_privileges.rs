@@ -93,7 +93,10 @@ impl ObjectPrivileges {
     /// The roles that have made or got a grant, or that a policy names.
     pub fn holders(&self) -> impl Iterator<Item = Role> {
         let lists = self.grants.iter().chain(self.columns.values());
-        let of_policies = self.policies.iter().flat_map(|it| it.roles.iter().copied());
+        let of_policies = self
+            .policies
+            .iter()
+            .flat_map(|policy| policy.roles.iter().copied());
         lists.flat_map(Grants::roles).chain(of_policies)
     }
 
@@ -102,7 +105,7 @@ impl ObjectPrivileges {
         for grants in self.grants.iter_mut().chain(self.columns.values_mut()) {
             *grants = change(grants);
         }
-        self.columns.retain(|_, it| !it.0.is_empty());
+        self.columns.retain(|_, grants| !grants.0.is_empty());
     }
 }
 
@@ -171,16 +174,21 @@ impl ObjectPrivileges {
 impl Schema {
     /// The owner, grants and policies of an object; the initial values if none are recorded.
     pub fn privileges_of(&self, oid: u32) -> &ObjectPrivileges {
-        self.privileges
-            .get(&oid)
-            .map_or_else(|| ObjectPrivileges::initial(oid), |it| &**it)
+        self.privileges.get(&oid).map_or_else(
+            || ObjectPrivileges::initial(oid),
+            |privileges| &**privileges,
+        )
     }
 
     /// The owner of an object, as in [`ObjectPrivileges::owner`]. The sequence of a column belongs
     /// to the owner of its table.
     pub fn owner_of(&self, oid: u32) -> Option<Role> {
-        let column = self.sequences.get(&ObjectId(oid)).and_then(|it| it.owner);
-        self.privileges_of(column.map_or(oid, |it| it.0.0)).owner
+        let column = self
+            .sequences
+            .get(&ObjectId(oid))
+            .and_then(|sequence| sequence.owner);
+        self.privileges_of(column.map_or(oid, |owner| owner.0.0))
+            .owner
     }
 
     /// Returns the kind of an object. `None` for types and named objects, which have an owner but no privileges, and
@@ -193,7 +201,7 @@ impl Schema {
             Kind::Sequence
         } else if self.routines.contains_key(&id) {
             Kind::Routine
-        } else if self.namespaces().any(|it| it.oid() == oid) {
+        } else if self.namespaces().any(|namespace| namespace.oid() == oid) {
             Kind::Namespace
         } else {
             return None;
@@ -211,18 +219,21 @@ impl Schema {
     /// Returns the oid of the table or type to which an index, a constraint or the relation of a
     /// composite type belongs.
     pub fn whole_of(&self, part: ObjectId) -> Option<u32> {
-        self.table_with_part(part).map(|it| it.id.0).or_else(|| {
-            let mut types = self.types.values();
-            let found = types.find(|it| {
-                it.relation() == Some(part.0) || it.checks.iter().any(|it| it.id == part)
-            });
-            found.map(|it| it.id().0)
-        })
+        self.table_with_part(part)
+            .map(|table| table.id.0)
+            .or_else(|| {
+                let mut types = self.types.values();
+                let found = types.find(|user_type| {
+                    user_type.relation() == Some(part.0)
+                        || user_type.checks.iter().any(|check| check.id == part)
+                });
+                found.map(|user_type| user_type.id().0)
+            })
     }
 
     /// The oids of all objects that can have an owner, without temporary ones.
     pub fn stored_objects(&self) -> BTreeSet<u32> {
-        let relations = self.tables.keys().chain(self.views.keys()).map(|it| it.0);
+        let relations = self.tables.keys().chain(self.views.keys()).map(|id| id.0);
         let others = self
             .sequences
             .keys()
@@ -230,39 +241,57 @@ impl Schema {
             .chain(self.objects.keys());
         let namespaces = self
             .namespaces()
-            .filter(|it| !it.is_system() && *it != Namespace::Temporary);
-        let all = relations.chain(others.chain(self.types.keys()).map(|it| it.0));
-        all.chain(namespaces.map(|it| it.oid()))
-            .filter(|it| !ObjectId(*it).is_temporary())
+            .filter(|namespace| !namespace.is_system() && *namespace != Namespace::Temporary);
+        let all = relations.chain(others.chain(self.types.keys()).map(|id| id.0));
+        all.chain(namespaces.map(|namespace| namespace.oid()))
+            .filter(|oid| !ObjectId(*oid).is_temporary())
             .collect()
     }
 
     /// The kind and the name of an object in messages, and its namespace unless it is one.
     pub fn describe(&self, oid: u32) -> (&'static str, String, Option<Namespace>) {
         let id = ObjectId(oid);
-        if let Some(it) = self.routines.get(&id) {
-            return (it.word(), it.name.clone(), Some(it.namespace));
+        if let Some(routine) = self.routines.get(&id) {
+            return (
+                routine.word(),
+                routine.name.clone(),
+                Some(routine.namespace),
+            );
         }
-        if let Some(it) = self.types.get(&id) {
-            return ("type", it.defined.name.clone(), Some(it.namespace));
+        if let Some(user_type) = self.types.get(&id) {
+            return (
+                "type",
+                user_type.defined.name.clone(),
+                Some(user_type.namespace),
+            );
         }
-        if let Some(it) = self.objects.get(&id) {
-            return (it.kind().word(), it.name.clone(), Some(it.namespace));
+        if let Some(object) = self.objects.get(&id) {
+            return (
+                object.kind().word(),
+                object.name.clone(),
+                Some(object.namespace),
+            );
         }
-        if let Some(it) = self.namespaces().find(|it| it.oid() == oid) {
-            return ("schema", it.name().to_owned(), None);
+        if let Some(namespace) = self.namespaces().find(|namespace| namespace.oid() == oid) {
+            return ("schema", namespace.name().to_owned(), None);
         }
         let relation = self.relation_with(oid);
-        let name = relation.map_or("", |it| it.name).to_owned();
-        (self.kind_of(oid), name, relation.map(|it| *it.namespace))
+        let name = relation.map_or("", |relation| relation.name).to_owned();
+        (
+            self.kind_of(oid),
+            name,
+            relation.map(|relation| *relation.namespace),
+        )
     }
 
     /// The roles that own something, or that a grant or policy names. Some may be repeated.
     pub fn named_roles(&self) -> impl Iterator<Item = Role> {
         let of_objects = self.privileges.iter();
-        let of_objects = of_objects.flat_map(|(oid, it)| it.holders().chain(self.owner_of(*oid)));
+        let of_objects = of_objects
+            .flat_map(|(oid, privileges)| privileges.holders().chain(self.owner_of(*oid)));
         let defaults = self.default_grants.values();
-        of_objects.chain(defaults.flat_map(|it| it.grants.roles().chain(it.owner)))
+        of_objects
+            .chain(defaults.flat_map(|defaults| defaults.grants.roles().chain(defaults.owner)))
     }
 
     pub(super) fn change_privileges(&mut self, change: &PrivilegeChange) {
@@ -276,7 +305,7 @@ impl Schema {
                 privileges
                     .policies
                     .iter()
-                    .for_each(|it| self.use_object(it.id));
+                    .for_each(|policy| self.use_object(policy.id));
                 self.privileges
                     .insert(*oid, Arc::new(ObjectPrivileges::clone(privileges)));
             }

@@ -18,8 +18,8 @@ impl Schema {
         let mut tables = BTreeSet::new();
         for change in changes {
             match change {
-                SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => {
-                    oids.insert(it.id.0)
+                SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => {
+                    oids.insert(sequence.id.0)
                 }
                 SchemaChange::DropPrimaryKey {
                     table, sequence, ..
@@ -36,9 +36,9 @@ impl Schema {
             };
         }
         for id in tables {
-            let parts = self.table(id).into_iter().flat_map(|it| it.objects());
-            let parts = parts.chain(self.sequences_of(id).map(|it| it.id));
-            oids.extend(parts.map(|it| it.0).chain([id.0]));
+            let parts = self.table(id).into_iter().flat_map(|table| table.objects());
+            let parts = parts.chain(self.sequences_of(id).map(|sequence| sequence.id));
+            oids.extend(parts.map(|part| part.0).chain([id.0]));
         }
         Some(oids)
     }
@@ -67,7 +67,7 @@ impl Schema {
             }
         }
         let mut defaults = std::mem::take(&mut self.default_grants);
-        defaults.retain(|_, it| it.namespace.is_none_or(|oid| self.has_object(oid)));
+        defaults.retain(|_, defaults| defaults.namespace.is_none_or(|oid| self.has_object(oid)));
         self.default_grants = defaults;
     }
 
@@ -76,7 +76,7 @@ impl Schema {
             return;
         };
         let heading = self.heading(TableId(oid));
-        let exists = |id: &ColumnId| heading.is_some_and(|it| it.column(*id).is_some());
+        let exists = |id: &ColumnId| heading.is_some_and(|heading| heading.column(*id).is_some());
         let mut new = old.clone();
         if !new.columns.keys().all(exists) {
             Arc::make_mut(&mut new).columns.retain(|id, _| exists(id));
@@ -117,14 +117,15 @@ impl Schema {
         match on {
             CommentTarget::Database => true,
             CommentTarget::Schema => !self.is_public_dropped,
-            CommentTarget::Namespace(oid) => {
-                self.created_namespaces.iter().any(|it| it.oid() == oid)
-            }
+            CommentTarget::Namespace(oid) => self
+                .created_namespaces
+                .iter()
+                .any(|namespace| namespace.oid() == oid),
             CommentTarget::Column(table, column) => {
                 let heading = self.table(table);
                 let heading = heading.or_else(|| self.views.get(&table)?.heading());
-                heading.is_some_and(|it| it.column(column).is_some())
-                    || types.any(|it| it.has_attribute(table.0, column.0))
+                heading.is_some_and(|heading| heading.column(column).is_some())
+                    || types.any(|user_type| user_type.has_attribute(table.0, column.0))
             }
             CommentTarget::Relation(id) => {
                 self.tables.contains_key(&TableId(id.0))
@@ -134,7 +135,9 @@ impl Schema {
             }
             CommentTarget::Constraint(id) => {
                 self.table_with_part(id).is_some()
-                    || types.flat_map(|it| &it.checks).any(|it| it.id == id)
+                    || types
+                        .flat_map(|user_type| &user_type.checks)
+                        .any(|check| check.id == id)
             }
             CommentTarget::Type(id) => self.types.contains_key(&id),
         }

@@ -39,7 +39,7 @@ impl Partitioning {
     pub fn above(&self) -> Option<TableId> {
         self.parent
             .as_ref()
-            .map(|it| it.0)
+            .map(|parent| parent.0)
             .or(self.inheritance.parent)
     }
 }
@@ -147,7 +147,9 @@ impl Bound {
     pub fn overlaps(&self, other: &Bound) -> bool {
         match (self, other) {
             (Bound::Default, Bound::Default) => true,
-            (Bound::List(one), Bound::List(other)) => one.iter().any(|it| is_among(it, other)),
+            (Bound::List(one), Bound::List(other)) => {
+                one.iter().any(|value| is_among(value, other))
+            }
             (Bound::Range(from, to), Bound::Range(start, end)) => {
                 compare_limits(from, end).is_lt() && compare_limits(start, to).is_lt()
             }
@@ -167,17 +169,19 @@ impl Bound {
         let Bound::Range(from, to) = self else {
             return None;
         };
-        [from, to].into_iter().find_map(|it| match it.get(part)? {
-            RangeDatum::Collated { collator, .. } => Some(collator),
-            _ => None,
-        })
+        [from, to]
+            .into_iter()
+            .find_map(|limit| match limit.get(part)? {
+                RangeDatum::Collated { collator, .. } => Some(collator),
+                _ => None,
+            })
     }
 
     /// The values of the bound other than collated texts, each with the position of its column in
     /// the partition key.
     pub fn values_mut(&mut self) -> Vec<(usize, &mut Value)> {
         match self {
-            Bound::List(values) => values.iter_mut().map(|it| (0, it)).collect(),
+            Bound::List(values) => values.iter_mut().map(|value| (0, value)).collect(),
             Bound::Range(from, to) => {
                 let limits = from.iter_mut().enumerate().chain(to.iter_mut().enumerate());
                 let values = limits.filter_map(|(part, limit)| match limit {
@@ -227,12 +231,14 @@ impl RangeDatum {
 /// Orders two range bounds, column by column.
 pub fn compare_limits(one: &[RangeDatum], other: &[RangeDatum]) -> Ordering {
     let mut orders = one.iter().zip(other).map(|(a, b)| a.compare(b));
-    orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+    orders
+        .find(|ordering| ordering.is_ne())
+        .unwrap_or(Ordering::Equal)
 }
 
 /// Whether a list contains a value. NULL equals NULL here.
 pub fn is_among(value: &Value, list: &[Value]) -> bool {
-    list.iter().any(|it| is_equal(it, value))
+    list.iter().any(|listed| is_equal(listed, value))
 }
 
 /// Normalizes a key value for comparison with bounds, by removing the trailing blanks of `bpchar`.
@@ -256,7 +262,8 @@ impl Schema {
     /// A copy of the table's partitioning, which is empty for an ordinary table.
     pub fn partitioning_of(&self, table: TableId) -> Partitioning {
         let own = self.partitioning.get(&table);
-        own.map(|it| Partitioning::clone(it)).unwrap_or_default()
+        own.map(|partitioning| Partitioning::clone(partitioning))
+            .unwrap_or_default()
     }
 
     /// `PARTITION BY`; `None` if the table is not partitioned.
@@ -277,7 +284,7 @@ impl Schema {
 
     /// Returns the table and its ancestors, the nearest first.
     pub fn lineage(&self, table: TableId) -> impl Iterator<Item = TableId> {
-        successors(Some(table), |it| Some(self.partition_parent(*it)?.0))
+        successors(Some(table), |table| Some(self.partition_parent(*table)?.0))
     }
 
     /// Returns an index, foreign key or trigger and those from which it is inherited, each with
@@ -305,7 +312,10 @@ impl Schema {
             .last()
             .and_then(|(table, id)| {
                 let table = self.table(table)?;
-                Some((&**table, table.foreign_keys.iter().find(|it| it.id == id)?))
+                Some((
+                    &**table,
+                    table.foreign_keys.iter().find(|key| key.id == id)?,
+                ))
             });
         found.unwrap_or((table, key))
     }
@@ -315,7 +325,8 @@ impl Schema {
         &self,
         table: TableId,
     ) -> impl Iterator<Item = (&Arc<Table>, &ForeignKey)> {
-        self.lineage(table).flat_map(|it| self.children_of(it))
+        self.lineage(table)
+            .flat_map(|ancestor| self.children_of(ancestor))
     }
 
     /// The partitions directly below a table, in the order of their bounds.
@@ -324,7 +335,7 @@ impl Schema {
             return Vec::new();
         }
         let all = self.partitioning.iter();
-        let own = all.filter_map(|(id, it)| match &it.parent {
+        let own = all.filter_map(|(id, partitioning)| match &partitioning.parent {
             Some((parent, bound)) if *parent == table => Some((*id, bound)),
             _ => None,
         });
@@ -344,7 +355,11 @@ impl Schema {
         let mut all = vec![table];
         let mut at = 0;
         while let Some(&next) = all.get(at) {
-            let mut below: Vec<_> = self.partitions_of(next).iter().map(|it| it.0).collect();
+            let mut below: Vec<_> = self
+                .partitions_of(next)
+                .iter()
+                .map(|partition| partition.0)
+                .collect();
             below.sort();
             all.extend(below);
             at += 1;
@@ -355,7 +370,7 @@ impl Schema {
     /// Returns the object that a partition has inherited from this object of its parent.
     pub fn heir(&self, partition: TableId, of: ObjectId) -> Option<ObjectId> {
         let mut inherited = self.partitioning.get(&partition)?.inherited.iter();
-        inherited.find(|it| *it.1 == of).map(|it| *it.0)
+        inherited.find(|entry| *entry.1 == of).map(|entry| *entry.0)
     }
 
     /// Whether every partition has its own index for a partitioned index.
@@ -400,8 +415,12 @@ impl Schema {
     /// Returns the foreign keys that reference a partitioned table to which this table belongs.
     /// Writes must satisfy them, but replicas do not check them.
     fn keys_to_partitions(&self, table: TableId) -> impl Iterator<Item = &ForeignKey> {
-        let whole = self.lineage(table).filter(|it| self.is_partitioned(*it));
-        whole.flat_map(|it| self.children_of(it)).map(|it| it.1)
+        let whole = self
+            .lineage(table)
+            .filter(|ancestor| self.is_partitioned(*ancestor));
+        whole
+            .flat_map(|ancestor| self.children_of(ancestor))
+            .map(|reference| reference.1)
     }
 
     /// The tables whose rows or bounds change if `table` becomes a partition of `parent`, or stops
@@ -432,7 +451,7 @@ impl Table {
     /// the oid of that partition.
     pub fn with_partitions(&self) -> Table {
         let mut whole = self.clone();
-        whole.columns.retain(|it| !it.hidden);
+        whole.columns.retain(|column| !column.hidden);
         if matches!(whole.key, PrimaryKey::Hidden { .. }) {
             whole.key = PrimaryKey::None;
         }
@@ -450,7 +469,7 @@ impl Table {
     /// Whether the table is a result of [`Table::with_partitions`], which no replica has.
     pub fn includes_partitions(&self) -> bool {
         let last = self.columns.last();
-        last.is_some_and(|it| it.hidden && it.name == PARTITION_COLUMN)
+        last.is_some_and(|column| column.hidden && column.name == PARTITION_COLUMN)
     }
 
     /// Returns the columns of this table that have the same names as these columns of another
@@ -463,7 +482,7 @@ impl Table {
     /// Returns the type of a part of the table's partition key.
     pub fn type_of_part<'a>(&'a self, part: &'a KeyPart) -> &'a Type {
         match part {
-            KeyPart::Column(id) => self.column(*id).map_or(&Type::Unknown, |it| &it.ty),
+            KeyPart::Column(id) => self.column(*id).map_or(&Type::Unknown, |column| &column.ty),
             KeyPart::Expression(_, ty) => ty,
         }
     }

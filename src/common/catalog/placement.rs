@@ -225,7 +225,7 @@ impl Placement {
         let changed = Placement {
             voters: change
                 .voters
-                .map_or(self.voters, |it| u32::try_from(it).unwrap_or(0)),
+                .map_or(self.voters, |voters| u32::try_from(voters).unwrap_or(0)),
             read_replicas: self.read_replicas.with(change)?,
             labels: labels.transpose()?.unwrap_or_else(|| self.labels.clone()),
         };
@@ -367,7 +367,10 @@ impl GroupRecord {
     pub fn continue_from(&mut self, version: Index, survivor: Option<MemberId>) {
         self.assignment = Assignment {
             version,
-            members: survivor.iter().map(|it| (*it, MemberRole::Voter)).collect(),
+            members: survivor
+                .iter()
+                .map(|member| (*member, MemberRole::Voter))
+                .collect(),
         };
         self.retiring.clear();
         self.damaged.clear();
@@ -505,7 +508,10 @@ mod tests {
                 max_read_replicas,
                 ..PlacementChange::default()
             };
-            let found = old.with(&change).ok().map(|it| it.read_replicas);
+            let found = old
+                .with(&change)
+                .ok()
+                .map(|placement| placement.read_replicas);
             assert_eq!(found, expected, "{change:?}");
         }
     }
@@ -514,7 +520,7 @@ mod tests {
     fn majority_is_more_than_half() {
         let ids = [0, 1, 2, 3, 4];
         let needed =
-            |all: usize| (0..=all).find(|up| super::has_majority(&ids[..all], |it| it < *up));
+            |all: usize| (0..=all).find(|up| super::has_majority(&ids[..all], |id| id < *up));
         assert_eq!(needed(0), None);
         assert_eq!([1, 2, 3, 4, 5].map(needed), [1, 2, 2, 3, 3].map(Some));
     }

@@ -142,7 +142,7 @@ impl Privileges {
             return Some(Privileges::TEMPORARY);
         }
         let mut all = PRIVILEGES.iter();
-        let bit = all.position(|it| it.1.eq_ignore_ascii_case(word))?;
+        let bit = all.position(|entry| entry.1.eq_ignore_ascii_case(word))?;
         Some(Privileges(1 << bit))
     }
 
@@ -165,7 +165,7 @@ impl Privileges {
     pub fn each(self) -> impl Iterator<Item = (Privileges, char, &'static str)> {
         let all = PRIVILEGES.into_iter().enumerate();
         all.map(|(bit, (letter, word))| (Privileges(1 << bit), letter, word))
-            .filter(move |it| self.contains(it.0))
+            .filter(move |entry| self.contains(entry.0))
     }
 }
 
@@ -225,7 +225,7 @@ impl Kind {
         let public = (self == Kind::Routine).then_some(Role::Public);
         let holders = public.into_iter().chain([Role::Owner]);
         Grants(Vec::from_iter(
-            holders.map(|it| Grant::by_owner(it, self.privileges())),
+            holders.map(|holder| Grant::by_owner(holder, self.privileges())),
         ))
     }
 }
@@ -262,18 +262,18 @@ impl Grants {
             old.privileges = old.privileges - taken.privileges;
             old.options = old.options - taken.privileges - taken.options;
         }
-        self.0.retain(|it| !it.privileges.is_empty());
+        self.0.retain(|grant| !grant.privileges.is_empty());
     }
 
     fn find(&mut self, like: &Grant) -> Option<&mut Grant> {
         let mut all = self.0.iter_mut();
-        all.find(|it| (it.grantee, it.grantor) == (like.grantee, like.grantor))
+        all.find(|grant| (grant.grantee, grant.grantor) == (like.grantee, like.grantor))
     }
 
     /// Returns the list with one role replaced by another.
     pub fn replacing(&self, old: Role, new: Role) -> Grants {
         let mut replaced = Grants::default();
-        let of = |it| if it == old { new } else { it };
+        let of = |role| if role == old { new } else { role };
         for grant in &self.0 {
             replaced.add(Grant {
                 grantee: of(grant.grantee),
@@ -286,9 +286,9 @@ impl Grants {
 
     /// Returns the privileges and grant options of the grantees that satisfy `is_meant`.
     pub fn held_by(&self, is_meant: impl Fn(Role) -> bool) -> (Privileges, Privileges) {
-        let own = self.0.iter().filter(|it| is_meant(it.grantee));
-        own.fold(Default::default(), |(privileges, options), it| {
-            (privileges | it.privileges, options | it.options)
+        let own = self.0.iter().filter(|grant| is_meant(grant.grantee));
+        own.fold(Default::default(), |(privileges, options), grant| {
+            (privileges | grant.privileges, options | grant.options)
         })
     }
 
@@ -303,7 +303,7 @@ impl Grants {
         loop {
             let before = kept.clone();
             for (kept, all) in kept.0.iter_mut().zip(&self.0) {
-                let options = |of: &Grants| of.held_by(|it| it == all.grantor).1;
+                let options = |of: &Grants| of.held_by(|role| role == all.grantor).1;
                 let allowed = match all.grantor {
                     Role::Owner => all.privileges,
                     _ => options(&before) | options(above),
@@ -311,7 +311,7 @@ impl Grants {
                 (kept.privileges, kept.options) = (all.privileges & allowed, all.options & allowed);
             }
             if kept == before {
-                kept.0.retain(|it| !it.privileges.is_empty());
+                kept.0.retain(|grant| !grant.privileges.is_empty());
                 return kept;
             }
         }
@@ -319,17 +319,19 @@ impl Grants {
 
     /// Moves the grants to PUBLIC to the front, as in PostgreSQL's lists of default privileges.
     pub fn put_public_first(&mut self) {
-        self.0.sort_by_key(|it| it.grantee != Role::Public);
+        self.0.sort_by_key(|grant| grant.grantee != Role::Public);
     }
 
     /// Whether both lists have the same grants, in any order.
     pub fn is_like(&self, other: &Grants) -> bool {
-        self.0.len() == other.0.len() && self.0.iter().all(|it| other.0.contains(it))
+        self.0.len() == other.0.len() && self.0.iter().all(|grant| other.0.contains(grant))
     }
 
     /// The grantees and grantors.
     pub fn roles(&self) -> impl Iterator<Item = Role> {
-        self.0.iter().flat_map(|it| [it.grantee, it.grantor])
+        self.0
+            .iter()
+            .flat_map(|grant| [grant.grantee, grant.grantor])
     }
 }
 
@@ -349,7 +351,7 @@ mod tests {
     #[test]
     fn the_bits_follow_the_keywords() {
         assert_eq!(Privileges::named("connect"), Some(Privileges::CONNECT));
-        let letters: String = Privileges::OF_TABLE.each().map(|it| it.1).collect();
+        let letters: String = Privileges::OF_TABLE.each().map(|entry| entry.1).collect();
         assert_eq!(letters, "arwdDxtm");
         assert_eq!(
             Privileges::from(StoredPrivileges(127)),
@@ -359,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_circle_of_grants_does_not_support_itself() {
-        let [ann, ben] = [1, 2].map(|it| Role::User(UserId(uuid::Uuid::from_u128(it))));
+        let [ann, ben] = [1, 2].map(|number| Role::User(UserId(uuid::Uuid::from_u128(number))));
         let first = passed_on(Role::Owner, ann);
         let mut grants = Grants(vec![passed_on(ben, ann), passed_on(ann, ben), first]);
         assert_eq!(grants.supported(&Grants::default()), grants);

@@ -39,7 +39,7 @@ impl Properties {
     /// Sets parameters, or with `is_set` false removes those of these names.
     pub fn change_parameters(&mut self, parameters: &[(String, String)], is_set: bool) {
         for parameter in parameters {
-            self.parameters.retain(|it| it.0 != parameter.0);
+            self.parameters.retain(|existing| existing.0 != parameter.0);
             // There are no TOAST tables, and old dumps say `oids = false`.
             if is_set && !parameter.0.contains('.') && parameter.0 != "oids" {
                 self.parameters.push(parameter.clone());

@@ -38,12 +38,15 @@ const fn predefined(number: u128) -> UserId {
 
 /// The id of the predefined role with this name.
 pub fn predefined_named(name: &str) -> Option<UserId> {
-    PREDEFINED.iter().find(|it| it.0 == name).map(|it| it.1)
+    PREDEFINED
+        .iter()
+        .find(|entry| entry.0 == name)
+        .map(|entry| entry.1)
 }
 
 /// Whether a role is predefined.
 pub fn is_predefined(id: UserId) -> bool {
-    PREDEFINED.iter().any(|it| it.1 == id)
+    PREDEFINED.iter().any(|entry| entry.1 == id)
 }
 
 /// The attributes and memberships of a role. By default it can log in and is a member of nothing.
@@ -134,10 +137,14 @@ impl Sharing {
         let mut named = BTreeSet::from_iter(users);
         let mut after = Vec::new();
         if self != Sharing::Replace {
-            after.extend(before.iter().filter(|it| !named.contains(it)));
+            after.extend(before.iter().filter(|role| !named.contains(role)));
         }
         if self != Sharing::Revoke {
-            after.extend(users.iter().filter(|it| named.remove(it) && **it != owner));
+            after.extend(
+                users
+                    .iter()
+                    .filter(|user| named.remove(user) && **user != owner),
+            );
         }
         after
     }
@@ -151,8 +158,10 @@ impl RoleOptions {
 
     /// Overwrites the options that `attributes` specifies.
     pub fn with(mut self, attributes: Attributes) -> RoleOptions {
-        self.no_login = attributes.login.map_or(self.no_login, |it| !it);
-        self.no_inherit = attributes.inherit.map_or(self.no_inherit, |it| !it);
+        self.no_login = attributes.login.map_or(self.no_login, |login| !login);
+        self.no_inherit = attributes
+            .inherit
+            .map_or(self.no_inherit, |inherit| !inherit);
         self.no_createdb = attributes.createdb.map_or(self.no_createdb, |may| !may);
         let bypasses = attributes.bypass_row_security;
         self.bypasses_row_security = bypasses.unwrap_or(self.bypasses_row_security);

@@ -194,12 +194,16 @@ impl Routine {
 
     /// The `IN`, `INOUT` and `VARIADIC` parameters.
     pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
-        self.parameters.iter().filter(|it| it.mode.is_input())
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.mode.is_input())
     }
 
     /// The `OUT` and `INOUT` parameters, and the columns of `RETURNS TABLE`.
     pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
-        self.parameters.iter().filter(|it| it.mode.is_output())
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.mode.is_output())
     }
 
     /// The statements of the routine's [`StandardBody`], if it has one.
@@ -226,7 +230,7 @@ impl Routine {
     /// The parameters for which a call has arguments.
     pub fn passed(&self) -> impl Iterator<Item = &Parameter> + Clone {
         let all = self.parameters.iter();
-        all.filter(|it| self.is_procedure || it.mode.is_input())
+        all.filter(|parameter| self.is_procedure || parameter.mode.is_input())
     }
 
     /// `pg_proc.prorettype`. A procedure returns even a single output as a record.
@@ -258,16 +262,18 @@ impl Routine {
 
     /// The oids of the argument types that distinguish the routine from its overloads.
     pub fn signature(&self) -> Vec<u32> {
-        self.inputs().map(|it| it.ty).collect()
+        self.inputs().map(|parameter| parameter.ty).collect()
     }
 
     /// The routines of which an aggregate consists.
     pub fn callees(&self) -> impl Iterator<Item = ObjectId> {
-        let all = self
-            .aggregate
-            .iter()
-            .flat_map(|it| [&it.step].into_iter().chain(&it.finish).chain(&it.combine));
-        all.filter_map(|it| match it {
+        let all = self.aggregate.iter().flat_map(|aggregate| {
+            [&aggregate.step]
+                .into_iter()
+                .chain(&aggregate.finish)
+                .chain(&aggregate.combine)
+        });
+        all.filter_map(|callee| match callee {
             Callee::Routine(id) => Some(*id),
             Callee::BuiltIn(_) => None,
         })
@@ -275,17 +281,19 @@ impl Routine {
 
     /// The oids of all parameter and result types.
     pub fn types(&self) -> impl Iterator<Item = u32> {
-        let state = self.aggregate.as_ref().map(|it| it.state);
+        let state = self.aggregate.as_ref().map(|aggregate| aggregate.state);
         self.parameters
             .iter()
-            .map(|it| it.ty)
+            .map(|parameter| parameter.ty)
             .chain([self.result])
             .chain(state)
     }
 
     /// Whether the routine has a `VARIADIC` parameter.
     pub fn is_variadic(&self) -> bool {
-        self.parameters.iter().any(|it| it.mode == Mode::Variadic)
+        self.parameters
+            .iter()
+            .any(|parameter| parameter.mode == Mode::Variadic)
     }
 
     /// Whether the routine is declared `VOLATILE`, which is the default.
@@ -347,7 +355,10 @@ impl Options {
 
 /// The name of a pseudo-type such as `trigger`; `None` for any other oid.
 pub fn pseudo_type_name(oid: u32) -> Option<&'static str> {
-    PSEUDO_TYPES.iter().find(|it| it.0 == oid).map(|it| it.1)
+    PSEUDO_TYPES
+        .iter()
+        .find(|entry| entry.0 == oid)
+        .map(|entry| entry.1)
 }
 
 /// The name by which canonical text calls a routine.
@@ -364,7 +375,7 @@ impl Schema {
     /// Returns the name of the function that stored SQL calls by the name `stored`.
     pub fn function_name<'a>(&'a self, stored: &'a str) -> &'a str {
         let routine = super::routine::stored_id(stored).and_then(|id| self.routines.get(&id));
-        routine.map_or(stored, |it| &it.name)
+        routine.map_or(stored, |routine| &routine.name)
     }
 
     /// Finds a user-defined routine by oid.
@@ -380,7 +391,9 @@ impl Schema {
             for routine in self.routines.values() {
                 if routine.name == name
                     && routine.namespace == *namespace
-                    && found.iter().all(|it| it.signature() != routine.signature())
+                    && found
+                        .iter()
+                        .all(|other| other.signature() != routine.signature())
                 {
                     found.push(routine);
                 }
@@ -397,18 +410,22 @@ impl Schema {
     /// Whether a table and its partitions have the same triggers in another schema.
     pub fn has_same_triggers(&self, other: &Schema, table: TableId) -> bool {
         let mut tree = self.table_tree(table).into_iter();
-        tree.all(|it| self.triggers_of(it) == other.triggers_of(it))
+        tree.all(|table| self.triggers_of(table) == other.triggers_of(table))
     }
 
     /// Whether a view has an INSTEAD OF trigger for an event.
     pub fn has_instead_trigger(&self, view: TableId, event: Event) -> bool {
         let mut triggers = self.triggers_of(view).iter();
-        triggers.any(|it| it.options.is_instead && it.events.contains(&event))
+        triggers.any(|trigger| trigger.options.is_instead && trigger.events.contains(&event))
     }
 
     /// Every trigger, with its table or view.
     pub fn all_triggers(&self) -> impl Iterator<Item = (&Arc<Table>, &Arc<Trigger>)> {
         let tables = self.triggers.keys().filter_map(|id| self.heading(*id));
-        tables.flat_map(|table| self.triggers_of(table.id).iter().map(move |it| (table, it)))
+        tables.flat_map(|table| {
+            self.triggers_of(table.id)
+                .iter()
+                .map(move |trigger| (table, trigger))
+        })
     }
 }

@@ -29,7 +29,7 @@ impl Table {
     pub fn row_type(&self) -> Option<Type> {
         let fields = self
             .visible()
-            .map(|(_, it)| (it.id.0, it.name.clone(), it.declared().clone()));
+            .map(|(_, column)| (column.id.0, column.name.clone(), column.declared().clone()));
         Some(Type::Defined(Arc::new(Defined {
             oid: self.row_type_oid()?,
             name: self.name.clone(),
@@ -45,9 +45,9 @@ impl Schema {
         let number = oid.checked_sub(FIRST_OID)? / 2;
         let id = number
             .checked_sub(IDS_MAX)
-            .map_or(number, |it| it + TEMPORARY_IDS.start);
+            .map_or(number, |offset| offset + TEMPORARY_IDS.start);
         self.heading(TableId(id))
-            .filter(|it| it.row_type_oid().is_some())
+            .filter(|heading| heading.row_type_oid().is_some())
     }
 
     /// The row type of the table or view with this name.

@@ -428,7 +428,7 @@ impl Schema {
     pub fn visible_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables
             .values()
-            .filter(|it| !self.is_importing(it.id.0))
+            .filter(|table| !self.is_importing(table.id.0))
     }
 
     /// All namespaces, those of the system included.
@@ -457,22 +457,23 @@ impl Schema {
         let tables = tables.chain(self.view_headings());
         let of_tables = tables.flat_map(|table| table.relations());
         let of_tables = of_tables.chain(self.composite_relations());
-        of_tables.chain(sequences.map(|it| Relation {
-            oid: it.id.0,
-            namespace: &it.namespace,
-            name: &it.name,
+        of_tables.chain(sequences.map(|sequence| Relation {
+            oid: sequence.id.0,
+            namespace: &sequence.namespace,
+            name: &sequence.name,
         }))
     }
 
     /// The extensions that exist, those of the system included.
     pub fn all_extensions(&self) -> impl Iterator<Item = (&'static Available, Extension)> {
-        let found = |it: &Available| {
-            it.permanent()
-                .or_else(|| self.extensions.get(it.name).cloned())
+        let found = |extension: &Available| {
+            extension
+                .permanent()
+                .or_else(|| self.extensions.get(extension.name).cloned())
         };
         AVAILABLE
             .iter()
-            .filter_map(move |it| Some((it, found(it)?)))
+            .filter_map(move |extension| Some((extension, found(extension)?)))
     }
 
     /// The namespace of a function, operator or operator class that may belong to an
@@ -519,7 +520,7 @@ impl Table {
             PrimaryKey::Declared { id, name, .. } => Some((id.0, name)),
             _ => None,
         };
-        let indexes = self.indexes.iter().map(|it| (it.id.0, &it.name));
+        let indexes = self.indexes.iter().map(|index| (index.id.0, &index.name));
         let all = [(self.id.0, &self.name)]
             .into_iter()
             .chain(key)
@@ -562,7 +563,7 @@ impl Table {
 
     /// The indexes that replicas build.
     pub fn built_indexes(&self) -> impl Iterator<Item = &Index> {
-        self.indexes.iter().filter(|it| it.is_built())
+        self.indexes.iter().filter(|index| index.is_built())
     }
 
     /// Whether the column at a position is the first of the key, or of an index with all rows.
@@ -575,18 +576,18 @@ impl Table {
         let finds = |columns: Vec<usize>| {
             columns
                 .into_iter()
-                .find(|it| *it == position || !is_known(*it))
+                .find(|column| *column == position || !is_known(*column))
                 == Some(position)
         };
         let columns = |index: &Index| {
-            Vec::from_iter(index.columns.iter().map_while(|it| match it.key {
+            Vec::from_iter(index.columns.iter().map_while(|column| match column.key {
                 IndexKey::Column(id) => self.position(id),
                 IndexKey::Expression(..) => None,
             }))
         };
         let whole = self
             .built_indexes()
-            .filter(|it| it.predicate.is_none() || it.is_plain_tree());
+            .filter(|index| index.predicate.is_none() || index.is_plain_tree());
         finds(self.key_positions()) || whole.map(columns).any(finds)
     }
 
@@ -594,7 +595,7 @@ impl Table {
     /// or by texts that a collation takes as equal.
     pub fn has_leader_conflicts(&self) -> bool {
         let mut indexes = self.indexes.iter();
-        indexes.any(|it| it.is_exclusion() || it.unique && it.is_nondeterministic())
+        indexes.any(|index| index.is_exclusion() || index.unique && index.is_nondeterministic())
     }
 
     /// Whether a column is part of a primary, unique or foreign key.
@@ -602,15 +603,15 @@ impl Table {
         let uniques = self
             .indexes
             .iter()
-            .filter(|it| it.unique || it.is_exclusion());
-        self.primary_key().is_some_and(|it| it.contains(&column))
+            .filter(|index| index.unique || index.is_exclusion());
+        self.primary_key().is_some_and(|key| key.contains(&column))
             || self
                 .foreign_keys
                 .iter()
-                .any(|it| it.columns.contains(&column))
+                .any(|key| key.columns.contains(&column))
             || uniques
-                .flat_map(|it| &it.columns)
-                .any(|it| it.key == IndexKey::Column(column))
+                .flat_map(|index| &index.columns)
+                .any(|part| part.key == IndexKey::Column(column))
     }
 
     /// The columns of the declared primary key, which may be deferrable.

@@ -15,15 +15,16 @@ impl Searchable for Table {
 
     fn search_keys(&self, add: &mut dyn FnMut(SearchKey<'_>)) {
         add(SearchKey::FoldedName(&self.folded_name()));
-        let names = self.relations().map(|it| it.name);
+        let names = self.relations().map(|relation| relation.name);
         for name in names.chain(self.constraint_names()) {
             add(SearchKey::Name(self.namespace.oid(), name));
         }
-        self.objects().for_each(|it| add(SearchKey::Part(it)));
+        self.objects()
+            .for_each(|object| add(SearchKey::Part(object)));
         for key in &self.foreign_keys {
             add(SearchKey::Refers(key.parent));
         }
-        let defaults = self.columns.iter().flat_map(|it| &it.default);
+        let defaults = self.columns.iter().flat_map(|column| &column.default);
         for object in defaults.flat_map(StoredSql::constants) {
             if let ObjectRef::Relation(oid) = object {
                 add(SearchKey::DefaultNames(oid));
@@ -64,13 +65,16 @@ impl Schema {
     pub fn sequence_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Sequence>> {
         self.sequences
             .candidates(SearchKey::Name(namespace.oid(), name))
-            .find(|it| it.name == name && it.namespace == namespace)
+            .find(|sequence| sequence.name == name && sequence.namespace == namespace)
     }
 
     /// Finds an index or primary key by name, and its table.
     pub fn index_named(&self, namespace: Namespace, name: &str) -> Option<(TableId, ObjectId)> {
         self.tables_around(namespace, name).find_map(|table| {
-            let index = table.relations().skip(1).find(|it| it.name == name)?;
+            let index = table
+                .relations()
+                .skip(1)
+                .find(|relation| relation.name == name)?;
             Some((table.id, ObjectId(index.oid)))
         })
     }
@@ -79,7 +83,7 @@ impl Schema {
     pub fn relation_named(&self, namespace: Namespace, name: &str) -> Option<Relation<'_>> {
         let tables = self.tables_around(namespace, name);
         self.relations_among(tables, self.sequence_named(namespace, name).into_iter())
-            .find(|it| it.name == name && *it.namespace == namespace)
+            .find(|relation| relation.name == name && *relation.namespace == namespace)
     }
 
     /// Finds a relation by oid.
@@ -89,26 +93,29 @@ impl Schema {
             .table(TableId(oid))
             .or_else(|| self.table_with_part(id));
         self.relations_among(table.into_iter(), self.sequences.get(&id).into_iter())
-            .find(|it| it.oid == oid)
+            .find(|relation| relation.oid == oid)
     }
 
     /// Whether some table has a constraint with this name.
     pub fn has_constraint_named(&self, namespace: Namespace, name: &str) -> bool {
-        self.tables_around(namespace, name)
-            .any(|table| table.constraint_names().any(|it| it == name))
+        self.tables_around(namespace, name).any(|table| {
+            table
+                .constraint_names()
+                .any(|constraint| constraint == name)
+        })
     }
 
     /// The tables whose flat names equal that of a table apart from case, itself included.
     pub(super) fn tables_named_like(&self, table: &Table) -> impl Iterator<Item = &Arc<Table>> {
         let name = table.folded_name();
         let tables = self.tables.candidates(SearchKey::FoldedName(&name));
-        tables.filter(move |it| it.folded_name() == name)
+        tables.filter(move |table| table.folded_name() == name)
     }
 
     /// Returns the table that has the index or constraint with this id.
     pub fn table_with_part(&self, part: ObjectId) -> Option<&Arc<Table>> {
         let mut tables = self.tables.candidates(SearchKey::Part(part));
-        tables.find(|it| it.objects().any(|it| it == part))
+        tables.find(|table| table.objects().any(|object| object == part))
     }
 
     /// The foreign keys that refer to `parent`, each with its table.
@@ -124,7 +131,7 @@ impl Schema {
     /// The sequences that are dropped with a table.
     pub fn sequences_of(&self, table: TableId) -> impl Iterator<Item = &Arc<Sequence>> {
         let sequences = self.sequences.candidates(SearchKey::Refers(table));
-        sequences.filter(move |it| it.owner.is_some_and(|(owner, _)| owner == table))
+        sequences.filter(move |sequence| sequence.owner.is_some_and(|(owner, _)| owner == table))
     }
 
     /// The tables whose defaults may name a relation by a constant such as `'t'::regclass`.
@@ -144,7 +151,7 @@ impl Schema {
         name: &str,
     ) -> impl Iterator<Item = &Arc<Table>> + use<'_> {
         let key = SearchKey::Name(namespace.oid(), name);
-        (self.tables.candidates(key)).filter(move |it| it.namespace == namespace)
+        (self.tables.candidates(key)).filter(move |table| table.namespace == namespace)
     }
 }
 
@@ -160,9 +167,9 @@ impl Table {
             PrimaryKey::Declared { name, .. } => Some(name),
             _ => None,
         };
-        let indexes = self.indexes.iter().filter(|it| it.constraint);
-        let names = key.into_iter().chain(indexes.map(|it| &it.name));
-        let names = names.chain(self.checks.iter().map(|it| &it.name));
-        (names.chain(self.foreign_keys.iter().map(|it| &it.name))).map(String::as_str)
+        let indexes = self.indexes.iter().filter(|index| index.constraint);
+        let names = key.into_iter().chain(indexes.map(|index| &index.name));
+        let names = names.chain(self.checks.iter().map(|check| &check.name));
+        (names.chain(self.foreign_keys.iter().map(|key| &key.name))).map(String::as_str)
     }
 }

@@ -61,11 +61,20 @@ impl<K: Ord, V> SharedMap<K, V> {
         K: Clone,
         V: Clone,
     {
-        self.extend(other.iter().map(|(key, it)| (key.clone(), it.clone())));
+        self.extend(
+            other
+                .iter()
+                .map(|(key, value)| (key.clone(), value.clone())),
+        );
     }
 
     pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
-        for (key, _) in self.0.clone().iter().filter(|it| !keep(it.0, it.1)) {
+        for (key, _) in self
+            .0
+            .clone()
+            .iter()
+            .filter(|entry| !keep(entry.0, entry.1))
+        {
             self.remove(key);
         }
     }

@@ -153,6 +153,6 @@ impl Verification {
     pub fn unequal(&self) -> impl Iterator<Item = &VerifiedTable> {
         self.tables
             .iter()
-            .filter(|it| it.in_source != it.in_cluster)
+            .filter(|table| table.in_source != table.in_cluster)
     }
 }

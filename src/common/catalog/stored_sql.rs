@@ -244,7 +244,7 @@ impl StoredSql {
         for fragment in self.fragments() {
             match fragment {
                 Fragment::Text(text) => {
-                    words.extend(text.chars().filter(|it| !"( )".contains(*it)))
+                    words.extend(text.chars().filter(|character| !"( )".contains(*character)))
                 }
                 Fragment::Column(_) => words.push('?'),
                 _ => return false,

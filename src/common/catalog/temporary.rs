@@ -48,7 +48,9 @@ impl Schema {
         both.routines.extend(temporary.routines.clone());
         for (table, triggers) in &temporary.triggers {
             let mut triggers = triggers.clone();
-            triggers.retain(|it| it.calls_built_in() || both.routines.contains_key(&it.routine));
+            triggers.retain(|trigger| {
+                trigger.calls_built_in() || both.routines.contains_key(&trigger.routine)
+            });
             both.triggers.insert(*table, triggers);
         }
         both.adopt_labels(temporary);
@@ -63,17 +65,23 @@ impl Schema {
         for table in temporary.tables.values() {
             for (position, column) in table.columns.iter().enumerate() {
                 if let Type::Defined(old) = column.ty.element()
-                    && let Some(new) = self.types.get(&ObjectId(old.oid)).map(|it| &it.defined)
+                    && let Some(new) = self
+                        .types
+                        .get(&ObjectId(old.oid))
+                        .map(|user_type| &user_type.defined)
                     && new.labels().len() > old.labels().len()
                     && old
                         .labels()
                         .iter()
-                        .all(|it| new.labels().iter().any(|new| new.value == it.value))
+                        .all(|label| new.labels().iter().any(|new| new.value == label.value))
                 {
                     self.tables.update(table.id, |table| {
                         let column = &mut table.columns[position];
                         column.ty = column.ty.with_definition(new);
-                        column.domain = column.domain.as_ref().map(|it| it.with_definition(new));
+                        column.domain = column
+                            .domain
+                            .as_ref()
+                            .map(|domain| domain.with_definition(new));
                     });
                 }
             }
@@ -90,7 +98,7 @@ impl Schema {
             schema
                 .views
                 .get(id)
-                .is_some_and(|it| !schema.has_all_used_by(it))
+                .is_some_and(|view| !schema.has_all_used_by(view))
         };
         while let Some(id) = temporary.views.keys().find(|id| is_outdated(self, id)) {
             self.views.remove(id);
@@ -135,7 +143,7 @@ impl Schema {
         if table
             .columns
             .iter()
-            .all(|it| self.is_current_type(it.declared()))
+            .all(|column| self.is_current_type(column.declared()))
         {
             Ok(())
         } else {
@@ -168,12 +176,16 @@ impl SchemaChange {
     /// Whether the step changes a temporary object, and so must not be logged.
     pub fn is_temporary(&self) -> bool {
         let id = match self {
-            SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => it.id,
+            SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => {
+                sequence.id
+            }
             SchemaChange::DropSequence(id)
             | SchemaChange::DropType(id)
             | SchemaChange::DropRoutine(id) => *id,
             SchemaChange::PutRoutine(routine) => routine.id,
-            SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
+            SchemaChange::PutTypes(types) => {
+                return types.iter().any(|user_type| user_type.id().is_temporary());
+            }
             SchemaChange::PutView(view) => ObjectId(view.id.0),
             SchemaChange::Privileges(
                 PrivilegeChange::Put(oid, _) | PrivilegeChange::Authors(oid, _),

@@ -122,8 +122,8 @@ impl Trigger {
     pub fn built_in_name(&self) -> Option<&'static str> {
         BUILT_IN
             .iter()
-            .find(|it| it.0 == self.routine)
-            .map(|it| it.1)
+            .find(|entry| entry.0 == self.routine)
+            .map(|entry| entry.1)
     }
 
     /// The extension to which the trigger's function belongs.
@@ -134,7 +134,12 @@ impl Trigger {
     /// Whether the trigger's function has any effect on an UPDATE that sets the columns that
     /// satisfy `is_set`.
     pub fn acts_on_update(&self, is_set: impl Fn(&str) -> bool) -> bool {
-        self.routine != UPDATE_VECTOR || self.arguments.iter().skip(2).any(|it| is_set(it))
+        self.routine != UPDATE_VECTOR
+            || self
+                .arguments
+                .iter()
+                .skip(2)
+                .any(|argument| is_set(argument))
     }
 
     /// `BEFORE`, `AFTER` or `INSTEAD OF`, as in `TG_WHEN`.

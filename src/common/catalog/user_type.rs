@@ -65,13 +65,17 @@ impl UserType {
 
     /// Whether the type has this oid in `pg_class`, and an attribute with this number.
     pub(crate) fn has_attribute(&self, relation: u32, number: u16) -> bool {
-        self.relation() == Some(relation) && self.defined.attributes().any(|it| it.0 == number)
+        self.relation() == Some(relation)
+            && self
+                .defined
+                .attributes()
+                .any(|attribute| attribute.0 == number)
     }
 
     /// The greatest oid that the type and its parts use.
     pub fn last_object(&self) -> ObjectId {
-        let labels = self.defined.labels().iter().map(|it| it.oid);
-        let parts = labels.chain(self.checks.iter().map(|it| it.id.0));
+        let labels = self.defined.labels().iter().map(|label| label.oid);
+        let parts = labels.chain(self.checks.iter().map(|check| check.id.0));
         ObjectId(parts.fold(self.defined.oid + 2, u32::max))
     }
 }
@@ -86,7 +90,7 @@ impl Schema {
     pub fn user_type_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<UserType>> {
         self.types
             .values()
-            .find(|it| it.defined.name == name && it.namespace == namespace)
+            .find(|user_type| user_type.defined.name == name && user_type.namespace == namespace)
     }
 
     /// The defined type, or array of one, that a name means in these namespaces. `None` also
@@ -95,7 +99,7 @@ impl Schema {
         let is_built_in = Type::named(name).is_some();
         let mut searched = searched
             .iter()
-            .take_while(|it| !is_built_in || **it != Namespace::PgCatalog);
+            .take_while(|namespace| !is_built_in || **namespace != Namespace::PgCatalog);
         searched.find_map(|namespace| match self.user_type_named(*namespace, name) {
             Some(found) => Some(found.ty()),
             None => Some(
@@ -121,8 +125,10 @@ impl Schema {
         let mut fixed = self
             .types
             .values()
-            .take_while(|it| it.id().0 < FIRST_USER_OID);
-        fixed.find(|it| it.defined.name == name).map(|it| it.ty())
+            .take_while(|user_type| user_type.id().0 < FIRST_USER_OID);
+        fixed
+            .find(|user_type| user_type.defined.name == name)
+            .map(|user_type| user_type.ty())
     }
 
     /// The built-in or defined type with this oid.
@@ -143,11 +149,11 @@ impl Schema {
     }
 
     pub(super) fn composite_relations(&self) -> impl Iterator<Item = Relation<'_>> {
-        self.types.values().filter_map(|it| {
+        self.types.values().filter_map(|user_type| {
             Some(Relation {
-                oid: it.relation()?,
-                namespace: &it.namespace,
-                name: &it.defined.name,
+                oid: user_type.relation()?,
+                namespace: &user_type.namespace,
+                name: &user_type.defined.name,
             })
         })
     }

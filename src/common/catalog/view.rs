@@ -43,9 +43,10 @@ impl View {
 
     /// Whether a boolean option is on.
     pub fn has_option(&self, wanted: &str) -> bool {
-        let mut values = self.options.iter().filter(|it| it.0 == wanted);
-        values
-            .any(|it| text::input(&it.1, &Type::Bool, Io::stored()).ok() == Some(Value::Bool(true)))
+        let mut values = self.options.iter().filter(|option| option.0 == wanted);
+        values.any(|option| {
+            text::input(&option.1, &Type::Bool, Io::stored()).ok() == Some(Value::Bool(true))
+        })
     }
 
     /// Whether the query uses a column of a table, or that field of the table's row type.
@@ -53,7 +54,7 @@ impl View {
         let is_field = |oid| self.attributes.contains(&(oid, column.0));
         self.uses
             .get(&table.id.0)
-            .is_some_and(|it| it.contains(&column))
+            .is_some_and(|columns| columns.contains(&column))
             || table.row_type_oid().is_some_and(is_field)
     }
 
@@ -72,7 +73,7 @@ impl Schema {
     /// Finds a view that is not materialized.
     pub fn view_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Table>> {
         self.view_headings()
-            .find(|it| it.name == name && it.namespace == namespace)
+            .find(|heading| heading.name == name && heading.namespace == namespace)
     }
 
     /// The name and columns of a table or of a view of either kind.
@@ -99,7 +100,7 @@ impl Schema {
             let (Ok(base), false) = (&view.base, view.is_materialized()) else {
                 return false;
             };
-            match column.map(|it| base.columns.get(&it)) {
+            match column.map(|id| base.columns.get(&id)) {
                 Some(None) => return false,
                 source => (id, column) = (base.relation, source.flatten().copied()),
             }
@@ -109,7 +110,10 @@ impl Schema {
 
     /// Whether rows can be inserted into a table or view, and updated.
     pub fn is_insertable(&self, id: TableId) -> bool {
-        let mut columns = self.heading(id).into_iter().flat_map(|it| &it.columns);
+        let mut columns = self
+            .heading(id)
+            .into_iter()
+            .flat_map(|heading| &heading.columns);
         columns.any(|column| self.is_writable(id, Some(column.id)))
     }
 }

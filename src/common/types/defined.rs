@@ -146,7 +146,7 @@ impl Type {
     /// Whether its values have no equality and order.
     pub fn lacks_order(&self) -> bool {
         *self == Type::Json
-            || self.kind().is_some_and(|it| !it.has_order())
+            || self.kind().is_some_and(|kind| !kind.has_order())
             || self.parts().into_iter().any(Type::lacks_order)
     }
 
@@ -236,17 +236,20 @@ impl Defined {
             Shape::Composite { fields, attributes } => Some(fields.iter().zip(attributes)),
             _ => None,
         };
-        pairs
-            .into_iter()
-            .flatten()
-            .map(|((name, ty), it)| (it.number, name.as_str(), it.domain.as_ref().unwrap_or(ty)))
+        pairs.into_iter().flatten().map(|((name, ty), attribute)| {
+            (
+                attribute.number,
+                name.as_str(),
+                attribute.domain.as_ref().unwrap_or(ty),
+            )
+        })
     }
 
     /// The position of a label among those of the enum.
     pub fn position(&self, text: &str) -> Option<usize> {
         self.labels()
             .iter()
-            .position(|it| label::text(&it.value) == text)
+            .position(|label| label::text(&label.value) == text)
     }
 
     /// Reads a value of an enum or of the type of an extension.
@@ -279,13 +282,13 @@ impl Value {
                     values: array
                         .values
                         .iter()
-                        .map(|it| it.redefined(from, to))
+                        .map(|value| value.redefined(from, to))
                         .collect(),
                 }))
             }
             (Value::Enum(value), _, Type::Defined(to)) => {
-                let mut values = to.labels().iter().map(|it| &it.value);
-                let found = values.find(|it| label::rank(it) == label::rank(value));
+                let mut values = to.labels().iter().map(|label| &label.value);
+                let found = values.find(|candidate| label::rank(candidate) == label::rank(value));
                 Value::Enum(Arc::clone(found.unwrap_or(value)))
             }
             (Value::Record(values), Type::Defined(from), Type::Defined(to)) => {
@@ -293,7 +296,7 @@ impl Value {
                     let found = from
                         .attributes()
                         .zip(values.iter())
-                        .find(|(it, _)| it.0 == number);
+                        .find(|(attribute, _)| attribute.0 == number);
                     found.map_or(Value::Null, |((_, _, old), value)| {
                         value.redefined(&old.base(), &new.base())
                     })

@@ -24,7 +24,7 @@ pub struct RowRequest {
 impl RowRequest {
     /// Adds this request to a list. A small lookup is merged into one on the same columns.
     pub fn merge_into(self, request: &mut Vec<RowRequest>) {
-        for other in request.iter_mut().filter(|it| it.table == self.table) {
+        for other in request.iter_mut().filter(|fetch| fetch.table == self.table) {
             if let RowFilter::With { positions, values } = &self.rows
                 && let RowFilter::With {
                     positions: same,
@@ -32,11 +32,11 @@ impl RowRequest {
                 } = &mut other.rows
                 && positions == same
             {
-                let mut seen: HashSet<_> = known.iter().map(|it| encode_key(it)).collect();
+                let mut seen: HashSet<_> = known.iter().map(|key| encode_key(key)).collect();
                 known.extend(
                     values
                         .iter()
-                        .filter(|it| seen.insert(encode_key(it)))
+                        .filter(|value| seen.insert(encode_key(value)))
                         .cloned(),
                 );
                 return;
@@ -108,10 +108,10 @@ impl FirstRows {
         let all = || self.conditions.iter();
         if self.conditions.is_empty() {
             RowFilter::All { after: None }
-        } else if all().all(|it| it.comparison == Comparison::Equal) {
+        } else if all().all(|condition| condition.comparison == Comparison::Equal) {
             RowFilter::With {
-                positions: all().map(|it| it.position).collect(),
-                values: vec![all().map(|it| it.value.clone()).collect()],
+                positions: all().map(|condition| condition.position).collect(),
+                values: vec![all().map(|condition| condition.value.clone()).collect()],
             }
         } else {
             RowFilter::Where(self.conditions.clone())
@@ -131,7 +131,8 @@ impl FirstRows {
         let mut filters = Vec::new();
         while let Some((column, value)) = bounds.next() {
             let is_last = bounds.peek().is_none();
-            let mut add = |it| filters.push(RowFilter::Where([&tied[..], &[it]].concat()));
+            let mut add =
+                |condition| filters.push(RowFilter::Where([&tied[..], &[condition]].concat()));
             if column.nulls == Nulls::First && (is_last || !value.is_null()) {
                 add(Condition::same(column.position, Value::Null));
             }
@@ -231,7 +232,8 @@ impl Comparison {
             Comparison::Greater,
             Comparison::GreaterOrEqual,
         ];
-        all.into_iter().find(|it| it.operator() == operator)
+        all.into_iter()
+            .find(|comparison| comparison.operator() == operator)
     }
 
     /// The symbol in SQL, such as `<=`.
@@ -366,7 +368,7 @@ mod tests {
                 let mut rows = (1..8)
                     .map(Value::Int)
                     .chain([Value::Null])
-                    .map(|it| vec![it]);
+                    .map(|value| vec![value]);
                 let follows = rows.all(|row| !one.holds(&row) || other.holds(&row));
                 assert_eq!(one.implies(other), follows, "{one:?} {other:?}");
             }

@@ -68,7 +68,10 @@ impl Hstore {
         let message = match array.dimensions[..] {
             [(length, _)] if length % 2 == 1 => "array must have even number of elements",
             [] | [_] | [_, (2, _)] => {
-                let pairs = array.values.chunks_exact(2).map(|it| pair(&it[0], &it[1]));
+                let pairs = array
+                    .values
+                    .chunks_exact(2)
+                    .map(|chunk| pair(&chunk[0], &chunk[1]));
                 return Hstore::new(pairs.collect::<Result<_>>()?);
             }
             [_, _] => "array must have two columns",
@@ -79,7 +82,9 @@ impl Hstore {
 
     /// The value of a key: `None` if the key is missing, `Some(None)` if its value is NULL.
     pub fn get(&self, key: &str) -> Option<&Option<String>> {
-        let found = self.0.binary_search_by_key(&rank(key), |it| rank(&it.0));
+        let found = self
+            .0
+            .binary_search_by_key(&rank(key), |pair| rank(&pair.0));
         found.ok().map(|at| &self.0[at].1)
     }
 
@@ -143,8 +148,8 @@ impl<'a> HstoreReader<'a> {
             self.expect('=')?;
             self.expect('>')?;
             let is_quoted = self.after_blanks() == Some('"');
-            let value =
-                Some(self.word(',')?).filter(|it| is_quoted || !it.eq_ignore_ascii_case("null"));
+            let value = Some(self.word(',')?)
+                .filter(|word| is_quoted || !word.eq_ignore_ascii_case("null"));
             pairs.push((key, value));
             if self.after_blanks().is_some() {
                 self.expect(',')?;
@@ -167,7 +172,7 @@ impl<'a> HstoreReader<'a> {
                 && self
                     .rest
                     .peek()
-                    .is_none_or(|it| *it == end || it.is_ascii_whitespace())
+                    .is_none_or(|character| *character == end || character.is_ascii_whitespace())
             {
                 return Ok(word);
             }

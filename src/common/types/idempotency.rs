@@ -57,8 +57,8 @@ impl From<(u64, u64, bool)> for Relayed {
 }
 
 impl From<Relayed> for (u64, u64, bool) {
-    fn from(it: Relayed) -> Self {
-        (it.session, it.request, it.is_first)
+    fn from(relayed: Relayed) -> Self {
+        (relayed.session, relayed.request, relayed.is_first)
     }
 }
 
@@ -155,7 +155,7 @@ impl IdempotencyRecord {
     pub fn bytes(&self) -> usize {
         self.results
             .iter()
-            .map(|it| result_bytes(&it.returning))
+            .map(|result| result_bytes(&result.returning))
             .chain(self.signal.iter().map(Signal::bytes))
             .chain(self.phase.iter().map(TwoPhaseRecord::bytes))
             .sum()

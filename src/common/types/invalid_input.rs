@@ -27,7 +27,7 @@ impl Random {
 fn types() -> Vec<Type> {
     let mut all: Vec<Type> = (0..5_000).filter_map(Type::from_oid).collect();
     // Arrays of packed types would add much time and no code.
-    all.retain(|it| it.kind() == it.element().kind());
+    all.retain(|ty| ty.kind() == ty.element().kind());
     all.extend([
         Type::Numeric(Some((5, 2))),
         Type::Numeric(Some((1000, -1000))),

@@ -90,7 +90,7 @@ fn unpacked_bytes(value: &Value) -> usize {
 impl TextSize {
     /// Adds a part at some depth.
     fn add(&mut self, value: &Value, ty: Option<&Type>, depth: usize) -> Result<()> {
-        let quoted = |text: &str| 2 + text.bytes().filter(|it| b"\"\\".contains(it)).count();
+        let quoted = |text: &str| 2 + text.bytes().filter(|byte| b"\"\\".contains(byte)).count();
         let (parts, own, quotes): (&[Value], _, _) = match value {
             Value::Array(array) => (&array.values, 0, 2),
             Value::Record(fields) => (fields, 0, 2),
@@ -126,8 +126,8 @@ impl TextSize {
         }
         parts.iter().enumerate().try_for_each(|(position, part)| {
             let ty = match value {
-                Value::Array(array) => Some(ty.map_or(&array.element, |it| array.element_in(it))),
-                _ => ty.and_then(|it| it.field(position)).map(|(_, ty)| ty),
+                Value::Array(array) => Some(ty.map_or(&array.element, |ty| array.element_in(ty))),
+                _ => ty.and_then(|ty| ty.field(position)).map(|(_, ty)| ty),
             };
             self.add(part, ty, depth + 1)
         })
@@ -160,7 +160,9 @@ mod tests {
             (quotes.clone(), 20, 1),
             (quotes, 1, 1 << 14),
         ] {
-            let state = nested(value, levels, copies).err().map(|it| it.state());
+            let state = nested(value, levels, copies)
+                .err()
+                .map(|error| error.state());
             assert_eq!(
                 state,
                 Some(SqlState::PROGRAM_LIMIT_EXCEEDED),

@@ -21,19 +21,20 @@ pub fn encode<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
 pub fn put(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => {}
-        Value::Bool(it) => out.push(u8::from(*it)),
-        Value::Int(it) | Value::Time(it) | Value::Timestamp(it) | Value::Timestamptz(it) => {
-            put_integer(*it, out)
-        }
+        Value::Bool(boolean) => out.push(u8::from(*boolean)),
+        Value::Int(integer)
+        | Value::Time(integer)
+        | Value::Timestamp(integer)
+        | Value::Timestamptz(integer) => put_integer(*integer, out),
         Value::Date(days) => put_integer(i64::from(*days), out),
         Value::Timetz(time) => put_integer(time.bits(), out),
-        Value::Float(it) if it.is_nan() => put_integer(i64::MAX, out),
-        Value::Float(it) => {
-            let magnitude = it.abs().to_bits() as i64;
-            put_integer(if *it < 0.0 { -magnitude } else { magnitude }, out);
+        Value::Float(float) if float.is_nan() => put_integer(i64::MAX, out),
+        Value::Float(float) => {
+            let magnitude = float.abs().to_bits() as i64;
+            put_integer(if *float < 0.0 { -magnitude } else { magnitude }, out);
         }
         Value::Numeric(number) => put_numeric(number, out),
-        Value::Interval(it) => out.extend((it.span() ^ i128::MIN).to_be_bytes()),
+        Value::Interval(interval) => out.extend((interval.span() ^ i128::MIN).to_be_bytes()),
         Value::Uuid(bytes) => out.extend(bytes),
         Value::Text(text) | Value::Json(text) => put_text(text, out),
         Value::Enum(text) => put_text(label::rank(text), out),
@@ -51,12 +52,12 @@ pub fn put(value: &Value, out: &mut Vec<u8>) {
         Value::Array(array) => {
             put_list(&array.unpadded().values, out);
             out.push(array.dimensions.len() as u8);
-            let lengths = array.dimensions.iter().map(|it| it.0);
-            let bounds = array.dimensions.iter().map(|it| it.1);
+            let lengths = array.dimensions.iter().map(|dimension| dimension.0);
+            let bounds = array.dimensions.iter().map(|dimension| dimension.1);
             out.extend(
                 lengths
                     .chain(bounds)
-                    .flat_map(|it| (it ^ i32::MIN).to_be_bytes()),
+                    .flat_map(|number| (number ^ i32::MIN).to_be_bytes()),
             );
         }
     }
@@ -74,7 +75,7 @@ fn put_text(text: &str, out: &mut Vec<u8>) {
 
 fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     let (groups, rest) = bytes.as_chunks::<GROUP_BYTES>();
-    for group in groups.iter().map(|it| &it[..]).chain([rest]) {
+    for group in groups.iter().map(|group| &group[..]).chain([rest]) {
         out.extend(group);
         out.resize(out.len() + GROUP_BYTES - group.len(), 0);
         out.push(group.len() as u8);
@@ -107,7 +108,8 @@ fn put_numeric(number: &Numeric, out: &mut Vec<u8>) {
     };
     let exponent = ((digits.len() as i32 - i32::from(scale)) ^ i32::MIN).to_be_bytes();
     let pairs = digits.trim_end_matches('0').as_bytes().chunks(2);
-    let pairs = pairs.map(|pair| 1 + 10 * (pair[0] - b'0') + pair.get(1).map_or(0, |it| it - b'0'));
+    let pairs =
+        pairs.map(|pair| 1 + 10 * (pair[0] - b'0') + pair.get(1).map_or(0, |digit| digit - b'0'));
     out.push(class);
     out.extend(
         exponent
@@ -124,10 +126,10 @@ fn put_json(json: &Json, out: &mut Vec<u8>) {
         Json::Null => {}
         Json::String(text) => put_text(text, out),
         Json::Number(number) => put_numeric(number, out),
-        Json::Bool(it) => out.push(u8::from(*it)),
+        Json::Bool(boolean) => out.push(u8::from(*boolean)),
         Json::Array(values) => {
             out.extend((values.len() as u32).to_be_bytes());
-            values.iter().for_each(|it| put_json(it, out));
+            values.iter().for_each(|value| put_json(value, out));
         }
         Json::Object(pairs) => {
             out.extend((pairs.len() as u32).to_be_bytes());
@@ -177,9 +179,10 @@ mod tests {
             let ty = testing::ty(ty);
             let values = texts
                 .split('|')
-                .map(|it| text::input(it, &ty, Io::stored()).unwrap());
-            let with_second =
-                |value: Value| [i64::MIN, i64::MAX].map(|it| [value.clone(), Value::Int(it)]);
+                .map(|literal| text::input(literal, &ty, Io::stored()).unwrap());
+            let with_second = |value: Value| {
+                [i64::MIN, i64::MAX].map(|integer| [value.clone(), Value::Int(integer)])
+            };
             let keys: Vec<_> = values.flat_map(with_second).collect();
             for a in &keys {
                 for b in &keys {

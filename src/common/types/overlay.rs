@@ -94,11 +94,14 @@ impl OverlayTable {
             if let Some(old) = self
                 .rows
                 .get(&key)
-                .and_then(|it| entry(positions, &key, it))
+                .and_then(|written| entry(positions, &key, written))
             {
                 entries.remove(&old);
             }
-            entries.extend(new.as_ref().and_then(|it| entry(positions, &key, it)));
+            entries.extend(
+                new.as_ref()
+                    .and_then(|written| entry(positions, &key, written)),
+            );
         }
         match new {
             Some(new) => self.rows.insert(key, new),
@@ -114,20 +117,20 @@ impl OverlayTable {
             entries: self
                 .rows
                 .iter()
-                .filter_map(|(key, it)| entry(positions, key, it))
+                .filter_map(|(key, written)| entry(positions, key, written))
                 .collect(),
         };
-        let mut indexes = self.indexes.iter().map(|it| it.get_or_init(build));
+        let mut indexes = self.indexes.iter().map(|index| index.get_or_init(build));
         if !positions.is_empty()
             && self.rows.len() > SCANNED_ROWS_MAX
-            && let Some(index) = indexes.find(|it| it.positions == positions)
+            && let Some(index) = indexes.find(|index| index.positions == positions)
         {
             let wanted = hash(values);
             let found = index
                 .entries
                 .range((wanted, Vec::new())..)
-                .take_while(|it| it.0 == wanted);
-            return found.filter_map(|it| self.rows.get(&it.1)).collect();
+                .take_while(|entry| entry.0 == wanted);
+            return found.filter_map(|entry| self.rows.get(&entry.1)).collect();
         }
         self.rows.values().collect()
     }
@@ -135,7 +138,10 @@ impl OverlayTable {
 
 fn entry(positions: &[usize], key: &[u8], written: &OverlayRow) -> Option<(u64, Vec<u8>)> {
     let row = written.row.as_ref()?;
-    let values: Option<Row> = positions.iter().map(|it| row.get(*it).cloned()).collect();
+    let values: Option<Row> = positions
+        .iter()
+        .map(|position| row.get(*position).cloned())
+        .collect();
     Some((hash(&values?), key.to_vec()))
 }
 

@@ -37,7 +37,7 @@ pub(super) fn take_bytes<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a 
 pub(super) fn take_terminated<'a>(input: &mut &'a [u8]) -> Result<&'a str> {
     let length = input
         .iter()
-        .position(|it| *it == 0)
+        .position(|byte| *byte == 0)
         .ok_or_else(insufficient)?;
     take_text(&mut &take_bytes(input, length + 1)?[..length])
 }

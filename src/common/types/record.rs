@@ -34,7 +34,7 @@ pub(super) fn split(literal: &str, count: usize) -> Result<Vec<Option<String>>> 
     if rest.next() != Some(')') {
         return Err(malformed("Too many columns."));
     }
-    if rest.all(|it| it.is_ascii_whitespace()) {
+    if rest.all(|character| character.is_ascii_whitespace()) {
         Ok(fields)
     } else {
         Err(malformed("Junk after right parenthesis."))

@@ -75,6 +75,6 @@ impl Notification {
 
     /// The total size of notifications, in bytes.
     pub fn bytes_of(all: &[Arc<Notification>]) -> usize {
-        all.iter().map(|it| it.bytes()).sum()
+        all.iter().map(|signal| signal.bytes()).sum()
     }
 }

@@ -100,11 +100,12 @@ impl Value {
             && match (self, ty.fields(), ty) {
                 (Value::Record(values), Some(fields), _) => {
                     let mut pairs = values.iter().zip(fields.iter());
-                    values.len() == fields.len() && pairs.all(|(it, field)| it.is_of(&field.1))
+                    values.len() == fields.len()
+                        && pairs.all(|(value, field)| value.is_of(&field.1))
                 }
                 (Value::Array(array), _, Type::Array(element)) => {
                     let element = element.by_itself();
-                    array.values.iter().all(|it| it.is_of(element))
+                    array.values.iter().all(|value| value.is_of(element))
                 }
                 _ => true,
             }
@@ -143,7 +144,7 @@ impl Value {
                     Type::Int2Vector | Type::OidVector => &Type::Int8,
                     _ => return false,
                 };
-                array.is_complete() && array.values.iter().all(|it| it.has_form_of(element))
+                array.is_complete() && array.values.iter().all(|value| value.has_form_of(element))
             }
         }
     }

@@ -85,14 +85,15 @@ impl Write {
 
     /// The approximate memory that the write takes in bytes, heap memory included.
     pub fn memory_bytes(&self) -> usize {
-        let of_assignment = |it: &Assignment| match &it.value {
+        let of_assignment = |assignment: &Assignment| match &assignment.value {
             Assigned::Constant(value) => value.heap_bytes(),
             Assigned::Expression { text, parameters } => text.len() + row_bytes(parameters),
         };
-        let of_change =
-            |it: &RowChange| row_bytes(&it.key) + it.after.as_deref().map_or(0, row_bytes);
+        let of_change = |change: &RowChange| {
+            row_bytes(&change.key) + change.after.as_deref().map_or(0, row_bytes)
+        };
         let heap = match self {
-            Write::Insert { rows, .. } => list_bytes(rows, |it| row_bytes(it)),
+            Write::Insert { rows, .. } => list_bytes(rows, |row| row_bytes(row)),
             Write::Update { key, set, .. } => row_bytes(key) + list_bytes(set, of_assignment),
             Write::Delete { key, .. } => row_bytes(key),
             Write::Rows { changes, .. } => list_bytes(changes, of_change),

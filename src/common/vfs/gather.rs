@@ -303,7 +303,9 @@ mod tests {
         let one = writer(&path);
         one.execute_batch("PRAGMA fullfsync = ON; CREATE TABLE t (a INTEGER PRIMARY KEY, b)")
             .expect("a table");
-        let log = || std::fs::metadata(path.with_extension("db-wal")).map_or(0, |it| it.len());
+        let log = || {
+            std::fs::metadata(path.with_extension("db-wal")).map_or(0, |metadata| metadata.len())
+        };
         let filled = log();
         assert!(filled > FILLED_AHEAD as u64, "{filled}");
         let mut sizes = std::collections::BTreeSet::new();

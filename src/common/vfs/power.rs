@@ -50,7 +50,10 @@ pub fn lose(directory: &Path, copy: &Path, is_lost: impl Fn() -> bool) -> io::Re
                 && let Ok(file) = File::options().write(true).open(copy.join(name))
             {
                 let length = file.metadata()?.len();
-                for (offset, former) in writes.iter().rev().filter(|it| it.0 < length && is_lost())
+                for (offset, former) in writes
+                    .iter()
+                    .rev()
+                    .filter(|write| write.0 < length && is_lost())
                 {
                     file.write_all_at(former, *offset)?;
                     lost += 1;

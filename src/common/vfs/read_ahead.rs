@@ -62,7 +62,7 @@ impl Drop for ReadAhead {
 
 /// Whether the query of this thread has read so many scattered pages that it should rather scan.
 pub fn should_scan() -> bool {
-    CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.should_scan))
+    CURRENT.with_borrow(|current| current.as_ref().is_some_and(|buffers| buffers.should_scan))
 }
 
 /// Identifies an open database file and its current snapshot.
@@ -90,7 +90,7 @@ impl FileVersion {
         CURRENT.with_borrow_mut(|buffers| {
             let buffers = buffers.as_mut();
             let length = buffer.length() as usize;
-            match buffers.and_then(|it| it.find(self, below, offset, length)) {
+            match buffers.and_then(|buffers| buffers.find(self, below, offset, length)) {
                 Some(bytes) => buffer.fill(bytes),
                 None => below.read(buffer, offset),
             }
@@ -137,7 +137,8 @@ impl Buffers {
             Some(first..first + length)
         };
         let block = offset - offset % BLOCK_BYTES as sqlite3_int64;
-        let is_in_window = range(self.window_start).is_some_and(|it| it.end <= self.window.len());
+        let is_in_window =
+            range(self.window_start).is_some_and(|range| range.end <= self.window.len());
         if !is_in_window && self.run >= SCAN_READS && !self.blocks.contains_key(&block) {
             self.window_start = offset;
             self.window.resize(WINDOW_BYTES, 0);

@@ -511,7 +511,11 @@ unsafe extern "C" fn shm_barrier(file: *mut sqlite3_file) {
     // SAFETY: see above.
     unsafe {
         let real = below(file).file;
-        if let Some(barrier) = (*real).pMethods.as_ref().and_then(|it| it.xShmBarrier) {
+        if let Some(barrier) = (*real)
+            .pMethods
+            .as_ref()
+            .and_then(|methods| methods.xShmBarrier)
+        {
             barrier(real);
         }
     }

@@ -91,7 +91,7 @@ pub fn reading<T>(read: impl Fn() -> T) -> T {
 /// Makes SQLite rebuild every index before its next transaction.
 pub fn rebuild() {
     let _stay = UNMAPPING.lock();
-    for region in REGIONS.iter().filter(|it| it.begins_file()) {
+    for region in REGIONS.iter().filter(|region| region.begins_file()) {
         region.invalidate();
     }
     LOSSES.fetch_add(1, Ordering::AcqRel);

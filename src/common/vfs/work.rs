@@ -13,7 +13,10 @@ thread_local! {
 /// Sets the counter for the work of this thread.
 pub fn count_with(counter: &Arc<AtomicU64>) {
     COUNTER.with_borrow_mut(|current| {
-        if !current.as_ref().is_some_and(|it| Arc::ptr_eq(it, counter)) {
+        if !current
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, counter))
+        {
             *current = Some(Arc::clone(counter));
         }
     });

@@ -144,7 +144,7 @@ pub async fn conditions_select_the_same_rows_everywhere<R: TestServer>() {
         };
         for (comparison, text) in COMPARISONS
             .iter()
-            .flat_map(|it| values.iter().map(move |v| (*it, v)))
+            .flat_map(|comparison| values.iter().map(move |v| (*comparison, v)))
         {
             let condition = Condition {
                 position: 1,

@@ -226,8 +226,9 @@ impl<R: TestServer> ReplicaPair<R> {
             let changed = self.writer.recent().since(*table, since, upto);
             let expected = self.recent.since(*table, since, upto);
             if let (Some(changed), Some(expected)) = (changed, expected) {
-                let expected: BTreeSet<_> = expected.keys.iter().map(|it| encode_key(it)).collect();
-                let mut keys = changed.keys.iter().map(|it| encode_key(it));
+                let expected: BTreeSet<_> =
+                    expected.keys.iter().map(|key| encode_key(key)).collect();
+                let mut keys = changed.keys.iter().map(|key| encode_key(key));
                 assert!(!changed.emptied && keys.all(|key| expected.contains(&key)));
             }
         }
@@ -244,9 +245,18 @@ impl<R: TestServer> ReplicaPair<R> {
         let connection = rusqlite::Connection::open(self.embedded.path()).unwrap();
         pyql_executor::collations::register(&connection).unwrap();
         let names = |names: Vec<String>| names.join(", ");
-        let all = names(table.columns.iter().map(|it| quote(&it.name)).collect());
+        let all = names(
+            table
+                .columns
+                .iter()
+                .map(|column| quote(&column.name))
+                .collect(),
+        );
         let key = table.key_positions().into_iter();
-        let key = names(key.map(|it| quote(&table.columns[it].name)).collect());
+        let key = names(
+            key.map(|position| quote(&table.columns[position].name))
+                .collect(),
+        );
         let sql = format!("SELECT {all} FROM {} ORDER BY {key}", quote(&table.name));
         let mut statement = connection.prepare(&sql).unwrap();
         let rows = statement.query_map([], |row| Ok(stored_row(row, table).unwrap()));

@@ -181,7 +181,11 @@ impl Generator {
     }
 
     fn row(&mut self, table: &Table) -> Row {
-        table.columns.iter().map(|it| self.value(it)).collect()
+        table
+            .columns
+            .iter()
+            .map(|column| self.value(column))
+            .collect()
     }
 
     /// The key of a row that probably exists.
@@ -264,7 +268,7 @@ impl Generator {
         if self.below(4) == 0 {
             let row = self.row(table);
             let key = key_of(table, &row);
-            let is_new = |it: &RowChange| encode_key(&it.key) != encode_key(&key);
+            let is_new = |change: &RowChange| encode_key(&change.key) != encode_key(&key);
             if changes.iter().all(is_new) {
                 changes.push(RowChange {
                     key,
@@ -324,8 +328,8 @@ async fn history<R: TestServer>(seed: u64, outcomes: &mut BTreeMap<SqlState, usi
     };
     for round in 0..ROUNDS {
         let tables: Vec<Arc<Table>> = pair.embedded.schema().tables.values().cloned().collect();
-        let rows: Vec<Vec<Row>> = tables.iter().map(|it| pair.rows(it)).collect();
-        let position = |name: &str| tables.iter().position(|it| it.name == name).unwrap();
+        let rows: Vec<Vec<Row>> = tables.iter().map(|table| pair.rows(table)).collect();
+        let position = |name: &str| tables.iter().position(|table| table.name == name).unwrap();
         let parent = position("parent");
         let leaf = position("leaf");
         let family = Family {
@@ -345,7 +349,7 @@ async fn history<R: TestServer>(seed: u64, outcomes: &mut BTreeMap<SqlState, usi
                     writes = generator.family(&family);
                 }
                 if generator.below(60) == 0 {
-                    let tables = ["parent", "child", "leaf"].map(|it| pair.table(it).id);
+                    let tables = ["parent", "child", "leaf"].map(|name| pair.table(name).id);
                     writes.push(Write::Truncate {
                         tables: tables.into(),
                     });
@@ -354,7 +358,7 @@ async fn history<R: TestServer>(seed: u64, outcomes: &mut BTreeMap<SqlState, usi
             }
             entries.push(transactions);
         }
-        let contents = entries.iter().map(|it| pair.batch(it)).collect();
+        let contents = entries.iter().map(|entry| pair.batch(entry)).collect();
         for outcome in pair.deliver(contents).await {
             let state = match outcome.result {
                 Ok(_) => SqlState::SUCCESS,

@@ -66,7 +66,10 @@ pub async fn tables_change_in_the_same_way<R: TestServer>() {
         pair.transaction(vec![insert(&loose_with_more(&pair), &["y", "2", "9", "5"])]),
     ];
     let outcomes = pair.apply(&last).await;
-    let applied: Vec<bool> = outcomes.iter().map(|it| it.result.is_ok()).collect();
+    let applied: Vec<bool> = outcomes
+        .iter()
+        .map(|outcome| outcome.result.is_ok())
+        .collect();
     assert_eq!(applied, [false, true, false, false, true]);
     assert_eq!(pair.compare("more rows").await, 7);
     pair.define("DROP TABLE refers; DROP TABLE \"Items\"; DROP TABLE loose")

@@ -29,7 +29,10 @@ pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>>
                 None => together(rest),
             };
             let (part, later) = rest.split_at(together.max(1));
-            let size: u64 = part.iter().map(|it| changes(&it.writes)).sum();
+            let size: u64 = part
+                .iter()
+                .map(|transaction| changes(&transaction.writes))
+                .sum();
             let content = ApplyContent::Transactions {
                 schema,
                 transactions: part,
@@ -126,7 +129,9 @@ mod tests {
                 ApplyContent::Transactions { transactions, .. } => transactions,
                 ApplyContent::Schema { .. } => &[],
             });
-            transactions.map(|it| it.id.number).collect()
+            transactions
+                .map(|transaction| transaction.id.number)
+                .collect()
         };
         let found: Vec<Vec<u64>> = found.iter().map(numbers).collect();
         assert_eq!(found, [vec![1], vec![2], vec![3, 4, 5], vec![6], vec![7]]);

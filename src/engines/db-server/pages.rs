@@ -82,10 +82,10 @@ mod tests {
         let row = |bytes: usize| vec![Value::text("x".repeat(bytes))];
         assert!(batches(&[]).is_empty());
         let small: Vec<Row> = (0..PAGE_ROWS * 2 + 1).map(|_| row(1)).collect();
-        let lengths: Vec<usize> = batches(&small).iter().map(|it| it.len()).collect();
+        let lengths: Vec<usize> = batches(&small).iter().map(|batch| batch.len()).collect();
         assert_eq!(lengths, [PAGE_ROWS, PAGE_ROWS, 1]);
         let large = [row(PAGE_BYTES * 2), row(5), row(PAGE_BYTES), row(5)];
-        let lengths: Vec<usize> = batches(&large).iter().map(|it| it.len()).collect();
+        let lengths: Vec<usize> = batches(&large).iter().map(|batch| batch.len()).collect();
         assert_eq!(lengths, [1, 1, 1, 1]);
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct Loan {
 impl Budget {
     fn of(address: String) -> Arc<Budget> {
         let mut all = BUDGETS.lock();
-        all.retain(|_, it| it.strong_count() > 0);
+        all.retain(|_, snapshot| snapshot.strong_count() > 0);
         if let Some(known) = all.get(&address).and_then(Weak::upgrade) {
             return known;
         }
@@ -73,8 +73,11 @@ impl Budget {
     /// Takes an idle connection, or else makes room for a new one. The caller has a permit.
     fn take_idle(&self, generation: u64) -> Option<IdleReader> {
         let mut idle = self.idle.lock();
-        idle.retain(|it| !it.is_closed());
-        if let Some(at) = idle.iter().rposition(|it| it.loan.generation == generation) {
+        idle.retain(|reader| !reader.is_closed());
+        if let Some(at) = idle
+            .iter()
+            .rposition(|reader| reader.loan.generation == generation)
+        {
             return Some(idle.remove(at));
         }
         let excess = idle.len().saturating_sub(self.places.available_permits());
@@ -140,7 +143,11 @@ impl ReaderPool {
         reader: IdleReader,
         version: SchemaVersion,
     ) -> Result<(IdleReader, Arc<Schema>)> {
-        if let Some(schema) = reader.schema().filter(|it| it.version == version).cloned() {
+        if let Some(schema) = reader
+            .schema()
+            .filter(|schema| schema.version == version)
+            .cloned()
+        {
             return Ok((reader, schema));
         }
         let snapshot = Box::pin(self.pin(reader)).await?;
@@ -152,7 +159,9 @@ impl ReaderPool {
     pub fn schema(&self) -> Option<Arc<Schema>> {
         let generation = self.generation.load(Ordering::Acquire);
         let idle = self.budget.idle.lock();
-        let next = idle.iter().rfind(|it| it.loan.generation == generation)?;
+        let next = idle
+            .iter()
+            .rfind(|reader| reader.loan.generation == generation)?;
         next.schema().cloned()
     }
 
@@ -185,7 +194,7 @@ impl ReaderPool {
         self.budget
             .idle
             .lock()
-            .retain(|it| it.loan.generation != old);
+            .retain(|reader| reader.loan.generation != old);
     }
 }
 

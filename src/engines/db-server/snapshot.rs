@@ -180,8 +180,9 @@ impl ServerSnapshot {
     /// Asks for all rows of small tables where that is allowed, and returns these
     /// tables. One request for all is faster than many for some.
     pub async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
-        let mut asked: Vec<&mut RowRequest> = wanted.iter_mut().filter(|it| it.or_all).collect();
-        let tables = asked.iter().map(|it| self.table(it.table));
+        let mut asked: Vec<&mut RowRequest> =
+            wanted.iter_mut().filter(|fetch| fetch.or_all).collect();
+        let tables = asked.iter().map(|fetch| self.table(fetch.table));
         let tables: Vec<Arc<Table>> = tables.collect::<Result<_, _>>()?;
         let mut widened = Vec::new();
         for (wanted, is_small) in asked.iter_mut().zip(self.session.are_small(&tables).await?) {
@@ -200,7 +201,7 @@ impl ServerSnapshot {
         search: &NthValue,
     ) -> Result<Option<Value>, StorageError> {
         let table = self.table(table)?;
-        let positions = search.conditions.iter().map(|it| it.position);
+        let positions = search.conditions.iter().map(|condition| condition.position);
         check_columns(&table, positions.chain([search.position]))?;
         self.session.nth_value(&table, search).await
     }
@@ -247,7 +248,10 @@ impl ServerSnapshot {
                 Ok((rows, left))
             }
             RowFilter::Where(conditions) => {
-                check_columns(&table, conditions.iter().map(|it| it.position))?;
+                check_columns(
+                    &table,
+                    conditions.iter().map(|condition| condition.position),
+                )?;
                 let mut rows = Vec::new();
                 let mut bytes = 0;
                 while bytes < FOUND_BYTES {
@@ -277,7 +281,7 @@ fn look_up<'a>(
     let is_valid = positions
         .iter()
         .all(|position| *position < table.columns.len())
-        && values.iter().all(|it| it.len() == positions.len());
+        && values.iter().all(|value| value.len() == positions.len());
     is_valid
         .then_some(LookUp {
             table,
@@ -314,7 +318,9 @@ fn incomplete(positions: &[usize], values: &[Row], found: &[Row]) -> Vec<RowFilt
         both.all(|(position, value)| is_equal(&row[*position], value))
     };
     let count = |values: &&Row| found.iter().filter(|row| has(row, values)).count();
-    let many = values.iter().filter(|it| count(it) >= ROWS_OF_VALUES_MAX);
+    let many = values
+        .iter()
+        .filter(|value| count(value) >= ROWS_OF_VALUES_MAX);
     let conditions = many.map(|values| RowFilter::Where(Condition::all_equal(positions, values)));
     conditions.collect()
 }

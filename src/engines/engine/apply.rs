@@ -112,7 +112,11 @@ impl ApplyEntry<'_> {
     /// transaction before it was skipped has diverged and must stop applying.
     pub fn check_stored(&self, stored: Option<Vec<Outcome>>) -> Result<Vec<Outcome>, StorageError> {
         stored
-            .filter(|outcomes| outcomes.iter().all(|it| !self.skip.contains(&it.id)))
+            .filter(|outcomes| {
+                outcomes
+                    .iter()
+                    .all(|outcome| !self.skip.contains(&outcome.id))
+            })
             .ok_or(StorageError::WrongPosition)
     }
 

@@ -160,13 +160,13 @@ impl StorageError {
     /// Returns the error for the client if the database has refused the values of a row.
     pub fn data_error(&self) -> Option<&Failure> {
         let failure = self.reason()?.failure.as_deref();
-        failure.filter(|it| cause_of(it) == Cause::Data)
+        failure.filter(|failure| cause_of(failure) == Cause::Data)
     }
 
     /// Returns the error for the client if rows, objects or locks are in the way of a schema change.
     pub fn schema_error(&self) -> Option<&Failure> {
         let failure = self.reason()?.failure.as_deref();
-        failure.filter(|it| cause_of(it) != Cause::Database)
+        failure.filter(|failure| cause_of(failure) != Cause::Database)
     }
 
     fn reason(&self) -> Option<&Reason> {

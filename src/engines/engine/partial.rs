@@ -130,6 +130,6 @@ impl TableChanges {
     pub fn keys_of<'a>(&self, rows: &'a [Row]) -> impl Iterator<Item = Row> + use<'a> {
         let key = self.table.key_positions();
         rows.iter()
-            .map(move |row| key.iter().map(|it| row[*it].clone()).collect())
+            .map(move |row| key.iter().map(|position| row[*position].clone()).collect())
     }
 }

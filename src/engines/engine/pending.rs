@@ -31,7 +31,7 @@ impl PendingRows {
         const TOO_MANY: &str = "the amount of uncommitted rows";
         let (mut all, mut bytes) = (Vec::<PendingRows>::new(), 0);
         for &table in tables {
-            if overlay.table(table).is_none() || all.iter().any(|it| it.table == table) {
+            if overlay.table(table).is_none() || all.iter().any(|pending| pending.table == table) {
                 continue;
             }
             if table.is_temporary() || overlay.memory_tables.contains_key(&table) {
@@ -45,9 +45,9 @@ impl PendingRows {
             };
             // A query without ORDER BY gets the rows in the same order each time.
             let mut sorted = Vec::from_iter(written.rows());
-            sorted.sort_unstable_by_key(|it| it.0);
-            let keys = Vec::from_iter(sorted.iter().map(|it| it.1.key.clone()));
-            let rows = Vec::from_iter(sorted.iter().filter_map(|it| it.1.row.clone()));
+            sorted.sort_unstable_by_key(|entry| entry.0);
+            let keys = Vec::from_iter(sorted.iter().map(|entry| entry.1.key.clone()));
+            let rows = Vec::from_iter(sorted.iter().filter_map(|entry| entry.1.row.clone()));
             bytes += keys
                 .iter()
                 .chain(&rows)

@@ -105,11 +105,13 @@ impl RecentKeys {
         };
         let keys: Option<Vec<Row>> = match write {
             Write::Insert { rows, .. } => rows.iter().map(key_of).collect(),
-            Write::Update { set, .. } if set.iter().any(|it| is_key(it.column)) => None,
+            Write::Update { set, .. } if set.iter().any(|assignment| is_key(assignment.column)) => {
+                None
+            }
             Write::Update { key, .. } | Write::Delete { key, .. } => Some(vec![key.clone()]),
             Write::Rows { changes, .. } => {
-                let after = changes.iter().filter_map(|it| it.after.as_ref());
-                let before = changes.iter().map(|it| Some(it.key.clone()));
+                let after = changes.iter().filter_map(|change| change.after.as_ref());
+                let before = changes.iter().map(|change| Some(change.key.clone()));
                 before.chain(after.map(key_of)).collect()
             }
             Write::Truncate { .. } => None,
@@ -176,7 +178,10 @@ impl ChangeHistory {
                 continue;
             };
             let (mut changed, mut touched) = (BTreeMap::new(), BTreeMap::<_, RecentKeys>::new());
-            for write in transactions.iter().flat_map(|it| &it.writes) {
+            for write in transactions
+                .iter()
+                .flat_map(|transaction| &transaction.writes)
+            {
                 for id in write.tables() {
                     changed.insert(*id, entry.index);
                     let touched = touched.entry(*id).or_default();
@@ -233,8 +238,10 @@ impl ChangeHistory {
                 old.namespace != new.namespace || old.name != new.name || old.columns != new.columns
             })
         };
-        let altered = before.tables.values().filter(|it| differs(it));
-        let altered = altered.map(|it| it.id).chain(rewritten.iter().copied());
+        let altered = before.tables.values().filter(|table| differs(table));
+        let altered = altered
+            .map(|table| table.id)
+            .chain(rewritten.iter().copied());
         let mut state = self.state.lock();
         let next = SchemaVersion(state.schema.0 + 1);
         state.altered.extend(altered.map(|id| (id, next)));
@@ -267,7 +274,10 @@ impl ChangeHistory {
     /// The last entry that may have changed a table.
     pub fn last_change(&self, table: TableId) -> Index {
         let state = self.state.lock();
-        state.tables.get(&table).map_or(state.last, |it| it.last)
+        state
+            .tables
+            .get(&table)
+            .map_or(state.last, |changes| changes.last)
     }
 
     /// The last entry that may have changed a row with one of these primary keys.
@@ -414,7 +424,10 @@ mod tests {
         assert_eq!(since(&recent, 10), Some((true, vec![9])));
         assert_eq!(recent.last_change(TABLE), Index(13));
         let before = recent.since(TABLE, Index(11), Index(12));
-        assert!(!before.is_none_or(|it| it.emptied), "emptied after that");
+        assert!(
+            !before.is_none_or(|changes| changes.emptied),
+            "emptied after that"
+        );
         let changed = [(TABLE, Index(14))].into();
         recent.note(&changed, BTreeMap::new(), &[TABLE]);
         assert_eq!(since(&recent, 13), None, "its columns changed");

@@ -139,7 +139,7 @@ impl SideEntries {
     /// The entries of rows with their owners, as rows of the side table.
     pub fn of_all(&self, rows: &[Vec<Value>]) -> Result<Vec<Vec<Value>>> {
         let found = rows.iter().filter_map(|row| self.of(row).transpose());
-        found.map(|it| it.map(side_row)).collect()
+        found.map(|result| result.map(side_row)).collect()
     }
 }
 

@@ -97,11 +97,12 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
         };
     }
     let constraints = table.constraints.iter();
-    let constraints = constraints.filter(|it| it.kind == ConstraintKind::Unique);
-    let constraints = constraints.map(|it| (it.name.clone(), &it.columns, true));
+    let constraints = constraints.filter(|constraint| constraint.kind == ConstraintKind::Unique);
+    let constraints =
+        constraints.map(|constraint| (constraint.name.clone(), &constraint.columns, true));
     let indexes = table.indexes.iter().filter(|index| index.unique);
-    let indexes =
-        indexes.filter_map(|it| Some((Some(it.name.clone()), it.columns.as_ref()?, false)));
+    let indexes = indexes
+        .filter_map(|index| Some((Some(index.name.clone()), index.columns.as_ref()?, false)));
     for (name, columns, constraint) in constraints.chain(indexes) {
         let keys = ids(&described, columns).into_iter().map(|id| IndexColumn {
             key: IndexKey::Column(id),

@@ -27,7 +27,7 @@ pub fn crossing_triggers(
         for written in written_tables(&trigger.body, routines) {
             let meant = named(tables, &written);
             if let Some((other, _)) = meant.first()
-                && meant.iter().all(|it| it.1 != *side)
+                && meant.iter().all(|table| table.1 != *side)
             {
                 refusals.push(format!(
                     "trigger {} of table {}: it writes to table {other}, and only one of the two tables is imported. Import both, or drop the trigger.",
@@ -44,10 +44,10 @@ fn named<'a>(tables: &'a [(String, bool)], name: &str) -> Vec<&'a (String, bool)
     let is_meant = |flat: &str| {
         [flat, unqualified(flat), &format!("public.{flat}")]
             .iter()
-            .any(|it| it.eq_ignore_ascii_case(name))
+            .any(|spelling| spelling.eq_ignore_ascii_case(name))
     };
-    let mut found = Vec::from_iter(tables.iter().filter(|it| is_meant(&it.0)));
-    found.sort_by_key(|it| it.0 != name);
+    let mut found = Vec::from_iter(tables.iter().filter(|table| is_meant(&table.0)));
+    found.sort_by_key(|table| table.0 != name);
     found
 }
 
@@ -69,22 +69,24 @@ fn written_tables<'a>(body: &'a str, routines: &'a [[String; 2]]) -> BTreeSet<St
         ]
         .concat();
         for (at, word) in words.iter().enumerate() {
-            let before = at.checked_sub(1).map_or("", |it| words[it].as_str());
+            let before = at
+                .checked_sub(1)
+                .map_or("", |position| words[position].as_str());
             let mut rest = words[at + 1..].iter();
             let is_write = ["insert", "update", "delete", "replace", "merge", "truncate"]
                 .contains(&word.as_str());
             if is_write && !["for", "key", "do"].contains(&before) {
                 written.extend(
-                    rest.find(|it| MODIFIERS.split(' ').all(|own| own != it.as_str()))
+                    rest.find(|word| MODIFIERS.split(' ').all(|own| own != word.as_str()))
                         .cloned(),
                 );
-            } else if (before == "call" || rest.next().is_some_and(|it| it == "("))
+            } else if (before == "call" || rest.next().is_some_and(|word| word == "("))
                 && called.insert(word.clone())
             {
                 let meant = routines
                     .iter()
-                    .filter(|it| it[0].eq_ignore_ascii_case(unqualified(word)));
-                due.extend(meant.map(|it| it[1].as_str()));
+                    .filter(|routine| routine[0].eq_ignore_ascii_case(unqualified(word)));
+                due.extend(meant.map(|routine| routine[1].as_str()));
             }
         }
     }

@@ -13,14 +13,17 @@ use super::{Collation, Column, Constraint, ConstraintKind, Existing, Table, tran
 impl Existing {
     /// The extensions, collations and types that must exist before the tables.
     pub fn types_and_extensions(&self) -> Vec<Definition> {
-        let mut columns = self.tables.iter().flat_map(|it| &it.columns);
-        let citext = columns.any(|it| it.ignores_case).then(Definition::citext);
-        let columns = self.tables.iter().flat_map(|it| &it.columns);
-        let collations = BTreeSet::from_iter(columns.filter_map(|it| it.collation.as_ref()));
+        let mut columns = self.tables.iter().flat_map(|table| &table.columns);
+        let citext = columns
+            .any(|column| column.ignores_case)
+            .then(Definition::citext);
+        let columns = self.tables.iter().flat_map(|table| &table.columns);
+        let collations =
+            BTreeSet::from_iter(columns.filter_map(|column| column.collation.as_ref()));
         let collations = collations.into_iter().map(Collation::definition);
-        let types = self.types.iter().map(|it| {
-            let drop = format!("DROP TYPE {} CASCADE", it.declared);
-            Definition::new(format!("type {}", it.name), it.statement.clone(), drop)
+        let types = self.types.iter().map(|ty| {
+            let drop = format!("DROP TYPE {} CASCADE", ty.declared);
+            Definition::new(format!("type {}", ty.name), ty.statement.clone(), drop)
         });
         citext.into_iter().chain(collations).chain(types).collect()
     }
@@ -32,7 +35,7 @@ impl Table {
         let acts = |action: &Action| matches!(action, Action::Cascade | Action::SetNull);
         self.constraints
             .iter()
-            .filter_map(move |it| match &it.kind {
+            .filter_map(move |constraint| match &constraint.kind {
                 ConstraintKind::ForeignKey {
                     parent,
                     parent_columns,
@@ -40,7 +43,7 @@ impl Table {
                     on_update,
                 } if acts(on_delete) || acts(on_update) => Some(Cascade {
                     child: self.name.clone(),
-                    columns: it.columns.clone(),
+                    columns: constraint.columns.clone(),
                     parent: parent.clone(),
                     parent_columns: parent_columns.clone(),
                     on_delete: *on_delete,
@@ -68,8 +71,8 @@ impl Table {
         let limits = self
             .constraints
             .iter()
-            .filter(|it| it.kind == ConstraintKind::Limit);
-        defaults.chain(limits.map(|it| self.constraint(it)))
+            .filter(|constraint| constraint.kind == ConstraintKind::Limit);
+        defaults.chain(limits.map(|constraint| self.constraint(constraint)))
     }
 
     /// The definitions that are created after the rows are copied.
@@ -79,14 +82,17 @@ impl Table {
             let drop = format!("DROP INDEX {} CASCADE", public(&index.name));
             Definition::new(object, index.definition.clone(), drop).with(index.importance)
         });
-        let is_late = |it: &&Constraint| {
-            !matches!(it.kind, ConstraintKind::PrimaryKey | ConstraintKind::Limit)
+        let is_late = |constraint: &&Constraint| {
+            !matches!(
+                constraint.kind,
+                ConstraintKind::PrimaryKey | ConstraintKind::Limit
+            )
         };
         indexes.chain(
             self.constraints
                 .iter()
                 .filter(is_late)
-                .map(|it| self.constraint(it)),
+                .map(|constraint| self.constraint(constraint)),
         )
     }
 
@@ -113,12 +119,15 @@ impl Table {
 
     /// The trigger that makes the assignments which the source makes by itself.
     pub fn assigning_trigger(&self) -> Vec<Definition> {
-        let written = self.columns.iter().filter(|it| it.generated.is_none());
+        let written = self
+            .columns
+            .iter()
+            .filter(|column| column.generated.is_none());
         let row = |side: &str| {
             joined(
                 written
                     .clone()
-                    .map(|it| format!("{side}.{}", quote(&it.name))),
+                    .map(|column| format!("{side}.{}", quote(&column.name))),
             )
         };
         let (mut always, mut on_update) = (String::new(), String::new());

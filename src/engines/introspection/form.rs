@@ -31,12 +31,12 @@ impl Form {
         }
         let zone = text.rfind(['+', '-']).filter(|at| *at >= SECONDS.len());
         let (time, zone) = text.split_at(zone.unwrap_or(text.len()));
-        time.replace(|it: char| it.is_ascii_digit(), "0") + zone
+        time.replace(|character: char| character.is_ascii_digit(), "0") + zone
     }
 
     /// The form of a SQLite column of booleans or times whose values have these shapes.
     pub fn of_shapes(ty: &Type, shapes: &BTreeSet<String>) -> Form {
-        let all_among = |known: &[&str]| shapes.iter().all(|it| known.contains(&it.as_str()));
+        let all_among = |known: &[&str]| shapes.iter().all(|shape| known.contains(&shape.as_str()));
         match ty {
             Type::Bool if all_among(&["0"]) => Form::Usual,
             Type::Bool if all_among(&["f", "t"]) => Form::Words(["f", "t"]),
@@ -46,7 +46,7 @@ impl Form {
             Type::Timestamp(_) if all_among(&[SECONDS]) => Form::Usual,
             Type::Timestamptz(_) if all_among(&["0"]) => Form::Epoch,
             _ if shapes.len() == 1 => {
-                let format = shapes.first().and_then(|it| format_of(it));
+                let format = shapes.first().and_then(|shape| format_of(shape));
                 format.map_or(Form::Mixed, Form::Printed)
             }
             _ if all_among(&[SECONDS, "0000-00-00 00:00:00.000000"]) => Form::Usual,

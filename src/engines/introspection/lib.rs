@@ -255,7 +255,7 @@ pub struct Index {
 impl Table {
     /// Leaves out the columns with these names.
     pub fn omit_columns(&mut self, names: Vec<String>) {
-        self.columns.retain(|it| !names.contains(&it.name));
+        self.columns.retain(|column| !names.contains(&column.name));
         self.omitted_columns.extend(names);
     }
 

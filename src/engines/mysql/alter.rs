@@ -25,7 +25,7 @@ pub(super) fn clauses(old: &Layout, new: &Layout, fills: &Fills) -> Option<Vec<S
     let is_same =
         |one: &StoredIndex, other: &StoredIndex| one.id == other.id && one.parts == other.parts;
     for index in &old.indexes {
-        match new.indexes.iter().find(|it| is_same(it, index)) {
+        match new.indexes.iter().find(|other| is_same(other, index)) {
             None => clauses.push(format!("DROP INDEX {}", quote(&index.name))),
             Some(kept) if kept.name == index.name => {}
             Some(kept) => clauses.push(format!(
@@ -37,7 +37,7 @@ pub(super) fn clauses(old: &Layout, new: &Layout, fills: &Fills) -> Option<Vec<S
     }
     for stored in old.stored() {
         let kept = new.column(stored.id);
-        if stored.is_hashed && !kept.is_some_and(|it| it.is_hashed) {
+        if stored.is_hashed && !kept.is_some_and(|column| column.is_hashed) {
             clauses.push(format!("DROP COLUMN {}", stored.indexed()));
         }
         if kept.is_none() {
@@ -45,7 +45,7 @@ pub(super) fn clauses(old: &Layout, new: &Layout, fills: &Fills) -> Option<Vec<S
         }
     }
     // If a name passes to another column, the servers differ in which one an index then has.
-    let old_names: HashSet<String> = old.stored().map(|it| folded(&it.name)).collect();
+    let old_names: HashSet<String> = old.stored().map(|column| folded(&column.name)).collect();
     let is_new_name = |stored: &StoredColumn| !old_names.contains(&folded(&stored.name));
     for (column, stored) in new.table.columns.iter().zip(&new.columns) {
         let fill = fills.get(&column.id).unwrap_or(&Value::Null);
@@ -81,7 +81,7 @@ pub(super) fn clauses(old: &Layout, new: &Layout, fills: &Fills) -> Option<Vec<S
     let added = new
         .indexes
         .iter()
-        .filter(|index| !old.indexes.iter().any(|it| is_same(it, index)));
+        .filter(|index| !old.indexes.iter().any(|other| is_same(other, index)));
     clauses.extend(added.map(|index| format!("ADD {}", new.index_definition(index))));
     Some(clauses)
 }

@@ -143,19 +143,23 @@ impl Native {
         };
         match (self, value) {
             (_, Value::Null) => (Literal::Null, true),
-            (_, Value::Bool(it)) => (Literal::Integer(i64::from(*it)), true),
-            (_, Value::Int(it)) => (Literal::Integer(*it), true),
+            (_, Value::Bool(boolean)) => (Literal::Integer(i64::from(*boolean)), true),
+            (_, Value::Int(integer)) => (Literal::Integer(*integer), true),
             (_, Value::Bytes(bytes)) => (Literal::Bytes(Cow::Borrowed(bytes)), true),
             (
                 _,
-                Value::Text(it)
-                | Value::Json(it)
-                | Value::Jsonb(it)
-                | Value::Citext(it)
-                | Value::AsciiCitext(it),
-            ) => (Literal::Text(Cow::Borrowed(it)), true),
-            (_, Value::Float(it)) => {
-                let number = if it.is_nan() { f64::INFINITY } else { *it };
+                Value::Text(text)
+                | Value::Json(text)
+                | Value::Jsonb(text)
+                | Value::Citext(text)
+                | Value::AsciiCitext(text),
+            ) => (Literal::Text(Cow::Borrowed(text)), true),
+            (_, Value::Float(float)) => {
+                let number = if float.is_nan() {
+                    f64::INFINITY
+                } else {
+                    *float
+                };
                 let nearest = match self {
                     Native::Float => f64::from((number as f32).clamp(f32::MIN, f32::MAX)),
                     _ => number.clamp(f64::MIN, f64::MAX),
@@ -163,7 +167,7 @@ impl Native {
                 // Adding zero turns -0 into 0.
                 (
                     Literal::Number(format!("{:e}", nearest + 0.0)),
-                    nearest == *it,
+                    nearest == *float,
                 )
             }
             (Native::Decimal(precision, scale), Value::Numeric(number)) => {

@@ -89,7 +89,7 @@ impl Config {
         let url = format!("mysql:{}", url.split_once(':').unwrap_or_default().1);
         let options = Opts::from_url(&url)
             .ok()
-            .filter(|it| it.db_name().is_some_and(|name| !name.is_empty()));
+            .filter(|options| options.db_name().is_some_and(|name| !name.is_empty()));
         let message = "the address of the database must be mysql://user:password@host:3306/name";
         let options =
             options.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, message))?;

@@ -40,7 +40,7 @@ pub(super) async fn replace(
         .check_copy(&old, &new)?;
 
     // DDL commits at once, so the rows go to spare tables, outside any transaction.
-    let dropped = old.into_iter().map(|it| it.name).collect();
+    let dropped = old.into_iter().map(|table| table.name).collect();
     let mut switch = Switch {
         moves: Vec::new(),
         dropped,
@@ -133,7 +133,7 @@ async fn load(
         let clauses = joined(
             indexes
                 .iter()
-                .map(|it| format!("ADD {}", layout.index_definition(it))),
+                .map(|index| format!("ADD {}", layout.index_definition(index))),
         );
         session
             .queue(&format!("ALTER TABLE {} {clauses}", layout.name))

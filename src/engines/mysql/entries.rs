@@ -92,7 +92,7 @@ fn among(index: ObjectId, entries: &[Row]) -> String {
     format!(
         "{} AND hash IN ({})",
         all(index),
-        joined(entries.iter().map(|it| hash(it).to_string()))
+        joined(entries.iter().map(|entry| hash(entry).to_string()))
     )
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
     let message = format!("{} (MySQL error {})", found.message, found.code);
     let mut reason = Reason::new(message.clone(), ErrorCode::Mysql(found.code));
     let mut words = found.message.split(['\'', '.']);
-    let provisional = words.rfind(|it| it.starts_with(PROVISIONAL_PREFIX));
+    let provisional = words.rfind(|word| word.starts_with(PROVISIONAL_PREFIX));
     if provisional.is_some() && found.code == NO_SUCH_INDEX {
         // It was dropped just before a schema change took it over. The next try builds it again.
         return StorageError::failed(reason);

@@ -50,7 +50,7 @@ impl<'a> Matching<'a> {
     ) -> Matching<'a> {
         let open = values
             .iter()
-            .map(|it| (encode_key(it), (it, limit)))
+            .map(|value| (encode_key(value), (value, limit)))
             .collect();
         Matching {
             layout,
@@ -117,8 +117,8 @@ impl<'a> Matching<'a> {
             .nulls
             .iter()
             .flat_map(|position| &self.layout.columns[*position]);
-        nulls.fold(self.layout.one_of(self.positions, &lists), |all, it| {
-            format!("{all} AND {} IS NULL", it.indexed())
+        nulls.fold(self.layout.one_of(self.positions, &lists), |all, column| {
+            format!("{all} AND {} IS NULL", column.indexed())
         })
     }
 }
@@ -126,17 +126,17 @@ impl<'a> Matching<'a> {
 impl Layout {
     /// A condition for the rows that have one of these lists of values.
     fn one_of(&self, positions: &[usize], lists: &[&Row]) -> String {
-        if positions == self.key && lists.iter().flat_map(|it| it.iter()).all(is_short) {
+        if positions == self.key && lists.iter().flat_map(|list| list.iter()).all(is_short) {
             return any(
                 &self.primary_key(),
-                lists.iter().map(|it| self.key_literals(it)).collect(),
+                lists.iter().map(|list| self.key_literals(list)).collect(),
             );
         }
         let usable = positions.iter().enumerate().filter_map(|(at, position)| {
             let stored = self.columns[*position].as_ref()?;
             let ty = &self.table.columns[*position].ty;
             let is_comparable =
-                stored.native.keeps_equality(ty) && lists.iter().all(|it| is_short(&it[at]));
+                stored.native.keeps_equality(ty) && lists.iter().all(|list| is_short(&list[at]));
             (stored.is_hashed || is_comparable).then_some((at, stored, ty))
         });
         let usable: Vec<_> = usable.collect();
@@ -159,7 +159,7 @@ impl Layout {
 
     /// The statement that deletes the rows with these keys.
     pub(super) fn delete(&self, keys: &[Row]) -> String {
-        let keys = keys.iter().map(|it| self.key_literals(it)).collect();
+        let keys = keys.iter().map(|key| self.key_literals(key)).collect();
         format!(
             "DELETE FROM {} WHERE {}",
             quote(&self.name),
@@ -169,20 +169,24 @@ impl Layout {
 
     /// A condition for the rows that satisfy all of these.
     pub(super) fn all_of(&self, conditions: &[Condition]) -> String {
-        let terms = conditions.iter().filter_map(|it| {
-            let stored = self.columns[it.position].as_ref()?;
-            let ty = &self.table.columns[it.position].ty;
-            let operator = match it.comparison {
-                _ if it.value.is_null() => return Some(format!("{} IS NULL", stored.indexed())),
+        let terms = conditions.iter().filter_map(|condition| {
+            let stored = self.columns[condition.position].as_ref()?;
+            let ty = &self.table.columns[condition.position].ty;
+            let operator = match condition.comparison {
+                _ if condition.value.is_null() => {
+                    return Some(format!("{} IS NULL", stored.indexed()));
+                }
                 Comparison::Equal => {
-                    return Some(self.one_of(&[it.position], &[&vec![it.value.clone()]]));
+                    return Some(
+                        self.one_of(&[condition.position], &[&vec![condition.value.clone()]]),
+                    );
                 }
                 // Different values may have the same nearest one.
                 Comparison::Less | Comparison::LessOrEqual => "<=",
                 Comparison::Greater | Comparison::GreaterOrEqual => ">=",
             };
-            let (nearest, _) = stored.native.nearest(&it.value, ty);
-            (stored.native.keeps_order(ty) && is_short(&it.value))
+            let (nearest, _) = stored.native.nearest(&condition.value, ty);
+            (stored.native.keeps_order(ty) && is_short(&condition.value))
                 .then(|| format!("{} {operator} {nearest}", quote(&stored.name)))
         });
         terms.fold(ALL.to_owned(), |all, term| format!("{all} AND {term}"))
@@ -198,7 +202,7 @@ impl Layout {
     ) -> Result<Option<Value>> {
         let ty = &self.table.columns[search.position].ty;
         let stored = self.columns[search.position].as_ref();
-        let Some(stored) = stored.filter(|it| it.native.keeps_order(ty)) else {
+        let Some(stored) = stored.filter(|column| column.native.keeps_order(ty)) else {
             return Ok(None);
         };
         let mut column = quote(&stored.name);
@@ -244,7 +248,7 @@ impl Layout {
         limit: usize,
     ) -> Result<Vec<Row>> {
         let key = self.primary_key();
-        let after = after.map(|it| self.key_literals(it)).unwrap_or_default();
+        let after = after.map(|key| self.key_literals(key)).unwrap_or_default();
         // For `(a, b) > (1, 2)`, MariaDB would read the table from its beginning.
         let later = key
             .iter()

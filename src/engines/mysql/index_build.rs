@@ -53,12 +53,13 @@ impl<'a> Addition<'a> {
     fn parse(table: &str, clause: &'a str) -> Option<Addition<'a>> {
         let start = ["ADD INDEX ", "ADD UNIQUE "]
             .into_iter()
-            .find(|it| clause.starts_with(*it))?;
+            .find(|start| clause.starts_with(*start))?;
         let mut is_quoted = false;
-        let (quoted_name, columns) = clause.strip_prefix(start)?.split_once(|it: char| {
-            is_quoted ^= it == '"';
-            it == ' ' && !is_quoted
-        })?;
+        let (quoted_name, columns) =
+            clause.strip_prefix(start)?.split_once(|character: char| {
+                is_quoted ^= character == '"';
+                character == ' ' && !is_quoted
+            })?;
         let hash = xxh3_64(format!("{table} {clause}").as_bytes());
         Some(Addition {
             start,
@@ -144,7 +145,7 @@ fn implicit_indexes(table: &ListedTable) -> Vec<String> {
     for (name, reference) in &table.references {
         let serves = |key: &ListedKey| {
             let first = key.parts.iter().take(reference.columns.len());
-            first.map(|it| &it.column).eq(&reference.columns)
+            first.map(|part| &part.column).eq(&reference.columns)
         };
         if !table.keys.values().any(serves) {
             let is_unnamed = name.contains("_ibfk_") || table.keys.contains_key(name);
@@ -153,7 +154,7 @@ fn implicit_indexes(table: &ListedTable) -> Vec<String> {
             } else {
                 quote(name)
             };
-            let columns = joined(reference.columns.iter().map(|it| quote(it)));
+            let columns = joined(reference.columns.iter().map(|column| quote(column)));
             clauses.push(format!("ADD INDEX {name} ({columns})"));
         }
     }
@@ -218,7 +219,10 @@ impl IndexBuilder for OnlineBuilder {
     ) -> Result<Option<ProvisionalIndex>> {
         let mut session = Session::connect(&self.config, runtime).await?;
         let (table, clause) = self.clause(&mut session, schema, planned).await?;
-        let Some(added) = clause.as_deref().and_then(|it| Addition::parse(&table, it)) else {
+        let Some(added) = clause
+            .as_deref()
+            .and_then(|clause| Addition::parse(&table, clause))
+        else {
             return Ok(None);
         };
         let names = [ObjectName::flat(&table)];

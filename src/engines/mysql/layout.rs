@@ -112,7 +112,7 @@ impl Layouts {
     pub(super) fn has(&self, table: TableId) -> bool {
         self.adopted
             .as_ref()
-            .is_none_or(|it| it.contains_key(&table))
+            .is_none_or(|adopted| adopted.contains_key(&table))
     }
 
     pub(super) fn adopted_column(
@@ -127,7 +127,7 @@ impl Layouts {
         let known = self
             .known
             .get(&table.id)
-            .filter(|it| Arc::ptr_eq(&it.table, table) || it.table == *table);
+            .filter(|layout| Arc::ptr_eq(&layout.table, table) || layout.table == *table);
         known.cloned().unwrap_or_else(|| {
             let layout = Arc::new(if self.is_source() {
                 Layout::adopted(table)
@@ -156,12 +156,13 @@ impl Layout {
         layout.columns = layout.fit_columns(&indexes, key_bytes.unwrap_or(KEY_BYTES_MAX));
         layout.indexes = indexes
             .into_iter()
-            .filter_map(|it| layout.fit_index(it))
+            .filter_map(|index| layout.fit_index(index))
             .collect();
         let mut columns = layout.columns.iter().zip(&table.columns);
-        if columns.any(|(it, column)| {
-            it.as_ref()
-                .is_some_and(|it| !it.native.holds_all(&column.ty))
+        if columns.any(|(stored, column)| {
+            stored
+                .as_ref()
+                .is_some_and(|stored| !stored.native.holds_all(&column.ty))
         }) && layout.indexes.len() < INDEXES_MAX
         {
             layout.indexes.push(StoredIndex {
@@ -224,7 +225,7 @@ impl Layout {
         let in_page = |native: Native| {
             native
                 .bytes()
-                .filter(|it| *it <= LONG_BYTES.0)
+                .filter(|bytes| *bytes <= LONG_BYTES.0)
                 .unwrap_or(LONG_BYTES.1)
         };
         let columns = self
@@ -237,7 +238,7 @@ impl Layout {
                 let is_indexed = || {
                     indexes
                         .iter()
-                        .flat_map(|it| &it.parts)
+                        .flat_map(|index| &index.parts)
                         .any(|(id, _)| *id == column.id)
                 };
                 let is_hashed = !native.keeps_equality(&column.ty) && is_indexed();
@@ -289,9 +290,13 @@ impl Layout {
             }
         }
         let share = KEY_BYTES_MAX.checked_div(columns.len())?;
-        let parts = columns.iter().map(|it| {
-            let is_whole = it.is_hashed || it.native.bytes().is_some_and(|bytes| bytes <= share);
-            (it.id, (!is_whole).then(|| PREFIX_CHARACTERS.min(share / 4)))
+        let parts = columns.iter().map(|column| {
+            let is_whole =
+                column.is_hashed || column.native.bytes().is_some_and(|bytes| bytes <= share);
+            (
+                column.id,
+                (!is_whole).then(|| PREFIX_CHARACTERS.min(share / 4)),
+            )
         });
         Some(StoredIndex {
             parts: parts.collect(),
@@ -304,12 +309,12 @@ impl Layout {
     }
 
     pub(super) fn column(&self, id: ColumnId) -> Option<&StoredColumn> {
-        self.stored().find(|it| it.id == id)
+        self.stored().find(|column| column.id == id)
     }
 
     /// Whether the column at a position is in the key or in an index.
     pub(super) fn is_indexed(&self, position: usize) -> bool {
-        let mut parts = self.indexes.iter().flat_map(|it| &it.parts);
+        let mut parts = self.indexes.iter().flat_map(|index| &index.parts);
         self.key.contains(&position) || parts.any(|(id, _)| *id == self.table.columns[position].id)
     }
 
@@ -327,7 +332,7 @@ impl Layout {
             self.key
                 .iter()
                 .flat_map(|position| &self.columns[*position])
-                .map(|it| quote(&it.name))
+                .map(|column| quote(&column.name))
                 .collect()
         }
     }
@@ -335,8 +340,10 @@ impl Layout {
     /// The part of CREATE TABLE in parentheses.
     pub(super) fn definition(&self) -> String {
         let mut parts: Vec<String> = self.stored().map(StoredColumn::definition).collect();
-        let hashed = self.stored().filter(|it| it.is_hashed);
-        parts.extend(hashed.map(|it| format!("{} BINARY({HASH_BYTES}) INVISIBLE", it.indexed())));
+        let hashed = self.stored().filter(|column| column.is_hashed);
+        parts.extend(
+            hashed.map(|column| format!("{} BINARY({HASH_BYTES}) INVISIBLE", column.indexed())),
+        );
         parts.push(format!("{EXACT} LONGBLOB INVISIBLE"));
         if self.is_ordered {
             parts.push(format!(
@@ -344,7 +351,11 @@ impl Layout {
             ));
         }
         parts.push(format!("PRIMARY KEY ({})", joined(self.primary_key())));
-        parts.extend(self.indexes.iter().map(|it| self.index_definition(it)));
+        parts.extend(
+            self.indexes
+                .iter()
+                .map(|index| self.index_definition(index)),
+        );
         joined(parts)
     }
 

@@ -65,7 +65,7 @@ pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
     let is_free = |kept: &String| {
         !taken
             .iter()
-            .any(|it| it.starts_with(KEPT_PREFIX) && folded(it) == folded(kept))
+            .any(|name| name.starts_with(KEPT_PREFIX) && folded(name) == folded(kept))
     };
     let kept = { names }.find(is_free).unwrap_or_default();
     taken.push(kept.clone());
@@ -75,7 +75,7 @@ pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
 /// The data cluster whose rows a database has, and its schema there; `None` if it is no replica.
 pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Schema>)>> {
     let all = tables(session).await?;
-    let has = |name: &str| all.iter().any(|it| it == name);
+    let has = |name: &str| all.iter().any(|table| table == name);
     if !has("_pyql_position") {
         return Ok(None);
     }

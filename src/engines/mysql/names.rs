@@ -37,8 +37,8 @@ pub(super) fn table_name(table: &Table) -> String {
 
 /// Whether the server accepts the name for a table.
 pub(super) fn is_table_name(name: &str) -> bool {
-    let bytes = name.chars().map(|it| {
-        if it.is_ascii_alphanumeric() || it == '_' {
+    let bytes = name.chars().map(|character| {
+        if character.is_ascii_alphanumeric() || character == '_' {
             1
         } else {
             5
@@ -48,7 +48,7 @@ pub(super) fn is_table_name(name: &str) -> bool {
 }
 
 fn is_name(name: &str) -> bool {
-    name.chars().all(|it| it.len_utf8() < 4)
+    name.chars().all(|character| character.len_utf8() < 4)
         && name.chars().count() <= NAME_CHARACTERS_MAX
         && !name.ends_with(char::is_whitespace)
 }
@@ -90,7 +90,7 @@ impl NameAllocator {
 pub(super) fn folded(name: &str) -> String {
     let lower = name
         .chars()
-        .filter_map(|it| it.to_uppercase().next()?.to_lowercase().next());
+        .filter_map(|character| character.to_uppercase().next()?.to_lowercase().next());
     lower.collect()
 }
 

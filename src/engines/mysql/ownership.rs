@@ -45,7 +45,7 @@ async fn has_rows(session: &mut Session, query: &str) -> Result<bool> {
 
 pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Result<Inventory> {
     let mut inventory = Inventory::default();
-    for name in names.iter().filter(|it| is_table_name(&it.name)) {
+    for name in names.iter().filter(|name| is_table_name(&name.name)) {
         if !inventory.marks.contains_key(name)
             && let Some(mark) = mark(session, &name.name).await?
         {
@@ -119,6 +119,6 @@ pub(crate) fn table_names(schema: &Schema) -> Vec<ObjectName> {
     schema
         .tables
         .values()
-        .map(|it| ObjectName::flat(&table_name(it)))
+        .map(|table| ObjectName::flat(&table_name(table)))
         .collect()
 }

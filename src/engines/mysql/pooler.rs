@@ -23,7 +23,7 @@ pub(super) async fn probe(config: &Config, runtime: &Runtime) -> Result<Sessions
         let mut seen = SessionsSeen::default();
         for turn in turns() {
             let row: Option<mysql_async::Row> = connections[turn].query_first(SESSION).await?;
-            let session = row.and_then(|it| it.get_opt::<String, _>(0)?.ok());
+            let session = row.and_then(|row| row.get_opt::<String, _>(0)?.ok());
             seen.add(turn, session.unwrap_or_default());
         }
         for connection in connections {

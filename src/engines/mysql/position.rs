@@ -69,7 +69,7 @@ impl PositionRow {
 
     pub(super) fn read(rows: &[Record]) -> Result<PositionRow> {
         let row = rows.first().ok_or_else(|| missing("position"))?;
-        let checksum = row.bytes(2).and_then(|it| it.try_into().ok());
+        let checksum = row.bytes(2).and_then(|bytes| bytes.try_into().ok());
         let position = LogPosition {
             applied: Index(row.parsed(0)?),
             term: Term(row.parsed(1)?),
@@ -92,9 +92,9 @@ impl PositionRow {
     ) -> Result<LogPosition> {
         if let Some(edited) = self.edited {
             let schema = load_schema(session).await.unwrap_or_default();
-            let table = schema
-                .table(edited)
-                .map_or("a table".to_owned(), |it| format!("table \"{}\"", it.name));
+            let table = schema.table(edited).map_or("a table".to_owned(), |table| {
+                format!("table \"{}\"", table.name)
+            });
             return Err(StorageError::tampered(format!(
                 "another program has written to {table}"
             )));
@@ -152,7 +152,7 @@ pub(super) async fn load_cluster(session: &mut Session) -> Result<Option<Cluster
     let text: Option<String> = session
         .value("SELECT cluster FROM _pyql_position WHERE id = 0")
         .await?;
-    Ok(text.and_then(|it| it.parse().ok()).map(ClusterId))
+    Ok(text.and_then(|text| text.parse().ok()).map(ClusterId))
 }
 
 pub(super) async fn load_schema(session: &mut Session) -> Result<Arc<Schema>> {

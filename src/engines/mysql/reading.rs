@@ -144,11 +144,14 @@ impl QueryConnection for MysqlReader {
         all: &[LookUp<'_>],
         applied: Index,
     ) -> Result<Option<Vec<Vec<Row>>>> {
-        let layouts: Vec<_> = all.iter().map(|it| self.layouts.of(it.table)).collect();
+        let layouts: Vec<_> = all
+            .iter()
+            .map(|look_up| self.layouts.of(look_up.table))
+            .collect();
         let searches: Vec<_> = all
             .iter()
             .zip(&layouts)
-            .map(|(it, layout)| matching(layout, *it, u64::MAX))
+            .map(|(look_up, layout)| matching(layout, *look_up, u64::MAX))
             .collect();
         for search in &searches {
             self.session.queue(&search.query()).await?;
@@ -165,7 +168,7 @@ impl QueryConnection for MysqlReader {
         if !is_current
             || is_switching
             || edited.is_some()
-            || results.iter().any(|it| it.len() >= LOOK_UP_ROWS_MAX)
+            || results.iter().any(|rows| rows.len() >= LOOK_UP_ROWS_MAX)
         {
             return Ok(None);
         }
@@ -194,7 +197,7 @@ impl QueryConnection for MysqlReader {
             .next_page(&mut self.session, &layout.all_of(conditions), &mut pages)
             .await?;
         if let Some(rows) = &mut page {
-            rows.retain(|row| conditions.iter().all(|it| it.holds(row)));
+            rows.retain(|row| conditions.iter().all(|condition| condition.holds(row)));
             self.pages = Some(pages);
         }
         Ok(page)

@@ -49,7 +49,11 @@ pub(super) async fn release(session: &mut Session, sequence_values: &SequenceVal
     let schema = releasable(&schema, |table| {
         found.is_marked(&ObjectName::flat(&table_name(table)))
     });
-    let old: Vec<String> = schema.tables.values().map(|it| table_name(it)).collect();
+    let old: Vec<String> = schema
+        .tables
+        .values()
+        .map(|table| table_name(table))
+        .collect();
     switch::expect_unused(session, &old).await?;
     let schema = Arc::new(schema.without_imports());
     let mut tables = choose_types(session, &schema).await?;
@@ -57,7 +61,7 @@ pub(super) async fn release(session: &mut Session, sequence_values: &SequenceVal
     for table in tables.values_mut() {
         let mut clauses = create(session, table).await?;
         copy_rows(session, table).await?;
-        clauses.extend(table.indexes().iter().map(|it| format!("ADD {it}")));
+        clauses.extend(table.indexes().iter().map(|index| format!("ADD {index}")));
         alter(session, table, &clauses).await?;
     }
     for table in tables.values() {
@@ -87,7 +91,7 @@ pub(super) async fn drop_drafts(session: &mut Session) -> Result<()> {
 pub(super) async fn finish(session: &mut Session) {
     let dropped = async {
         let all = name_conflicts::tables(session).await?;
-        if all.iter().any(|it| it == "_pyql_position") {
+        if all.iter().any(|name| name == "_pyql_position") {
             Ok(())
         } else {
             switch::drop_spares(session).await
@@ -130,7 +134,7 @@ fn widen(tables: &mut Tables, schema: &Schema) -> bool {
         let table = tables.get_mut(&table)?;
         let is_counted = table
             .counted()
-            .is_some_and(|(it, _)| it.column.id == column);
+            .is_some_and(|(field, _)| field.column.id == column);
         Some(table.field_mut(column)?.widen(&other, is_counted))
     };
     let mut changed = false;
@@ -171,7 +175,7 @@ async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<Strin
     let ignores_case = ids
         .iter()
         .filter_map(|id| table.field(*id))
-        .any(|it| it.column.ty.is_citext());
+        .any(|field| field.column.ty.is_citext());
     let whole = statement(columns.iter().chain(&key).cloned().collect());
     if !ignores_case && refusal(session, &whole).await?.is_none() {
         return Ok(Vec::new());
@@ -184,11 +188,11 @@ async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<Strin
     session.run(&statement(bare.clone())).await?;
     let completed = columns
         .iter()
-        .filter(|it| !bare.contains(it))
-        .map(|it| format!("MODIFY {it}"));
+        .filter(|column| !bare.contains(column))
+        .map(|column| format!("MODIFY {column}"));
     Ok(key
         .iter()
-        .map(|it| format!("ADD {it}"))
+        .map(|key| format!("ADD {key}"))
         .chain(completed)
         .collect())
 }
@@ -201,7 +205,10 @@ async fn copy_rows(session: &mut Session, table: &Ordinary) -> Result<()> {
     while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
         let mut inserts = Inserts::new(format!("INSERT INTO {}", draft(table)));
         for row in &rows {
-            let literals = table.fields.iter().map(|it| it.literal(&row[it.position]));
+            let literals = table
+                .fields
+                .iter()
+                .map(|field| field.literal(&row[field.position]));
             let mut literals = literals.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
             literals.extend(has_others(table).then(|| others(table, row)));
             inserts.add(&literals);
@@ -347,9 +354,13 @@ fn report(tables: &Tables, schema: &Schema) {
     }
     let counted: Vec<ObjectId> = tables
         .values()
-        .filter_map(|it| Some(it.counted()?.1.id))
+        .filter_map(|table| Some(table.counted()?.1.id))
         .collect();
-    for sequence in schema.sequences.values().filter(|it| !it.hidden) {
+    for sequence in schema
+        .sequences
+        .values()
+        .filter(|sequence| !sequence.hidden)
+    {
         match counted.iter().filter(|id| **id == sequence.id).count() {
             0 => tracing::warn!("left out: sequence {}", sequence.qualified()),
             1 => {}
@@ -371,13 +382,13 @@ async fn exchange(session: &mut Session, old: Vec<String>, tables: &Tables) -> R
     own.extend(
         taken
             .iter()
-            .find(|it| *it == ownership::MAY_REPLACE)
+            .find(|name| *name == ownership::MAY_REPLACE)
             .cloned(),
     );
     let mut pairs: Vec<_> = old
         .iter()
         .chain(&own)
-        .map(|it| (it.clone(), switch::spare_name(session)))
+        .map(|name| (name.clone(), switch::spare_name(session)))
         .collect();
     for table in tables.values() {
         // A table that was stored under its id gets a new name, which the owner may be using.
@@ -408,7 +419,7 @@ impl ConstraintNames {
         let rows = session.fetch(&sql).await?;
         Ok(ConstraintNames(
             rows.iter()
-                .filter_map(|it| it.text(0))
+                .filter_map(|row| row.text(0))
                 .map(folded)
                 .collect(),
         ))
@@ -424,6 +435,9 @@ impl ConstraintNames {
                 .collect()
         });
         let mut all = std::iter::once(name.to_owned()).chain(numbered);
-        quote(&all.find(|it| self.0.insert(folded(it))).unwrap_or_default())
+        quote(
+            &all.find(|candidate| self.0.insert(folded(candidate)))
+                .unwrap_or_default(),
+        )
     }
 }

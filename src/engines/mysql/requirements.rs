@@ -94,7 +94,7 @@ async fn grant(session: &mut Session, privileges: &str) -> Result<String> {
         .unwrap_or_default();
     let (user, host) = account.rsplit_once('@').unwrap_or_default();
     let [database, user, host] =
-        [session.config.database(), user, host].map(|it| it.replace('`', "``"));
+        [session.config.database(), user, host].map(|name| name.replace('`', "``"));
     Ok(format!(
         "GRANT {privileges} ON `{database}`.* TO `{user}`@`{host}`"
     ))

@@ -63,10 +63,10 @@ impl Inserts {
 
 impl Layout {
     pub(super) fn inserts(&self, rows: &[Row]) -> Inserts {
-        let names = self.stored().flat_map(|it| {
+        let names = self.stored().flat_map(|column| {
             [
-                Some(backquoted(&it.name)),
-                it.is_hashed.then(|| it.indexed()),
+                Some(backquoted(&column.name)),
+                column.is_hashed.then(|| column.indexed()),
             ]
         });
         let names = names.chain([
@@ -117,7 +117,7 @@ impl Layout {
 
     /// The beginning of a query whose result [`Layout::read`] reads.
     pub(super) fn select(&self) -> String {
-        let columns = self.stored().map(|it| quote(&it.name));
+        let columns = self.stored().map(|column| quote(&column.name));
         format!(
             "SELECT {EXACT}, {} FROM {}",
             joined(columns),

@@ -177,7 +177,7 @@ impl Session {
         let answer = self.wait(0, asked).await?;
         self.keep(connection, answer)?;
         let mut warnings = results.iter().flatten();
-        match warnings.find(|it| it.text(1) == Some(TABLE_SKIPPED)) {
+        match warnings.find(|warning| warning.text(1) == Some(TABLE_SKIPPED)) {
             Some(warning) => Err(StorageError::failed(warning.string(2))),
             None => Ok(()),
         }
@@ -227,7 +227,7 @@ impl Session {
         if read
             .as_ref()
             .err()
-            .is_none_or(|it| error_number(it).is_some())
+            .is_none_or(|error| error_number(error).is_some())
         {
             self.connection = Some(connection);
         }
@@ -253,7 +253,7 @@ impl Session {
                     && let Some(row) = answer.next().await?.map(Record)
                 {
                     bytes += (0..row.0.len())
-                        .filter_map(|it| row.bytes(it))
+                        .filter_map(|position| row.bytes(position))
                         .map(<[u8]>::len)
                         .sum::<usize>();
                     page.push(row);
@@ -386,7 +386,10 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
         .await
         .map_err(storage_error)?
         .map(Record);
-    let version = found.as_ref().and_then(|it| it.text(0)).unwrap_or_default();
+    let version = found
+        .as_ref()
+        .and_then(|row| row.text(0))
+        .unwrap_or_default();
     let is_mariadb = version.contains("MariaDB");
     let (oldest, time_limit) = if is_mariadb {
         (MARIADB_MIN, "max_statement_time")
@@ -429,8 +432,8 @@ async fn end(
     other: SessionName,
     idle: Option<Duration>,
 ) -> mysql_async::Result<bool> {
-    let is_due = idle.map_or("true".to_owned(), |it| {
-        format!("command = 'Sleep' AND time >= {}", it.as_secs())
+    let is_due = idle.map_or("true".to_owned(), |idle| {
+        format!("command = 'Sleep' AND time >= {}", idle.as_secs())
     });
     let sql = format!(
         "SELECT id, {is_due} FROM information_schema.processlist WHERE id = is_used_lock({})",

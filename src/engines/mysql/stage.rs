@@ -57,13 +57,13 @@ impl StagedTables {
         steps: &[DdlBatch<'_>],
     ) -> Result<Option<StagedTables>> {
         let changes = || steps.iter().flat_map(|step| step.changes);
-        if changes().all(|it| it.table().is_none()) {
+        if changes().all(|change| change.table().is_none()) {
             return Ok(None);
         }
         let altered = changes()
-            .filter(|it| shows_on_server(it))
-            .filter_map(|it| before.table(it.table()?));
-        let mut altered: Vec<String> = altered.map(|it| table_name(it)).collect();
+            .filter(|change| shows_on_server(change))
+            .filter_map(|change| before.table(change.table()?));
+        let mut altered: Vec<String> = altered.map(|table| table_name(table)).collect();
         altered.sort();
         altered.dedup();
         let mut second = Session::connect(&session.config, &session.runtime).await?;
@@ -96,9 +96,12 @@ impl StagedTables {
         let old = table_of(schemas.before, id);
         let new = table_of(schemas.after, id);
         let staged = self.tables.entry(id).or_insert_with(|| {
-            let rows = schemas.before.table(id).map(|it| Arc::new(Layout::of(it)));
+            let rows = schemas
+                .before
+                .table(id)
+                .map(|table| Arc::new(Layout::of(table)));
             StagedTable {
-                name: rows.as_ref().map(|it| it.name.clone()),
+                name: rows.as_ref().map(|layout| layout.name.clone()),
                 rows,
                 fills: Fills::new(),
             }
@@ -173,8 +176,9 @@ impl StagedTables {
         );
         let old = table_of(schemas.before, id)?;
         let new = schemas.after.table(id);
-        let stays_in =
-            |table: &Table, id| !is_rewritten && entries::indexes(table).any(|it| it.id == id);
+        let stays_in = |table: &Table, id| {
+            !is_rewritten && entries::indexes(table).any(|index| index.id == id)
+        };
         for index in entries::indexes(old) {
             if !new.is_some_and(|new| stays_in(new, index.id)) {
                 entries::clear(session, index.id).await?;
@@ -201,13 +205,19 @@ impl StagedTables {
         table: &Arc<Table>,
     ) -> Result<Arc<Layout>> {
         let fits = |rows: &Arc<Layout>| {
-            let ids = |table: &Table| table.columns.iter().map(|it| it.id).collect::<Vec<_>>();
+            let ids = |table: &Table| {
+                table
+                    .columns
+                    .iter()
+                    .map(|column| column.id)
+                    .collect::<Vec<_>>()
+            };
             ids(&rows.table) == ids(table) && rows.key == table.key_positions()
         };
         match self
             .tables
             .get(&table.id)
-            .and_then(|it| it.rows.clone())
+            .and_then(|staged| staged.rows.clone())
             .filter(fits)
         {
             Some(rows) => Ok(rows),
@@ -260,7 +270,7 @@ impl StagedTables {
         let staged: Vec<_> = self
             .tables
             .iter()
-            .map(|(id, it)| (*id, it.name.clone()))
+            .map(|(id, staged)| (*id, staged.name.clone()))
             .collect();
         for (id, name) in staged {
             let Some(table) = schema.table(id) else {
@@ -301,7 +311,7 @@ impl StagedTables {
         };
 
         // Dropping a column or an index could break a foreign key that another program has added.
-        let drops = clauses.iter().any(|it| it.starts_with("DROP"));
+        let drops = clauses.iter().any(|clause| clause.starts_with("DROP"));
         if drops && has_foreign_keys(&mut self.second, &rows.name).await? {
             return Ok(None);
         }
@@ -344,7 +354,7 @@ fn projection(from: &Table, to: &Table, fills: &Fills) -> impl Fn(&Row) -> Row +
             fills.get(&id).cloned().unwrap_or(Value::Null),
         )
     };
-    let sources: Vec<_> = to.columns.iter().map(|it| source(it.id)).collect();
+    let sources: Vec<_> = to.columns.iter().map(|column| source(column.id)).collect();
     move |row| {
         sources
             .iter()

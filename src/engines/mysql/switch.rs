@@ -90,7 +90,7 @@ impl Move {
             Err(error) if is_among(&error, &TOO_WIDE) => clauses.push("FORCE".to_owned()),
             Err(error) if is_among(&error, &NO_ROOM) => {
                 tracing::error!(%error, table = self.to, "new indexes are left out; no answer depends on them");
-                clauses.retain(|it| !it.starts_with("ADD INDEX"));
+                clauses.retain(|clause| !clause.starts_with("ADD INDEX"));
             }
             done => return done,
         }
@@ -125,15 +125,19 @@ impl Switch {
 
     /// Carries out a committed switch. No snapshot can be opened while `exclusive` is held.
     async fn run(&self, session: &mut Session, exclusive: RwLockWriteGuard<'_, ()>) -> Result<()> {
-        if !self.dropped.is_empty() || self.moves.iter().any(|it| !it.from.starts_with(SPARE)) {
+        if !self.dropped.is_empty()
+            || self
+                .moves
+                .iter()
+                .any(|table_move| !table_move.from.starts_with(SPARE))
+        {
             end_snapshots(session).await?;
         }
         let comments = self.comments(session).await?;
         let has = |name: &String, comment: &String| comments.get(name) == Some(comment);
-        if !self
-            .renamed()
-            .any(|it| has(&it.to, &it.comment) && !has(&it.from, &it.comment))
-        {
+        if !self.renamed().any(|table_move| {
+            has(&table_move.to, &table_move.comment) && !has(&table_move.from, &table_move.comment)
+        }) {
             let found = self.check_ownership(session).await?;
             for moved in &self.moves {
                 if !has(&moved.from, &moved.comment) {
@@ -150,19 +154,29 @@ impl Switch {
     /// Checks the names again, since a long copy or a crash may lie between the first check and the
     /// switch. After a conflict the switch stays pending, until the owner has renamed their table.
     async fn check_ownership(&self, session: &mut Session) -> Result<Inventory> {
-        let altered = self.moves.iter().filter(|it| !it.from.starts_with(SPARE));
-        let altered = Vec::from_iter(altered.map(|it| ObjectName::flat(&it.from)));
-        let needed = Vec::from_iter(self.renamed().map(|it| ObjectName::flat(&it.to)));
-        let dropped = Vec::from_iter(self.dropped.iter().map(|it| ObjectName::flat(it)));
+        let altered = self
+            .moves
+            .iter()
+            .filter(|table_move| !table_move.from.starts_with(SPARE));
+        let altered = Vec::from_iter(altered.map(|table_move| ObjectName::flat(&table_move.from)));
+        let needed = Vec::from_iter(
+            self.renamed()
+                .map(|table_move| ObjectName::flat(&table_move.to)),
+        );
+        let dropped = Vec::from_iter(self.dropped.iter().map(|name| ObjectName::flat(name)));
         let found =
             ownership::inventory(session, &[&altered[..], &needed, &dropped].concat()).await?;
-        altered.iter().try_for_each(|it| found.check_table(it))?;
+        altered
+            .iter()
+            .try_for_each(|name| found.check_table(name))?;
         found.check_copy(&dropped, &needed)?;
         Ok(found)
     }
 
     fn renamed(&self) -> impl Iterator<Item = &Move> {
-        self.moves.iter().filter(|it| it.from != it.to)
+        self.moves
+            .iter()
+            .filter(|table_move| table_move.from != table_move.to)
     }
 
     /// The comments of the tables that the switch names, as far as they exist.
@@ -170,7 +184,7 @@ impl Switch {
         let names: Vec<&String> = self
             .moves
             .iter()
-            .flat_map(|it| [&it.from, &it.to])
+            .flat_map(|table_move| [&table_move.from, &table_move.to])
             .chain(&self.dropped)
             .collect();
         // With a list of names, MariaDB would look at all tables.
@@ -201,28 +215,31 @@ impl Switch {
         let dropped = Vec::from_iter(
             self.dropped
                 .iter()
-                .filter(|it| found.owns(&ObjectName::flat(it)))
+                .filter(|name| found.owns(&ObjectName::flat(name)))
                 .cloned(),
         );
         let mut pairs: Vec<(String, String)> = dropped
             .iter()
-            .map(|it| (it.clone(), spare_name(session)))
+            .map(|name| (name.clone(), spare_name(session)))
             .collect();
 
         // The server may ignore the case of names. Then both spellings have the same comment.
         let identity = |name: &String| existing.get(name).map(|comment| (folded(name), comment));
         let leaving: HashSet<_> = self
             .renamed()
-            .map(|it| &it.from)
+            .map(|table_move| &table_move.from)
             .chain(&dropped)
             .filter_map(identity)
             .collect();
 
         // Tables may exchange their names, which needs a spare name in between.
-        let wanted: HashSet<String> = self.renamed().map(|it| folded(&it.to)).collect();
+        let wanted: HashSet<String> = self
+            .renamed()
+            .map(|table_move| folded(&table_move.to))
+            .collect();
         let mut last = Vec::new();
         for Move { from, to, .. } in self.renamed() {
-            if identity(to).is_some_and(|it| !leaving.contains(&it)) {
+            if identity(to).is_some_and(|identity| !leaving.contains(&identity)) {
                 tracing::info!(name = to, "moved out of the way of a replica's table");
                 pairs.push((to.clone(), name_conflicts::kept_name(to, &mut taken)));
             }

@@ -34,8 +34,8 @@ pub(super) async fn evict_broken(session: &mut Session) -> Result<()> {
         return Ok(());
     };
     let mut suspects = session.fetch(TRIGGERS).await?;
-    suspects.retain(|it| may_concern(&message, &it.string(0)));
-    let mut tables = Vec::from_iter(suspects.iter().map(|it| quote(&it.string(1))));
+    suspects.retain(|row| may_concern(&message, &row.string(0)));
+    let mut tables = Vec::from_iter(suspects.iter().map(|row| quote(&row.string(1))));
     tables.dedup();
     if tables.is_empty() {
         return Ok(());

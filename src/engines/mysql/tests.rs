@@ -52,7 +52,7 @@ async fn other_programs_read_native_values() {
         .iter()
         .map(|row| {
             (0..9)
-                .filter_map(|it| row.text(it))
+                .filter_map(|position| row.text(position))
                 .collect::<Vec<_>>()
                 .join("|")
         })
@@ -80,9 +80,11 @@ async fn tables_may_exceed_the_limits_of_the_server() {
         ("varchar(9000)", 20, "x"),
         ("bool", 1200, "t"),
     ] {
-        let columns: String = (0..count).map(|it| format!(", c{it} {ty}")).collect();
+        let columns: String = (0..count)
+            .map(|number| format!(", c{number} {ty}"))
+            .collect();
         let indexed: Vec<String> = (0..if value == wide { 9 } else { 20 })
-            .map(|it| format!("c{it}"))
+            .map(|number| format!("c{number}"))
             .collect();
         pair.define(&format!(
             "CREATE TABLE t (id text PRIMARY KEY {columns} UNIQUE); CREATE INDEX ON t ({}, c0)",

@@ -21,7 +21,9 @@ impl TriggerError {
 
     /// Takes the message. One that comes too soon is dropped, since each failing write repeats it.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<String> {
-        let is_due = self.next_attempt.is_none_or(|it| it <= now);
+        let is_due = self
+            .next_attempt
+            .is_none_or(|next_attempt| next_attempt <= now);
         let message = self.message.take()?;
         if !is_due {
             return None;
@@ -34,7 +36,7 @@ impl TriggerError {
 /// Whether a message may be about this trigger. The parser may have stopped before the name.
 pub(super) fn may_concern(message: &str, trigger: &str) -> bool {
     let named = message.strip_prefix("Trigger ");
-    named.is_none_or(|it| it.starts_with(&format!("'{trigger}' ")))
+    named.is_none_or(|named| named.starts_with(&format!("'{trigger}' ")))
 }
 
 #[cfg(test)]

@@ -244,7 +244,7 @@ impl WriteConnection for MysqlWriter {
 
         // With so many rows, pyql may take long until its next statement, and the server would
         // close the connection.
-        if all.iter().any(|it| it.values.len() > VALUES_MAX) {
+        if all.iter().any(|search| search.values.len() > VALUES_MAX) {
             self.has_long_timeout = true;
             self.session.queue(LONG_IDLE).await?;
         }
@@ -312,7 +312,7 @@ impl WriteConnection for MysqlWriter {
 
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
         let kind = ReplicaKind::Mirror(EngineKind::Mysql);
-        let footprint = Footprint::of(kind, before, steps.iter().flat_map(|it| it.changes))?;
+        let footprint = Footprint::of(kind, before, steps.iter().flat_map(|step| step.changes))?;
         // The switch after the commit moves aside what may be moved.
         ownership::inventory(&mut self.session, &footprint.names())
             .await?

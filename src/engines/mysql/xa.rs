@@ -33,10 +33,18 @@ impl PreparedTransactions {
         changes: Vec<Change>,
         logged: u64,
     ) {
-        self.0
-            .retain(|other, it| *other != id && it.ended.is_none_or(|ended| ended > logged));
+        self.0.retain(|other, transaction| {
+            *other != id && transaction.ended.is_none_or(|ended| ended > logged)
+        });
         let bytes = changes.iter().map(Change::bytes).sum::<usize>() + id.len() + 4 * tables.len();
-        if self.0.values().map(|it| it.bytes).sum::<usize>() + bytes <= WAITING_BYTES_MAX {
+        if self
+            .0
+            .values()
+            .map(|transaction| transaction.bytes)
+            .sum::<usize>()
+            + bytes
+            <= WAITING_BYTES_MAX
+        {
             self.0.insert(
                 id,
                 Prepared {
@@ -51,10 +59,9 @@ impl PreparedTransactions {
 
     /// The ids of the transactions that have written to followed tables, and have not ended.
     pub(crate) fn waiting(&self) -> Vec<String> {
-        let waiting = self
-            .0
-            .iter()
-            .filter(|(_, it)| it.ended.is_none() && !it.changes.is_empty());
+        let waiting = self.0.iter().filter(|(_, transaction)| {
+            transaction.ended.is_none() && !transaction.changes.is_empty()
+        });
         waiting.map(|(id, _)| id.clone()).collect()
     }
 
@@ -69,12 +76,12 @@ impl PreparedTransactions {
         let prepared = self
             .0
             .get_mut(id)
-            .filter(|it| it.ended.is_none_or(|ended| ended == offset))?;
+            .filter(|transaction| transaction.ended.is_none_or(|ended| ended == offset))?;
         prepared.ended = Some(offset);
         let wanted = prepared
             .changes
             .iter()
-            .filter(|it| tables.contains(&it.table()));
+            .filter(|change| tables.contains(&change.table()));
         tables
             .is_subset(&prepared.tables)
             .then(|| wanted.cloned().collect())

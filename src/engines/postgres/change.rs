@@ -44,7 +44,7 @@ pub(super) async fn check_ownership(
     let footprint = Footprint::of(
         ownership::MIRROR,
         before,
-        steps.iter().flat_map(|it| it.changes),
+        steps.iter().flat_map(|step| step.changes),
     )?;
     let inventory = ownership::inventory(session, &footprint.names()).await?;
     let in_the_way = inventory.check_changes(&footprint)?;

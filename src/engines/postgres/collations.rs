@@ -32,13 +32,19 @@ pub(crate) fn name(collation: Collation, schema: &Schema, is_source: bool) -> Op
     match collation.built_in_name() {
         Some(name) => Some(format!("pg_catalog.{}", quote(name))),
         // Only one of several sources has the collation.
-        None if is_source && schema.sources().any(|it| it.share.adopted.is_some()) => None,
+        None if is_source
+            && schema
+                .sources()
+                .any(|source| source.share.adopted.is_some()) =>
+        {
+            None
+        }
         None if is_source => schema
             .user_collation(collation)
-            .map(|it| it.namespace.qualify(&it.name)),
+            .map(|object| object.namespace.qualify(&object.name)),
         None => schema
             .user_collation(collation)
-            .map(|it| format!("pyql.collation_{}", it.id)),
+            .map(|object| format!("pyql.collation_{}", object.id)),
     }
 }
 
@@ -49,7 +55,7 @@ pub(super) fn for_mirror(collation: Collation, ty: &Type, schema: &Schema) -> Op
         && matches!(ty.element(), Type::Text | Type::Varchar(_) | Type::Char(_))
         && schema
             .collation_definition(collation)
-            .is_none_or(|it| it.is_deterministic());
+            .is_none_or(|definition| definition.is_deterministic());
     if is_wanted {
         name(collation, schema, false)
     } else {
@@ -110,7 +116,7 @@ pub(super) async fn widened(
     let sql = "SELECT attcollation::regcollation::text FROM pg_attribute \
         WHERE attrelid = to_regclass($1::text) AND attname = $2::text AND attcollation <> 0";
     let names = [table.qualified(), column.name.clone()];
-    let names = names.map(|it| Parameter::bytes(it.into_bytes()));
+    let names = names.map(|name| Parameter::bytes(name.into_bytes()));
     Ok(match session.fetch(sql, names.into()).await?.first() {
         Some(row) if column.ty.element().is_string() => {
             format!("{} COLLATE {}", column.ty, row.field::<&str>(0)?)

@@ -35,7 +35,7 @@ impl ColumnConversion<'_> {
             && !rows.is_empty()
         {
             staged
-                .add(session, &rows, |it| self.values.of(it).map_err(failed))
+                .add(session, &rows, |row| self.values.of(row).map_err(failed))
                 .await?;
         }
         session.run(&strip(self.old)).await?;
@@ -74,8 +74,8 @@ fn strip(table: &Table) -> String {
     let indexes = table
         .indexes
         .iter()
-        .filter(|it| create_index(table, it).is_some());
-    let indexes = indexes.map(|it| table.namespace.qualify(&it.name));
-    all.extend(indexes.map(|it| format!("DROP INDEX IF EXISTS {it}")));
+        .filter(|index| create_index(table, index).is_some());
+    let indexes = indexes.map(|index| table.namespace.qualify(&index.name));
+    all.extend(indexes.map(|name| format!("DROP INDEX IF EXISTS {name}")));
     all.join("; ")
 }

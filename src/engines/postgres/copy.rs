@@ -28,7 +28,9 @@ pub(super) async fn replace(
 
     // The database may have tables of other programs, so all names are checked before anything is
     // dropped.
-    let old_names = old.map(|it| MIRROR.names_of_tables(it)).unwrap_or_default();
+    let old_names = old
+        .map(|old| MIRROR.names_of_tables(old))
+        .unwrap_or_default();
     let new_names = MIRROR.names_of_tables(source.schema());
     let found = ownership::inventory(session, &[&old_names[..], &new_names].concat()).await?;
     let in_the_way = found.check_copy(&old_names, &new_names)?;
@@ -38,7 +40,7 @@ pub(super) async fn replace(
     for table in source.schema().tables.values() {
         // A table that was dropped and made again in the meantime inherits no privileges.
         let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));
-        if earlier.is_none_or(|it| it.id == table.id) {
+        if earlier.is_none_or(|earlier| earlier.id == table.id) {
             privileges::save(session, table.namespace.name(), &table.name).await?;
         }
         drop_entries(session, table).await?;
@@ -53,8 +55,8 @@ pub(super) async fn replace(
             drop_entries(session, table).await?;
         }
     }
-    for it in &in_the_way {
-        make_room(session, &it.schema, &it.name).await?;
+    for object in &in_the_way {
+        make_room(session, &object.schema, &object.name).await?;
     }
 
     // The tables need their schemas, collations and extensions.

@@ -41,10 +41,12 @@ pub(crate) fn has_class(error: &StorageError, class: [u8; 2]) -> bool {
 pub(crate) fn storage_error(error: tokio_postgres::Error) -> StorageError {
     let Some(found) = error.as_db_error() else {
         let source = std::error::Error::source(&error);
-        let source = source.map(|it| format!(": {it}")).unwrap_or_default();
+        let source = source
+            .map(|source| format!(": {source}"))
+            .unwrap_or_default();
         return StorageError::failed(format!("{error}{source}"));
     };
-    let detail = found.detail().map(|it| format!(": {it}"));
+    let detail = found.detail().map(|detail| format!(": {detail}"));
     let code = found.code().code();
     let detail = detail.unwrap_or_default();
     let reason = reason(&format!("{}{detail}", found.message()), state_named(code));

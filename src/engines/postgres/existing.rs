@@ -150,7 +150,7 @@ fn add_constraint(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
         },
     };
     let mut tables = found.tables.iter_mut();
-    if let Some(table) = tables.find(|it| it.name == table) {
+    if let Some(table) = tables.find(|candidate| candidate.name == table) {
         table.constraints.push(Constraint {
             name: Some(name),
             kind,
@@ -178,7 +178,7 @@ fn add_index(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
     let complex: bool = row.field(5)?;
     let columns: Vec<String> = row.field(6)?;
     let mut tables = found.tables.iter_mut();
-    if let Some(table) = tables.find(|it| it.name == table) {
+    if let Some(table) = tables.find(|candidate| candidate.name == table) {
         table.indexes.push(Index {
             name,
             unique,

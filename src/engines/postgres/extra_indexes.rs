@@ -67,7 +67,11 @@ pub(super) fn drop_one(table: &Table, id: ObjectId) -> String {
 
 /// The statements that drop all extra indexes of a table.
 pub(super) fn drop_all(table: &Table) -> String {
-    let ids = table.indexes.iter().map(|it| it.id).chain(key_id(table));
+    let ids = table
+        .indexes
+        .iter()
+        .map(|index| index.id)
+        .chain(key_id(table));
     Vec::from_iter(ids.map(|id| drop_one(table, id))).join("; ")
 }
 
@@ -108,7 +112,7 @@ pub(super) async fn build_due(session: &mut Session, schema: &Schema) -> Result<
         let Some(table) = schema.table(table) else {
             continue;
         };
-        let (what, sql) = match table.indexes.iter().find(|it| it.id == id) {
+        let (what, sql) = match table.indexes.iter().find(|index| index.id == id) {
             Some(index) => (
                 &index.name,
                 definition(session, &schema, table, index).await?,
@@ -178,9 +182,11 @@ fn translated(
         context: &context,
     };
     let translate = |(bound, relation): (Expression, RelationId)| {
-        translate::indexed(&bound, relation, table, &context, session.server()).map_err(|it| it.0)
+        translate::indexed(&bound, relation, table, &context, session.server())
+            .map_err(|error| error.0)
     };
-    let bind = |sql| table_expression(sql, table, &binding).map_err(|it| it.message().to_owned());
+    let bind =
+        |sql| table_expression(sql, table, &binding).map_err(|error| error.message().to_owned());
     let (options, mut keys) = (&index.options, Vec::new());
     for (at, (part, class)) in index.columns.iter().zip(index.classes(table)).enumerate() {
         let bound = match &part.key {
@@ -197,10 +203,12 @@ fn translated(
         let ty = bound.0.ty.clone();
         let mut key = format!("({})", stored::compared(&translate(bound)?, &ty));
         let collation = options.collations.get(at).copied().flatten();
-        if let Some(name) = collation.and_then(|it| collations::for_mirror(it, &ty, schema)) {
+        if let Some(name) =
+            collation.and_then(|collation| collations::for_mirror(collation, &ty, schema))
+        {
             key += &format!(" COLLATE {name}");
         }
-        if let Some(class) = class.filter(|it| !it.is_default) {
+        if let Some(class) = class.filter(|class| !class.is_default) {
             let namespace = schema
                 .namespace_of(class.extension)
                 .ok_or("an operator class")?;
@@ -252,10 +260,10 @@ pub(super) async fn drop_refusing(
         let of = Parameter::bytes(table.qualified().into_bytes());
         for row in session.fetch(EXISTING, vec![of]).await? {
             let found: &str = row.field(0)?;
-            let original = table.indexes.iter().find(|it| name(it.id) == found);
+            let original = table.indexes.iter().find(|index| name(index.id) == found);
             let entry = (
                 table.namespace.qualify(found),
-                original.map_or(&table.name, |it| &it.name),
+                original.map_or(&table.name, |index| &index.name),
             );
             if message.contains(&quote(found)) {
                 named.push(entry);

@@ -102,8 +102,8 @@ pub(super) async fn nth_value(
     let (mut terms, mut parameters) = terms(table, &search.conditions)?;
     terms.push(search.among.clauses(&stored::by_bytes(&name, &column.ty)));
     // No NULL is sorted, but an index is only used if it has them at the same end.
-    let mut parts = table.built_indexes().flat_map(|it| &it.columns);
-    let part = parts.find(|it| it.key == IndexKey::Column(column.id));
+    let mut parts = table.built_indexes().flat_map(|index| &index.columns);
+    let part = parts.find(|part| part.key == IndexKey::Column(column.id));
     let nulls = match (search.among, part) {
         (Among::Values { descending }, Some(part)) => {
             let is_first = part.nulls_first == (part.descending == descending);

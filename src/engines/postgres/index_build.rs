@@ -219,7 +219,7 @@ impl IndexBuilder for ConcurrentBuilder {
             .await?;
         for row in found {
             let (name, index): (String, String) = (row.field(0)?, row.field(1)?);
-            if !names.iter().any(|it| it.contains(&name)) {
+            if !names.iter().any(|kept| kept.contains(&name)) {
                 session
                     .run(&format!("DROP INDEX CONCURRENTLY IF EXISTS {index}"))
                     .await?;

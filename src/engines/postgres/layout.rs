@@ -92,7 +92,7 @@ impl ColumnLayout {
         Ok(Some(ColumnLayout {
             name: quote(&column.name),
             form,
-            collation: collation.filter(|it| it != "pg_catalog.\"C\""),
+            collation: collation.filter(|collation| collation != "pg_catalog.\"C\""),
             is_deterministic,
         }))
     }
@@ -113,7 +113,7 @@ impl ColumnLayout {
 
 /// Reads the layouts that the session does not know yet, in one round trip.
 pub(crate) async fn load(session: &mut Session, mut tables: Vec<&Table>) -> Result<()> {
-    tables.retain(|it| !session.reader.layouts.contains_key(&it.id));
+    tables.retain(|table| !session.reader.layouts.contains_key(&table.id));
     if tables.is_empty() {
         return Ok(());
     }
@@ -134,7 +134,7 @@ pub(crate) async fn load(session: &mut Session, mut tables: Vec<&Table>) -> Resu
         };
         for listed in &found[1] {
             let name: &str = listed.field(0)?;
-            if let Some(column) = table.columns.iter().find(|it| it.name == name)
+            if let Some(column) = table.columns.iter().find(|column| column.name == name)
                 && let Some(stored) = ColumnLayout::read(column, listed)?
             {
                 layout.columns.insert(column.id, stored);
@@ -155,12 +155,16 @@ pub(crate) fn of_mirror(schema: &pyql_catalog::schema::Schema) -> Layouts {
         is_deterministic: true,
     };
     let layout = |table: &Table| TableLayout {
-        columns: table.columns.iter().map(|it| (it.id, stored(it))).collect(),
+        columns: table
+            .columns
+            .iter()
+            .map(|column| (column.id, stored(column)))
+            .collect(),
         has_special_index: false,
     };
     schema
         .tables
         .values()
-        .map(|it| (it.id, layout(it)))
+        .map(|table| (table.id, layout(table)))
         .collect()
 }

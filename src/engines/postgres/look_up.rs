@@ -21,21 +21,21 @@ pub(super) async fn rows(
     all: &[LookUp<'_>],
     applied: Index,
 ) -> Result<Option<Vec<Vec<Row>>>> {
-    let tables = Vec::from_iter(all.iter().map(|it| &**it.table));
+    let tables = Vec::from_iter(all.iter().map(|look_up| &**look_up.table));
     layout::load(session, tables).await?;
     let statements: Option<Vec<_>> = all
         .iter()
-        .map(|it| statement(&session.reader, *it))
+        .map(|look_up| statement(&session.reader, *look_up))
         .collect();
     let Some(statements) = statements else {
         return Ok(None);
     };
     // The server prints such columns, and the last query may have left its client's formats.
-    let is_printed = |it: &ColumnLayout| matches!(it.form, Form::Cast | Form::Converted);
+    let is_printed = |column: &ColumnLayout| matches!(column.form, Form::Cast | Form::Converted);
     let prints = all
         .iter()
-        .filter_map(|it| session.reader.layouts.get(&it.table.id))
-        .any(|it| it.columns.values().any(is_printed));
+        .filter_map(|look_up| session.reader.layouts.get(&look_up.table.id))
+        .any(|layout| layout.columns.values().any(is_printed));
     if prints {
         session.restore_settings().await?;
     }
@@ -50,7 +50,7 @@ pub(super) async fn rows(
             .map(|row| row.field::<i64>(table.columns.len()));
         let is_current = position
             .transpose()?
-            .is_some_and(|it| Index(it as u64) >= applied);
+            .is_some_and(|position| Index(position as u64) >= applied);
         if !is_current || rows.len() >= LOOK_UP_ROWS_MAX {
             return Ok(None);
         }
@@ -91,7 +91,9 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
             ));
             listed(number, ty)
         };
-        let stored = layout.get(&column.id).filter(|it| it.is_deterministic)?;
+        let stored = layout
+            .get(&column.id)
+            .filter(|stored| stored.is_deterministic)?;
         terms.push(match &stored.form {
             Form::Same | Form::Cast => {
                 let own = stored.value("t.", &column.ty);
@@ -102,7 +104,7 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
         });
     }
     let selected = table.columns.iter();
-    let selected = selected.map(|it| Some(layout.get(&it.id)?.value("t.", &it.ty)));
+    let selected = selected.map(|column| Some(layout.get(&column.id)?.value("t.", &column.ty)));
     let mut rows = format!(
         "SELECT {} FROM {} AS t WHERE {} LIMIT {LOOK_UP_ROWS_MAX}",
         selected.collect::<Option<Vec<_>>>()?.join(", "),

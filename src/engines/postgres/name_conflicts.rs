@@ -30,9 +30,9 @@ pub(super) async fn move_aside(
     session: &mut Session,
     names: &[ObjectName],
 ) -> Result<(), StorageError> {
-    for it in names {
-        privileges::save(session, &it.schema, &it.name).await?;
-        make_room(session, &it.schema, &it.name).await?;
+    for object in names {
+        privileges::save(session, &object.schema, &object.name).await?;
+        make_room(session, &object.schema, &object.name).await?;
     }
     Ok(())
 }
@@ -193,6 +193,6 @@ pub async fn describe(
     let rows = session.fetch(sql, Vec::new()).await?;
     let names = rows.iter().map(|row| row.field(0));
     let names: Result<Vec<String>, StorageError> = names.collect();
-    let others = names?.into_iter().filter(|it| !own.contains(it));
+    let others = names?.into_iter().filter(|name| !own.contains(name));
     Ok((cluster, others.collect()))
 }

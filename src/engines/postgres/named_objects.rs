@@ -25,9 +25,13 @@ pub(crate) fn create(object: &NamedObject, context: &Context) -> Vec<String> {
             Vec::from_iter(statistics_object::statement(oid, context))
         }
         ObjectDefinition::SearchDictionary(definition) => {
-            let template = Dictionary::with_oid(oid, &context.schema).map(|it| it.template());
-            let template = TEMPLATES.iter().find(|it| Some(it.0) == template);
-            let template = format!("template = {}", template.map_or("unaccent", |it| it.1));
+            let template =
+                Dictionary::with_oid(oid, &context.schema).map(|dictionary| dictionary.template());
+            let template = TEMPLATES.iter().find(|entry| Some(entry.0) == template);
+            let template = format!(
+                "template = {}",
+                template.map_or("unaccent", |entry| entry.1)
+            );
             vec![create(&joined(
                 [template].into_iter().chain(options(definition)),
             ))]
@@ -47,16 +51,16 @@ pub(crate) fn redefine(old: &NamedObject, new: &NamedObject, schema: &Schema) ->
         (old, new) if old == new => Vec::new(),
         (ObjectDefinition::SearchDictionary(had), ObjectDefinition::SearchDictionary(has)) => {
             // An option without a value is removed.
-            let removed = had.options.iter().map(|it| quote(&it.0));
+            let removed = had.options.iter().map(|option| quote(&option.0));
             vec![alter(format!("({})", joined(removed.chain(options(has)))))]
         }
         (
             ObjectDefinition::SearchConfiguration(had),
             ObjectDefinition::SearchConfiguration(has),
         ) => {
-            let tokens = had.iter().filter_map(|it| token_name(it.0));
+            let tokens = had.iter().filter_map(|mapping| token_name(mapping.0));
             let dropped =
-                tokens.map(|it| alter(format!("DROP MAPPING IF EXISTS FOR {}", quote(it))));
+                tokens.map(|token| alter(format!("DROP MAPPING IF EXISTS FOR {}", quote(token))));
             dropped.chain(add_mapping(new, has, schema)).collect()
         }
         (_, ObjectDefinition::Statistics(has)) => {
@@ -84,7 +88,7 @@ pub(crate) fn collation_options(definition: &Definition) -> String {
 
 /// The COLLATE clause for a declared collation, after a blank.
 pub(crate) fn collate_clause(collation: Option<Collation>, schema: &Schema) -> String {
-    let path = collation.and_then(|it| schema.collation_path(it));
+    let path = collation.and_then(|collation| schema.collation_path(collation));
     path.map_or_else(String::new, |(namespace, name)| {
         format!(" COLLATE {}.{}", quote(namespace.name()), quote(name))
     })

@@ -16,7 +16,7 @@ pub(crate) fn settings(schema: &Schema) -> String {
     let extensions = schema
         .extensions
         .values()
-        .map(|it| quote(it.namespace.name()));
+        .map(|extension| quote(extension.namespace.name()));
     let path = joined(std::iter::once("public".to_owned()).chain(extensions));
     format!("SET LOCAL search_path = {path}; SET LOCAL check_function_bodies = off")
 }
@@ -39,8 +39,8 @@ fn input_types(routine: &Routine, context: &Context) -> String {
     let inputs = routine
         .parameters
         .iter()
-        .filter(|it| !matches!(it.mode, Mode::Out | Mode::Table));
-    let types = joined(inputs.map(|it| routine_text::type_text(it.ty, context)));
+        .filter(|parameter| !matches!(parameter.mode, Mode::Out | Mode::Table));
+    let types = joined(inputs.map(|parameter| routine_text::type_text(parameter.ty, context)));
     if types.is_empty() && routine.aggregate.is_some() {
         "*".to_owned()
     } else {
@@ -57,7 +57,7 @@ pub(crate) fn create_routine(
 ) -> String {
     let Some(aggregate) = &routine.aggregate else {
         let mut sql = routine_text::definition(routine, context);
-        let is_definer = |it: &Routine| it.options.is_security_definer;
+        let is_definer = |routine: &Routine| routine.options.is_security_definer;
         if is_definer(routine) && !old.is_some_and(is_definer) {
             sql += &format!(
                 "; REVOKE ALL ON {} FROM PUBLIC",
@@ -71,7 +71,9 @@ pub(crate) fn create_routine(
             .schema
             .routines
             .get(id)
-            .map_or_else(String::new, |it| it.namespace.qualify(&it.name)),
+            .map_or_else(String::new, |routine| {
+                routine.namespace.qualify(&routine.name)
+            }),
         Callee::BuiltIn(name) => quote(name.split('(').next().unwrap_or_default()),
     };
     let parts = [
@@ -83,12 +85,12 @@ pub(crate) fn create_routine(
         aggregate
             .finish
             .as_ref()
-            .map(|it| format!("FINALFUNC = {}", name(it))),
+            .map(|finish| format!("FINALFUNC = {}", name(finish))),
         aggregate.has_extra.then(|| "FINALFUNC_EXTRA".to_owned()),
         aggregate
             .initial
             .as_ref()
-            .map(|it| format!("INITCOND = {}", quote_literal(it))),
+            .map(|initial| format!("INITCOND = {}", quote_literal(initial))),
     ];
     let (name, types) = (
         routine.namespace.qualify(&routine.name),
@@ -142,7 +144,7 @@ pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -
     ];
     let command = commands
         .into_iter()
-        .find(|(it, _)| policy.command == Some(*it))
+        .find(|(command, _)| policy.command == Some(*command))
         .map_or("ALL", |(_, word)| word);
     let kind = if policy.is_permissive {
         "PERMISSIVE"

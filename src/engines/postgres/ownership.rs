@@ -113,8 +113,13 @@ pub(crate) fn is_outside(shard: Shard, oid: &str) -> String {
 }
 
 fn parameters(names: &[ObjectName]) -> Vec<Parameter> {
-    let row = |it: &ObjectName| {
-        let parts: [&str; 4] = [it.class.word(), &it.schema, &it.name, &it.arguments];
+    let row = |object: &ObjectName| {
+        let parts: [&str; 4] = [
+            object.class.word(),
+            &object.schema,
+            &object.name,
+            &object.arguments,
+        ];
         Row::from(parts.map(Value::text))
     };
     let rows = Vec::from_iter(names.iter().map(row));
@@ -147,7 +152,9 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
             _ => Mark::Foreign,
         };
         let name = names.get((row.field::<i64>(0)? - 1) as usize);
-        inventory.marks.extend(name.map(|it| (it.clone(), mark)));
+        inventory
+            .marks
+            .extend(name.map(|name| (name.clone(), mark)));
         inventory.may_replace = row.field(4)?;
     }
     Ok(inventory)

@@ -116,7 +116,7 @@ pub(super) async fn load(session: &mut Session) -> Result<LogPosition, StorageEr
     let sql = "SELECT applied, term, chain, schema_version FROM pyql.position WHERE id = 0";
     let rows = session.fetch(sql, Vec::new()).await?;
     let row = rows.first().ok_or_else(|| missing("position"))?;
-    let number = |position| row.try_get::<_, i64>(position).map(|it| it as u64);
+    let number = |position| row.try_get::<_, i64>(position).map(|number| number as u64);
     let checksum = <[u8; 16]>::try_from(row.field::<&[u8]>(2)?);
     Ok(LogPosition {
         applied: Index(number(0).map_err(storage_error)?),

@@ -109,15 +109,15 @@ impl Session {
                 .reader
                 .layouts
                 .get(&pending.table)
-                .map_or(0, |it| it.columns.len());
+                .map_or(0, |layout| layout.columns.len());
             let has_hidden_keys = call
                 .schema
                 .table(pending.table)
-                .is_some_and(|it| is_keyless(it) && stored < it.columns.len())
+                .is_some_and(|table| is_keyless(table) && stored < table.columns.len())
                 && pending
                     .keys
                     .iter()
-                    .all(|it| matches!(it[..], [Value::Int(_)]));
+                    .all(|key| matches!(key[..], [Value::Int(_)]));
             if !has_hidden_keys {
                 continue;
             }
@@ -152,7 +152,12 @@ impl Session {
         if self.limits_files {
             sql += "RESET temp_file_limit;";
         }
-        sql.extend(reader.settings.iter().map(|it| format!("SET {it};")));
+        sql.extend(
+            reader
+                .settings
+                .iter()
+                .map(|setting| format!("SET {setting};")),
+        );
         Some(sql)
     }
 
@@ -178,11 +183,11 @@ impl Pushdown for Session {
             ..call
         };
         let mut layouts = ids.iter().filter_map(|id| self.reader.layouts.get(id));
-        let needs_custom_plan = layouts.any(|it| it.has_special_index);
+        let needs_custom_plan = layouts.any(|layout| layout.has_special_index);
         let limits = &call.context.limits;
         let kib = (limits.temporary_bytes() >> 10).min(i32::MAX as u64);
         let expected = call.schema.native.profile();
-        if let Some(difference) = expected.and_then(|it| self.profile().difference(it))
+        if let Some(difference) = expected.and_then(|expected| self.profile().difference(expected))
             && !std::mem::replace(&mut self.reader.has_warned, true)
         {
             tracing::warn!(

@@ -82,8 +82,15 @@ impl QueryConnection for PostgresReader {
         look_up::rows(&mut self.session, all, applied).await
     }
 
-    async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
-        fetch::rows_with(&mut self.session, it.table, it.positions, it.values, limit).await
+    async fn rows_with(&mut self, look_up: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
+        fetch::rows_with(
+            &mut self.session,
+            look_up.table,
+            look_up.positions,
+            look_up.values,
+            limit,
+        )
+        .await
     }
 
     async fn rows_where(

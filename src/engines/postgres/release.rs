@@ -53,7 +53,7 @@ pub(super) async fn release(
     for table in schema
         .tables
         .values()
-        .filter(|it| schema.is_importing(it.id.0))
+        .filter(|table| schema.is_importing(table.id.0))
     {
         drop_table(session, table).await?;
     }
@@ -115,7 +115,12 @@ fn completion(
     }
     // Stored texts name the objects of extensions without their schema.
     statements.push(objects::settings(schema));
-    let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
+    let sequences = Vec::from_iter(
+        schema
+            .sequences
+            .values()
+            .filter(|sequence| !sequence.hidden),
+    );
     for sequence in &sequences {
         let is_used =
             sequence_values.contains_key(&sequence.id) || !columns_of(sequence, schema).is_empty();
@@ -137,13 +142,13 @@ fn completion(
         schema
             .routines
             .values()
-            .filter(|it| !it.is_constructor())
-            .map(|it| objects::create_routine(it, None, &context)),
+            .filter(|routine| !routine.is_constructor())
+            .map(|routine| objects::create_routine(routine, None, &context)),
     );
     let materialized = release_views::tables(schema);
     statements.extend(materialized.iter().copied().map(release_views::hide));
     statements.extend(routines.iter().cloned());
-    let is_plain = |table: &&Arc<Table>| materialized.iter().all(|it| it.id != table.id);
+    let is_plain = |table: &&Arc<Table>| materialized.iter().all(|view| view.id != table.id);
     for table in schema.tables.values().filter(is_plain) {
         match release_partitions::replacement(table, &context) {
             Some(replacement) => statements.extend(replacement),
@@ -198,8 +203,8 @@ fn complete_sequence(
 
 fn add_objects(kind: ObjectKind, context: &Context, statements: &mut Vec<String>) {
     let objects = context.schema.objects_of_kind(kind);
-    let carried = objects.filter(|it| !it.collation().is_some_and(Definition::is_of_mysql));
-    statements.extend(carried.map(|it| named_objects::create(it, context).join("; ")));
+    let carried = objects.filter(|object| !object.collation().is_some_and(Definition::is_of_mysql));
+    statements.extend(carried.map(|object| named_objects::create(object, context).join("; ")));
 }
 
 /// A table gets all its policies or none, so that it shows no more rows than before.
@@ -207,8 +212,9 @@ fn add_triggers_and_policies(schema: &Schema, context: &Context, statements: &mu
     let is_own = |table: &Table, id| !schema.partitioning_of(table.id).inherited.contains_key(&id);
     let triggers = schema
         .all_triggers()
-        .filter(|(table, it)| is_own(table, it.id));
-    statements.extend(triggers.map(|(table, it)| objects::create_trigger(it, table, context)));
+        .filter(|(table, trigger)| is_own(table, trigger.id));
+    statements
+        .extend(triggers.map(|(table, trigger)| objects::create_trigger(trigger, table, context)));
     for table in schema.tables.values() {
         let privileges = schema.privileges_of(table.id.0);
         if privileges.has_row_security {
@@ -217,12 +223,12 @@ fn add_triggers_and_policies(schema: &Schema, context: &Context, statements: &mu
         let policies = privileges
             .policies
             .iter()
-            .map(|it| objects::create_policy(it, table, context));
+            .map(|policy| objects::create_policy(policy, table, context));
         statements.extend(
             policies
                 .collect::<Option<Vec<_>>>()
-                .filter(|it| !it.is_empty())
-                .map(|it| it.join("; ")),
+                .filter(|statements| !statements.is_empty())
+                .map(|statements| statements.join("; ")),
         );
     }
 }
@@ -240,7 +246,7 @@ fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<Strin
         }
     }
     let tables = schema.tables.values();
-    statements.extend(tables.filter_map(|it| release_partitions::attachment(it, context)));
+    statements.extend(tables.filter_map(|table| release_partitions::attachment(table, context)));
     // The referenced rows are found only after that.
     statements.append(&mut to_partitions);
 }
@@ -251,13 +257,16 @@ fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
     let mut waiting: Vec<_> = schema
         .views
         .values()
-        .filter(|view| !view.is_materialized() || materialized.iter().any(|it| it.id == view.id))
-        .filter_map(|it| Some((it, schema.heading(it.id)?)))
+        .filter(|view| {
+            !view.is_materialized() || materialized.iter().any(|other| other.id == view.id)
+        })
+        .filter_map(|view| Some((view, schema.heading(view.id)?)))
         .collect();
-    while let Some(at) = waiting
-        .iter()
-        .position(|(view, _)| waiting.iter().all(|(it, _)| !view.depends_on(it.id.0)))
-    {
+    while let Some(at) = waiting.iter().position(|(view, _)| {
+        waiting
+            .iter()
+            .all(|(other, _)| !view.depends_on(other.id.0))
+    }) {
         let (view, heading) = waiting.remove(at);
         if view.is_materialized() {
             statements.extend(release_views::replacement(view, heading, context));
@@ -290,7 +299,8 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
             statements.push(format!("{change} SET DEFAULT {default}"));
         }
         let identity = column.identity.as_ref();
-        let numbered = identity.and_then(|it| Some((it, schema.sequences.get(&it.sequence)?)));
+        let numbered = identity
+            .and_then(|identity| Some((identity, schema.sequences.get(&identity.sequence)?)));
         if let Some((identity, sequence)) = numbered {
             let when = if identity.always {
                 "ALWAYS"
@@ -322,7 +332,7 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
     }
     for index in &table.indexes {
         let citext = index.columns.iter().find_map(|part| match &part.key {
-            IndexKey::Column(id) => table.column(*id).filter(|it| it.ty.is_citext()),
+            IndexKey::Column(id) => table.column(*id).filter(|column| column.ty.is_citext()),
             IndexKey::Expression(..) => None,
         });
         let is_plain = index.options.include.is_empty()
@@ -330,7 +340,9 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
             && index.options.collations.iter().all(Option::is_none);
         let is_complete = is_plain && citext.is_none() && !has_side_table(index);
         // On a server without citext this fails, and the index over `fold_case` stays.
-        let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
+        let required = citext.map_or_else(String::new, |column| {
+            format!("SELECT NULL::{}; ", column.ty)
+        });
         let name = quote(&index.name);
         let of = table.qualified();
         let qualified = table.namespace.qualify(&index.name);
@@ -385,7 +397,9 @@ pub(crate) fn options(sequence: &Sequence) -> String {
 /// Whether a sequence belongs to an identity column, which creates it.
 pub(crate) fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
     let mut columns = schema.tables.values().flat_map(|table| &table.columns);
-    columns.any(|column| { column.identity.as_ref() }.is_some_and(|it| it.sequence == sequence.id))
+    columns.any(|column| {
+        { column.identity.as_ref() }.is_some_and(|identity| identity.sequence == sequence.id)
+    })
 }
 
 /// The columns that a sequence numbers, each with its table.
@@ -396,7 +410,7 @@ fn columns_of(sequence: &Sequence, schema: &Schema) -> Vec<(String, String)> {
     let uses = columns.filter(|(table, column)| {
         let identity = column.identity.as_ref();
         sequence.owner == Some((table.id, column.id))
-            || identity.is_some_and(|it| it.sequence == sequence.id)
+            || identity.is_some_and(|identity| identity.sequence == sequence.id)
             || column.default.iter().any(|sql| sql.depends_on(object))
     });
     uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
@@ -442,10 +456,10 @@ pub(crate) fn commented(target: CommentTarget, schema: &Schema) -> Option<String
             Some(format!("COLUMN {}.{column}", table.qualified()))
         }
         CommentTarget::Constraint(id) => tables.find_map(|table| {
-            let checks = table.checks.iter().map(|it| (it.id, &it.name));
-            let keys = table.foreign_keys.iter().map(|it| (it.id, &it.name));
+            let checks = table.checks.iter().map(|check| (check.id, &check.name));
+            let keys = table.foreign_keys.iter().map(|key| (key.id, &key.name));
             let mut constraints = checks.chain(keys);
-            let (_, name) = constraints.find(|(it, _)| *it == id)?;
+            let (_, name) = constraints.find(|(constraint_id, _)| *constraint_id == id)?;
             let name = quote(name);
             let table = table.qualified();
             Some(format!("CONSTRAINT {name} ON {table}"))

@@ -55,7 +55,12 @@ pub(super) async fn read(session: &mut Session) -> Result<Option<Definition>, St
 /// the first creates a collation that is named after the latter.
 pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> Vec<String> {
     let mut statements = Vec::new();
-    let tag = |it: &Definition| it.collator.as_ref().map(|it| it.locale.tag().to_owned());
+    let tag = |definition: &Definition| {
+        definition
+            .collator
+            .as_ref()
+            .map(|collator| collator.locale.tag().to_owned())
+    };
     let wanted = schema.locale.as_deref().and_then(tag);
     let same_order = match &wanted {
         None => " COLLATE \"C\"".to_owned(),
@@ -65,11 +70,15 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
     let is_similar = wanted.is_none() || own.as_ref() == Some(&wanted);
     // The C library orders some texts differently from ICU, even for the same language.
     let is_exact = own.as_ref() == Some(&wanted)
-        && (wanted.is_none() || of_database.is_some_and(|it| it.icu_locale.is_some()));
+        && (wanted.is_none()
+            || of_database.is_some_and(|definition| definition.icu_locale.is_some()));
     let mut needs_collation = false;
     for table in schema.tables.values() {
         let bounded = range_columns(table, schema);
-        for (_, column) in table.visible().filter(|(_, it)| is_collatable(&it.ty)) {
+        for (_, column) in table
+            .visible()
+            .filter(|(_, column)| is_collatable(&column.ty))
+        {
             // In another order, rows would violate the bounds of their partitions.
             let takes_default = is_exact || is_similar && !bounded.contains(&column.name);
             let default = if takes_default {
@@ -108,7 +117,7 @@ fn range_columns(table: &Table, schema: &Schema) -> Vec<String> {
     for id in schema.partitioning.keys() {
         let key = schema
             .partition_key(*id)
-            .filter(|it| matches!(it.strategy, Strategy::Range));
+            .filter(|key| matches!(key.strategy, Strategy::Range));
         if let (Some(key), Some(parent)) = (key, schema.table(*id))
             && schema.lineage(*id).last() == root
         {
@@ -118,7 +127,7 @@ fn range_columns(table: &Table, schema: &Schema) -> Vec<String> {
                     KeyPart::Expression(_, ty) => is_collatable(ty),
                 })
             });
-            names.extend(used.map(|it| it.name.clone()));
+            names.extend(used.map(|column| column.name.clone()));
         }
     }
     names
@@ -130,10 +139,12 @@ const DEFAULT: &str = " COLLATE \"default\"";
 fn clause(column: &Column, default: &str, schema: &Schema) -> Option<String> {
     let definition = column
         .collation
-        .and_then(|it| schema.collation_definition(it));
+        .and_then(|collation| schema.collation_definition(collation));
     match column.collation {
         // Before version 18 the server would refuse LIKE. The type still ignores case.
-        _ if definition.is_some_and(|it| it.is_of_mysql()) => Some(DEFAULT.to_owned()),
+        _ if definition.is_some_and(|definition| definition.is_of_mysql()) => {
+            Some(DEFAULT.to_owned())
+        }
         None | Some(Collation::Default) if *column.ty.element() == Type::Name => None,
         // The column has got the default collation together with its type.
         None if default == DEFAULT && stored::is_converted(column.declared()) => None,

@@ -24,15 +24,15 @@ pub(super) async fn avoid_clashes(
     let mut names = Vec::from_iter(
         schema
             .relations()
-            .map(|it| ObjectName::relation(*it.namespace, it.name)),
+            .map(|relation| ObjectName::relation(*relation.namespace, relation.name)),
     );
     names.extend(
         schema
             .routines
             .values()
-            .map(|it| ObjectName::routine(it, schema)),
+            .map(|routine| ObjectName::routine(routine, schema)),
     );
-    names.extend(schema.types.values().map(|it| type_name(it)));
+    names.extend(schema.types.values().map(|user_type| type_name(user_type)));
     let found = ownership::inventory(session, &names).await?;
     let mut released = releasable(schema, |table| found.is_marked(&MIRROR.table_name(table)));
     let rename = |name: &mut String, id: u32| {
@@ -57,9 +57,9 @@ pub(super) async fn avoid_clashes(
     let is_taken = |name: ObjectName| !found.may_replace && found.mark(&name).is_some();
     for sequence in schema.sequences.values() {
         if is_taken(ObjectName::relation(sequence.namespace, &sequence.name)) {
-            released
-                .sequences
-                .update(sequence.id, |it| rename(&mut it.name, sequence.id.0));
+            released.sequences.update(sequence.id, |renamed| {
+                rename(&mut renamed.name, sequence.id.0)
+            });
         }
     }
     for (id, routine) in &mut released.routines {
@@ -74,7 +74,11 @@ pub(super) async fn avoid_clashes(
             rename(&mut Arc::make_mut(heading).name, id.0);
         }
     }
-    for ty in schema.types.values().filter(|it| is_taken(type_name(it))) {
+    for ty in schema
+        .types
+        .values()
+        .filter(|user_type| is_taken(type_name(user_type)))
+    {
         released.comments.remove(&CommentTarget::Type(ty.id()));
     }
     Ok((released, found))

@@ -30,11 +30,15 @@ pub(super) fn replacement(table: &Table, context: &Context) -> Option<Vec<String
     };
     for (id, index) in primary
         .into_iter()
-        .chain(table.indexes.iter().map(|it| (it.id, &it.name)))
+        .chain(table.indexes.iter().map(|index| (index.id, &index.name)))
     {
         let constraint = definitions::constraint(context, table, id);
-        let constraint =
-            constraint.map(|it| format!("ALTER TABLE {name} ADD CONSTRAINT {} {it}", quote(index)));
+        let constraint = constraint.map(|constraint| {
+            format!(
+                "ALTER TABLE {name} ADD CONSTRAINT {} {constraint}",
+                quote(index)
+            )
+        });
         statements.extend(constraint.or_else(|| definitions::index(context, id)));
     }
     Some(statements)

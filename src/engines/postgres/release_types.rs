@@ -27,51 +27,54 @@ pub(super) fn statements(context: &Context, own: &[OwnType], found: &Inventory) 
     let schema = &context.schema;
     let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
     let mut left_out = Vec::new();
-    types.retain(|it| {
-        let is_same =
-            |own: &&OwnType| own.namespace == it.namespace.name() && own.name == it.defined.name;
+    types.retain(|user_type| {
+        let is_same = |own: &&OwnType| {
+            own.namespace == user_type.namespace.name() && own.name == user_type.defined.name
+        };
         let Some(own) = own.iter().find(is_same) else {
             return true;
         };
-        let labels = it.defined.labels().iter().map(|it| label::text(&it.value));
+        let labels = user_type
+            .defined
+            .labels()
+            .iter()
+            .map(|label| label::text(&label.value));
         let is_alike = labels
-            .chain(it.defined.attributes().map(|(_, name, _)| name))
+            .chain(user_type.defined.attributes().map(|(_, name, _)| name))
             .eq(own.parts.iter().map(String::as_str));
         if !is_alike && !found.may_replace {
             tracing::warn!(
                 "{} is left out, because the database's owner uses its name",
-                type_name(it)
+                type_name(user_type)
             );
-            left_out.push(it.id().0);
+            left_out.push(user_type.id().0);
             return false;
         }
         if !is_alike {
             let kept = quote(&format!("kept_{}_{}", schema.version.0, own.name));
             statements.push(format!(
                 "ALTER TYPE {} RENAME TO {kept}",
-                it.namespace.qualify(&own.name)
+                user_type.namespace.qualify(&own.name)
             ));
         }
         !is_alike
     });
     let is_usable = |ty: &Type| !left_out.iter().any(|id| ty.contains(*id));
-    types.retain(|it| is_usable(&it.ty()));
+    types.retain(|user_type| is_usable(&user_type.ty()));
     // A type contains more types than any of its parts.
-    types.sort_by_cached_key(|it| {
+    types.sort_by_cached_key(|user_type| {
         schema
             .types
             .keys()
-            .filter(|id| it.ty().contains(id.0))
+            .filter(|id| user_type.ty().contains(id.0))
             .count()
     });
     statements.extend(types.iter().map(|user| create(user, context)));
     statements.extend(checks(&types, false, context));
     for table in schema.tables.values() {
-        for column in table
-            .columns
-            .iter()
-            .filter(|it| stored::is_converted(it.declared()) && is_usable(it.declared()))
-        {
+        for column in table.columns.iter().filter(|column| {
+            stored::is_converted(column.declared()) && is_usable(column.declared())
+        }) {
             let of = table.qualified();
             let name = quote(&column.name);
             let ty = column.declared();
@@ -94,8 +97,8 @@ fn checks(
         let checks = user
             .checks
             .iter()
-            .filter(move |it| it.not_valid == not_valid);
-        checks.map(move |it| add_check(user, it, context))
+            .filter(move |check| check.not_valid == not_valid);
+        checks.map(move |check| add_check(user, check, context))
     })
 }
 
@@ -117,7 +120,7 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
         Shape::Enum(labels) => {
             let labels = labels
                 .iter()
-                .map(|it| quote_literal(label::text(&it.value)));
+                .map(|label| quote_literal(label::text(&label.value)));
             format!("CREATE TYPE {ty} AS ENUM ({})", joined(labels))
         }
         Shape::Composite { .. } => {
@@ -139,10 +142,14 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
             parts.join(" ")
         }
         Shape::Range(subtype) => {
-            let mut all = context.schema.types.values().map(|it| it.ty());
-            let multirange = all.find(|it| *it != ty && it.own_range() == Some(&ty));
+            let mut all = context
+                .schema
+                .types
+                .values()
+                .map(|user_type| user_type.ty());
+            let multirange = all.find(|other| *other != ty && other.own_range() == Some(&ty));
             let named = multirange
-                .map(|it| format!(", multirange_type_name = {it}"))
+                .map(|multirange| format!(", multirange_type_name = {multirange}"))
                 .unwrap_or_default();
             let collation = if subtype.ty().is_string() {
                 ", collation = \"C\""

@@ -19,7 +19,7 @@ pub(super) fn tables(schema: &Schema) -> Vec<&Table> {
             .all(|oid| schema.relation_with(*oid).is_some())
     });
     complete
-        .filter_map(|view| schema.table(view.id).map(|it| &**it))
+        .filter_map(|view| schema.table(view.id).map(|table| &**table))
         .collect()
 }
 
@@ -42,7 +42,7 @@ pub(super) fn replacement(view: &View, table: &Table, context: &Context) -> Vec<
         table.qualified(),
         table.namespace.qualify(&interim_name(table)),
     );
-    let columns = joined(table.visible().map(|(_, it)| quote(&it.name)));
+    let columns = joined(table.visible().map(|(_, column)| quote(&column.name)));
     let query = deparse_stored::view_query(view, context, false, 0);
     let query = query.trim_end_matches(';');
     let data = if view.is_populated() {
@@ -64,7 +64,7 @@ pub(super) fn replacement(view: &View, table: &Table, context: &Context) -> Vec<
         table
             .indexes
             .iter()
-            .filter_map(|it| definitions::index(context, it.id)),
+            .filter_map(|index| definitions::index(context, index.id)),
     );
     statements.push(privileges::restore(table.namespace, &table.name));
     statements
@@ -78,6 +78,6 @@ pub(crate) fn in_usual_zone(statement: &str) -> String {
         "enable_hashjoin",
         "enable_mergejoin",
     ]
-    .map(|it| format!("SET LOCAL {it} TO DEFAULT; "));
+    .map(|setting| format!("SET LOCAL {setting} TO DEFAULT; "));
     format!("{}{statement}; SET LOCAL timezone = 'UTC'", usual.concat())
 }

@@ -47,8 +47,11 @@ pub(super) fn select(table: &Table, after: Option<&Row>, limit: u64) -> (String,
     let mut condition = String::new();
     if let Some(after) = after {
         let types = (2..).zip(&key);
-        let marks = types.map(|(n, it)| {
-            stored::sorted(&format!("${n}::{}", stored::server_type(&it.ty)), &it.ty)
+        let marks = types.map(|(n, column)| {
+            stored::sorted(
+                &format!("${n}::{}", stored::server_type(&column.ty)),
+                &column.ty,
+            )
         });
         condition = format!("WHERE ({order}) > ({})", joined(marks));
         let values = after.iter().zip(&key);

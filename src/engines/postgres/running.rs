@@ -79,7 +79,7 @@ impl<'a> Execution<'a> {
         let Some(known) = session.statements.get(self.text) else {
             return Ok(());
         };
-        self.statement = known.filter(|it| it.params() == &self.types[..]);
+        self.statement = known.filter(|statement| statement.params() == &self.types[..]);
         if self.statement.is_none() {
             let prepared = session
                 .connection
@@ -280,13 +280,13 @@ async fn next_batch(
 
 /// Whether a row has these types. The binary formats of different types can be read as each other.
 fn has_types(row: &tokio_postgres::Row, columns: &[Type]) -> bool {
-    let found = row.columns().iter().map(|it| it.type_().oid());
-    found.eq(columns.iter().map(|it| server_type(it).oid()))
+    let found = row.columns().iter().map(|column| column.type_().oid());
+    found.eq(columns.iter().map(|column| server_type(column).oid()))
 }
 
 fn failure(error: tokio_postgres::Error) -> QueryFailure {
     let found = error.as_db_error();
-    let code = found.and_then(|it| <[u8; 5]>::try_from(it.code().code().as_bytes()).ok());
+    let code = found.and_then(|error| <[u8; 5]>::try_from(error.code().code().as_bytes()).ok());
     let (Some(found), Some(state)) = (found, code.map(SqlState)) else {
         return storage_error(error).into();
     };

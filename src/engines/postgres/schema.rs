@@ -91,7 +91,7 @@ fn folded_key_name(table: &Table) -> Option<String> {
     };
     let mut columns = columns.iter().filter_map(|id| table.column(*id));
     columns
-        .any(|it| it.ty.is_citext())
+        .any(|column| column.ty.is_citext())
         .then(|| format!("_pyql_folded_{id}"))
 }
 
@@ -108,7 +108,7 @@ fn folded_key(table: &Table) -> Option<String> {
         .into_iter()
         .map(|at| &table.columns[at]);
     let of = table.qualified();
-    let keys = joined(columns.map(|it| stored::compared(&quote(&it.name), &it.ty)));
+    let keys = joined(columns.map(|column| stored::compared(&quote(&column.name), &column.ty)));
     Some(format!(
         "; CREATE INDEX IF NOT EXISTS {name} ON {of} ({keys})"
     ))

@@ -54,7 +54,7 @@ impl ServerColumn {
         }
         let texts = rows
             .iter()
-            .map(|it| vec![stored::printed(&it[position], &self.ty)]);
+            .map(|row| vec![stored::printed(&row[position], &self.ty)]);
         Parameter::column(&Vec::from_iter(texts), 0, &Type::Text)
     }
 
@@ -114,7 +114,7 @@ impl ServerTable {
         ServerTable {
             name: table.qualified(),
             columns: columns
-                .map(|it| ServerColumn::managed(&it.name, it.ty.clone()))
+                .map(|column| ServerColumn::managed(&column.name, column.ty.clone()))
                 .collect(),
             is_fenced: true,
         }
@@ -125,7 +125,7 @@ impl ServerTable {
         ServerTable {
             name: side_table(index),
             columns: ["entry", "owner"]
-                .map(|it| ServerColumn::managed(it, Type::Bytea))
+                .map(|name| ServerColumn::managed(name, Type::Bytea))
                 .into(),
             is_fenced: false,
         }
@@ -140,7 +140,11 @@ impl ServerTable {
         limit: u64,
     ) -> (String, Vec<Parameter>) {
         let mut conditions = self.same(positions);
-        conditions.extend(nulls.iter().map(|it| self.columns[*it].is_null()));
+        conditions.extend(
+            nulls
+                .iter()
+                .map(|position| self.columns[*position].is_null()),
+        );
         let select = |beside: &str| {
             format!(
                 "SELECT {} FROM {} AS t{beside} WHERE {} LIMIT $1::int8",
@@ -168,7 +172,7 @@ impl ServerTable {
         let decoded = |row: &tokio_postgres::Row| -> Result<Row> {
             let columns = self.columns.iter().enumerate();
             columns
-                .map(|(position, it)| it.receive(row, position))
+                .map(|(position, column)| column.receive(row, position))
                 .collect()
         };
         rows.iter().map(decoded).collect()
@@ -179,7 +183,7 @@ impl ServerTable {
         queue(session, rows, |rows| {
             let name = &self.name;
             let set = Vec::from_iter(
-                (0..self.columns.len()).filter(|it| !self.columns[*it].is_generated),
+                (0..self.columns.len()).filter(|position| !self.columns[*position].is_generated),
             );
             let filter = format!(" WHERE {}", self.proof());
             if set.is_empty() {
@@ -190,11 +194,14 @@ impl ServerTable {
             }
             let sql = format!(
                 "INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {}{filter}",
-                joined(set.iter().map(|it| self.columns[*it].name.clone())),
+                joined(
+                    set.iter()
+                        .map(|position| self.columns[*position].name.clone())
+                ),
                 joined(
                     set.iter()
                         .zip(1..)
-                        .map(|(it, number)| self.columns[*it].listed(number))
+                        .map(|(position, number)| self.columns[*position].listed(number))
                 ),
                 self.unnested(&set, 1, rows)
             );
@@ -255,10 +262,10 @@ impl ServerTable {
         });
         let names = (1..=positions.len()).map(|number| format!("k{number}"));
         if rows.len() == 1 {
-            let values = joined(lists.map(|it| format!("({it})[1]")));
+            let values = joined(lists.map(|list| format!("({list})[1]")));
             return format!("(SELECT {values}) AS k ({})", joined(names));
         }
-        let calls = joined(lists.map(|it| format!("pg_catalog.unnest({it})")));
+        let calls = joined(lists.map(|list| format!("pg_catalog.unnest({list})")));
         format!("ROWS FROM ({calls}) AS k ({})", joined(names))
     }
 
@@ -266,7 +273,7 @@ impl ServerTable {
     fn same(&self, positions: &[usize]) -> Vec<String> {
         let numbered = positions.iter().zip(1..);
         numbered
-            .map(|(it, number)| self.columns[*it].equals_listed(number))
+            .map(|(position, number)| self.columns[*position].equals_listed(number))
             .collect()
     }
 
@@ -297,7 +304,7 @@ impl ServerTable {
     fn values(&self, positions: &[usize], rows: &[Row]) -> Vec<Parameter> {
         positions
             .iter()
-            .map(|it| self.columns[*it].list(rows, *it))
+            .map(|position| self.columns[*position].list(rows, *position))
             .collect()
     }
 
@@ -305,7 +312,7 @@ impl ServerTable {
     fn keys(&self, positions: &[usize], lists: &[Row]) -> Vec<Parameter> {
         let numbered = positions.iter().enumerate();
         numbered
-            .map(|(number, it)| self.columns[*it].list(lists, number))
+            .map(|(number, position)| self.columns[*position].list(lists, number))
             .collect()
     }
 }

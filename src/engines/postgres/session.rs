@@ -324,7 +324,7 @@ impl Session {
             let rows = client.query_raw(&command.statement, &command.parameters);
             rows.await?.try_collect::<Vec<Row>>().await
         });
-        let mut running: Vec<_> = sent.map(|it| maybe_done(it.boxed())).collect();
+        let mut running: Vec<_> = sent.map(|future| maybe_done(future.boxed())).collect();
         // A statement is sent when it is first polled, so the order of the
         // statements is that of the polls.
         let answered = poll_fn(|context| {
@@ -337,8 +337,8 @@ impl Session {
         let parameters = commands.iter().flat_map(|command| &command.parameters);
         let bytes = parameters.map(Parameter::size).sum();
         self.connection.wait(bytes, answered).await?;
-        let results = running.iter_mut().filter_map(|it| {
-            let result = Pin::new(it).take_output();
+        let results = running.iter_mut().filter_map(|future| {
+            let result = Pin::new(future).take_output();
             result.map(|result| result.map_err(storage_error))
         });
         results.collect()

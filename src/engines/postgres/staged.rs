@@ -31,7 +31,9 @@ impl<'a> StagedColumn<'a> {
     pub(super) fn new(table: &'a Table, column: &'a Column) -> StagedColumn<'a> {
         let mut layout = table.clone();
         let key = table.key_positions().into_iter();
-        layout.columns = key.map(|it| table.columns[it].clone()).collect();
+        layout.columns = key
+            .map(|position| table.columns[position].clone())
+            .collect();
         let key_names = all_names(&layout);
         layout
             .columns
@@ -51,7 +53,7 @@ impl<'a> StagedColumn<'a> {
         let column = table
             .columns
             .iter()
-            .find(|it| it.name == CONVERTED_COLUMN)?;
+            .find(|column| column.name == CONVERTED_COLUMN)?;
         Some(StagedColumn::new(table, column))
     }
 
@@ -70,8 +72,8 @@ impl<'a> StagedColumn<'a> {
     ) -> Result<(), StorageError> {
         let key = self.table.key_positions();
         let staged = |row: &Row| {
-            let key = key.iter().map(|it| row[*it].clone());
-            value(row).map(|it| key.chain([it]).collect())
+            let key = key.iter().map(|position| row[*position].clone());
+            value(row).map(|value| key.chain([value]).collect())
         };
         let rows: Result<Vec<Row>, _> = rows.iter().map(staged).collect();
         insert(session, &self.layout, &self.name, &rows?).await
@@ -114,7 +116,7 @@ impl<'a> StagedColumn<'a> {
         let key = &self.layout.columns[..self.layout.columns.len() - 1];
         let types = joined(
             key.iter()
-                .map(|it| format!("{name}.{}%TYPE", quote(&it.name))),
+                .map(|column| format!("{name}.{}%TYPE", quote(&column.name))),
         );
         let parameters = joined(key.iter().zip(1..).map(|(column, number)| {
             if column.ty.is_citext() {

@@ -34,8 +34,8 @@ impl Statements {
         self.uses += 1;
         self.known.insert(sql.to_owned(), (statement, self.uses));
         if self.known.len() > self.capacity {
-            let oldest = self.known.values().map(|it| it.1).min();
-            self.known.retain(|_, it| Some(it.1) != oldest);
+            let oldest = self.known.values().map(|entry| entry.1).min();
+            self.known.retain(|_, entry| Some(entry.1) != oldest);
         }
     }
 
@@ -59,7 +59,7 @@ mod tests {
         statements.insert("b", None);
         statements.get("a");
         statements.insert("c", None);
-        let known = ["a", "b", "c"].map(|it| statements.get(it).is_some());
+        let known = ["a", "b", "c"].map(|sql| statements.get(sql).is_some());
         assert_eq!(known, [true, false, true]);
     }
 }

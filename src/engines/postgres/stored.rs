@@ -70,7 +70,7 @@ pub(super) fn send(
             values: array
                 .values
                 .iter()
-                .map(|it| printed(it, ty.element()))
+                .map(|value| printed(value, ty.element()))
                 .collect(),
         })),
         Value::Packed(..) if ty.is_vector() => Vector::of(value).to_array(),
@@ -166,7 +166,7 @@ pub(super) fn sorted(value: &str, ty: &Type) -> String {
     };
     let labels: Vec<String> = labels
         .iter()
-        .map(|it| quote_literal(label::text(&it.value)))
+        .map(|label| quote_literal(label::text(&label.value)))
         .collect();
     format!(
         "pg_catalog.array_position(ARRAY[{}]::text[], {value})",
@@ -180,7 +180,7 @@ pub(super) fn key_order(table: &Table) -> String {
         .key_positions()
         .into_iter()
         .map(|position| &table.columns[position]);
-    key.map(|it| sorted(&quote(&it.name), &it.ty))
+    key.map(|column| sorted(&quote(&column.name), &column.ty))
         .collect::<Vec<_>>()
         .join(", ")
 }

@@ -108,7 +108,7 @@ impl Connector {
         let is_tcp = config
             .get_hosts()
             .iter()
-            .all(|it| matches!(it, Host::Tcp(_)));
+            .all(|host| matches!(host, Host::Tcp(_)));
         if is_tcp && config.get_ssl_negotiation() == SslNegotiation::Postgres {
             self.mode = Some(config.get_ssl_mode());
             config.ssl_mode(SslMode::Require);
@@ -147,7 +147,8 @@ impl Connector {
             .connect(host, socket)
             .await?;
         let certificates = stream.get_ref().1.peer_certificates();
-        let hash = certificates.and_then(|it| pyql_base::tls::channel_binding_hash(it.first()?));
+        let hash =
+            certificates.and_then(|chain| pyql_base::tls::channel_binding_hash(chain.first()?));
         Ok(PipelineStream::new(Box::new(stream), hash, self.pipelining))
     }
 }

@@ -29,7 +29,9 @@ impl Parameter {
         let mut bytes = Vec::with_capacity(32 + 12 * rows.len());
         let values = rows.iter().map(|row| &row[position]);
         if stored::is_listed_as_text(ty) {
-            let texts: Vec<Value> = values.map(|it| stored::printed_as_stored(it, ty)).collect();
+            let texts: Vec<Value> = values
+                .map(|value| stored::printed_as_stored(value, ty))
+                .collect();
             binary::send_list(texts.iter(), &Type::Text, &mut bytes);
         } else {
             binary::send_list(values, ty, &mut bytes);

@@ -26,14 +26,18 @@ pub(super) async fn search(
     all: &[TableSearch<'_>],
 ) -> Result<Vec<Vec<Row>>, StorageError> {
     let mut tables = Vec::new();
-    for it in all {
-        let (table, positions, nulls): (_, &[usize], &[usize]) = match it.search {
+    for request in all {
+        let (table, positions, nulls): (_, &[usize], &[usize]) = match request.search {
             Search::Rows {
                 positions, nulls, ..
-            } => (ServerTable::managed(it.table), &positions[..], &nulls[..]),
+            } => (
+                ServerTable::managed(request.table),
+                &positions[..],
+                &nulls[..],
+            ),
             Search::Entries { index, .. } => (ServerTable::side(*index), &[0][..], &[][..]),
         };
-        let (sql, parameters) = table.search(positions, nulls, it.values, it.limit);
+        let (sql, parameters) = table.search(positions, nulls, request.values, request.limit);
         session.queue(&sql, parameters).await?;
         tables.push(table);
     }
@@ -60,7 +64,7 @@ pub(super) async fn write(
     // An older snapshot would see the truncated table as empty.
     if changes.emptied {
         session.exclude_snapshots().await?;
-        let sides = changes.entries.iter().map(|it| side_table(it.index));
+        let sides = changes.entries.iter().map(|entry| side_table(entry.index));
         let tables = joined(std::iter::once(name.clone()).chain(sides));
         session.run(&format!("TRUNCATE {tables}")).await?;
     }
@@ -72,7 +76,8 @@ pub(super) async fn write(
     if let Some(staged) = StagedColumn::converted(table) {
         staged.add_own(session, &changes.updated).await?;
     } else {
-        let set = Vec::from_iter((0..table.columns.len()).filter(|it| !key.contains(it)));
+        let set =
+            Vec::from_iter((0..table.columns.len()).filter(|position| !key.contains(position)));
         stored.update(session, &key, &set, &changes.updated).await?;
     }
     if changes.added.len() < BULK_ROWS {

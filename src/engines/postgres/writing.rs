@@ -103,9 +103,9 @@ impl WriteConnection for Session {
     }
 
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
-        let changes = steps.iter().flat_map(|it| it.changes);
+        let changes = steps.iter().flat_map(|step| step.changes);
         // A new index neither waits for readers nor changes their rows.
-        let changes = changes.filter(|it| !matches!(it, SchemaChange::AddIndex { .. }));
+        let changes = changes.filter(|change| !matches!(change, SchemaChange::AddIndex { .. }));
         let mut tables: Vec<_> = changes.filter_map(SchemaChange::table).collect();
         // No snapshot knows the new ones.
         tables.retain(|id| before.table(*id).is_some());

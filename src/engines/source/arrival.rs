@@ -29,7 +29,7 @@ pub(crate) fn held(schema: &Schema, database: Uuid) -> Schema {
 }
 
 fn arriving(schema: &Schema) -> Schema {
-    schema.with_relations(&|oid| schema.sources().any(|it| it.share.is_arriving(oid)))
+    schema.with_relations(&|oid| schema.sources().any(|source| source.share.is_arriving(oid)))
 }
 
 impl Switch<'_> {
@@ -54,7 +54,7 @@ impl Switch<'_> {
     pub(crate) async fn unfence_arriving(&mut self, schema: &Schema) -> Result<(), SourceError> {
         let mut statements = self.connection.stray_triggers(&Schema::empty()).await?;
         let of_others = self.connection.stray_triggers(&arriving(schema)).await?;
-        statements.retain(|it| !of_others.contains(it));
+        statements.retain(|statement| !of_others.contains(statement));
         Ok(run_each(self.connection, &statements, self.runtime).await?)
     }
 
@@ -66,8 +66,8 @@ impl Switch<'_> {
         };
         let arrival = schema
             .source_in(database)
-            .and_then(|it| it.share.arrival.as_ref());
-        if arrival.is_some_and(|it| it.is_joining) {
+            .and_then(|source| source.share.arrival.as_ref());
+        if arrival.is_some_and(|arrival| arrival.is_joining) {
             let mut readable = ReadableTables::load(self.connection).await?;
             readable.drop_unwanted(self.connection).await?;
         }

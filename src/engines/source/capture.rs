@@ -37,9 +37,9 @@ pub(crate) async fn start(
     let mut facts = connection.capture_facts().await?;
     // The next poll must still notice what has changed since an earlier start.
     for (name, earlier) in stored_facts(connection).await?.unwrap_or_default() {
-        facts.entry(name).and_modify(|it| *it = earlier);
+        facts.entry(name).and_modify(|current| *current = earlier);
     }
-    facts.retain(|_, it| !it.is_empty());
+    facts.retain(|_, fact| !fact.is_empty());
     state::put(connection, entry::CAPTURE, &facts).await
 }
 
@@ -84,7 +84,10 @@ async fn write_heartbeat(connection: &mut dyn Connection) -> Result<Option<u64>,
 
 async fn check(connection: &mut dyn Connection, stored: &Facts) -> Result<(), SourceError> {
     for (change, fact) in connection.capture_facts().await? {
-        if stored.get(&change).is_some_and(|it| *it != fact) {
+        if stored
+            .get(&change)
+            .is_some_and(|stored_fact| *stored_fact != fact)
+        {
             return Err(SourceError::Lost(change));
         }
     }
@@ -101,7 +104,7 @@ pub(crate) async fn limit_backlog(
     bytes_max: u64,
 ) -> Result<(), StorageError> {
     let retained = connection.retained_bytes().await?;
-    let Some(bytes) = retained.filter(|it| *it > bytes_max) else {
+    let Some(bytes) = retained.filter(|bytes| *bytes > bytes_max) else {
         return Ok(());
     };
     if connection.backlog_bytes().await? <= bytes_max {

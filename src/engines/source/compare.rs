@@ -30,7 +30,7 @@ fn identity(table: &Table) -> Vec<usize> {
 }
 
 fn bucket(identity: &[usize], row: &Row) -> u32 {
-    let key = Row::from_iter(identity.iter().map(|it| row[*it].clone()));
+    let key = Row::from_iter(identity.iter().map(|position| row[*position].clone()));
     row_hash(&key).0 as u32 % BUCKETS
 }
 
@@ -67,10 +67,14 @@ pub fn list(
 /// Names a row as errors do: `(id)=(7)`.
 pub fn key_text(table: &Table, row: &Row) -> String {
     let identity = identity(table);
-    let names = joined(identity.iter().map(|it| table.columns[*it].name.clone()));
-    let values = identity.iter().map(|it| match &row[*it] {
+    let names = joined(
+        identity
+            .iter()
+            .map(|position| table.columns[*position].name.clone()),
+    );
+    let values = identity.iter().map(|position| match &row[*position] {
         Value::Null => "null".to_owned(),
-        value => text::to_text(value, &table.columns[*it].ty, Io::stored()),
+        value => text::to_text(value, &table.columns[*position].ty, Io::stored()),
     });
     let values: String = joined(values).chars().take(KEY_CHARACTERS_MAX).collect();
     format!("({names})=({values})")
@@ -89,8 +93,8 @@ pub fn differences(in_source: Vec<(String, u128)>, in_cluster: Vec<(String, u128
     }
     let described = surplus.into_iter().filter_map(|(key, counts)| {
         let kind = match (
-            counts.values().any(|it| *it > 0),
-            counts.values().any(|it| *it < 0),
+            counts.values().any(|count| *count > 0),
+            counts.values().any(|count| *count < 0),
         ) {
             (true, true) => "differs",
             (true, false) => "is only in the source",

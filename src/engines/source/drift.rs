@@ -26,23 +26,30 @@ const ASPECTS: [Aspect; 2] = [Aspect::CatalogRows, Aspect::Text];
 
 fn unmarked(schema: &Schema) -> Objects {
     let mut all = Objects::new();
-    for it in schema.views.keys().filter_map(|id| schema.heading(*id)) {
-        all.insert(it.id.0, ObjectName::relation(it.namespace, &it.name));
+    for view in schema.views.keys().filter_map(|id| schema.heading(*id)) {
+        all.insert(view.id.0, ObjectName::relation(view.namespace, &view.name));
     }
-    for it in schema
+    for sequence in schema
         .sequences
         .values()
-        .filter(|it| it.owner.is_none() && !it.hidden)
+        .filter(|sequence| sequence.owner.is_none() && !sequence.hidden)
     {
-        all.insert(it.id.0, ObjectName::relation(it.namespace, &it.name));
-    }
-    for it in schema.routines.values() {
-        all.insert(it.id.0, ObjectName::routine(it, schema));
-    }
-    for it in schema.types.values() {
         all.insert(
-            it.id().0,
-            ObjectName::new(NameClass::Type, it.namespace, &it.defined.name),
+            sequence.id.0,
+            ObjectName::relation(sequence.namespace, &sequence.name),
+        );
+    }
+    for routine in schema.routines.values() {
+        all.insert(routine.id.0, ObjectName::routine(routine, schema));
+    }
+    for user_type in schema.types.values() {
+        all.insert(
+            user_type.id().0,
+            ObjectName::new(
+                NameClass::Type,
+                user_type.namespace,
+                &user_type.defined.name,
+            ),
         );
     }
     all
@@ -57,7 +64,7 @@ async fn recorded(connection: &mut dyn Connection) -> Result<Versions> {
 pub(crate) fn redefined(before: &Schema, change: &SchemaChange) -> Vec<u32> {
     match change {
         SchemaChange::Privileges(_) | SchemaChange::Comment { .. } => Vec::new(),
-        SchemaChange::PutTypes(types) => types.iter().map(|it| it.id().0).collect(),
+        SchemaChange::PutTypes(types) => types.iter().map(|user_type| user_type.id().0).collect(),
         other => Vec::from_iter(before.subject_of(other)),
     }
 }
@@ -120,12 +127,12 @@ pub(crate) async fn find(connection: &mut dyn Connection) -> Result<Option<Strin
     let layouts = connection.layouts(&schema).await?;
     let object = changed_object(connection, &schema, &Schema::empty()).await?;
     connection.run("ROLLBACK").await?;
-    let column = layouts.values().find_map(|it| {
+    let column = layouts.values().find_map(|layout| {
         Some(format!(
             "column {} of table {} was added directly in the source, so pyql lacks its values. \
              Drop it there, or import it with a cutback",
-            it.unknown_column.as_ref()?,
-            it.table.flat_name()
+            layout.unknown_column.as_ref()?,
+            layout.table.flat_name()
         ))
     });
     let object = object.map(|name| {
@@ -142,8 +149,9 @@ async fn changed_partition(
     schema: &Schema,
 ) -> Result<Option<String>> {
     let found = connection.partitions().await?;
-    let table = |it: &ObjectName| schema.table_named(schema.namespace_named(&it.schema)?, &it.name);
-    let parent_of = |it: &Table| schema.partition_parent(it.id).map(|(parent, _)| parent);
+    let table =
+        |name: &ObjectName| schema.table_named(schema.namespace_named(&name.schema)?, &name.name);
+    let parent_of = |table: &Table| schema.partition_parent(table.id).map(|(parent, _)| parent);
     let mut attached = BTreeSet::new();
     for [child, parent] in &found {
         match (table(child), table(parent)) {
@@ -162,11 +170,11 @@ async fn changed_partition(
         }
     }
     let mut tables = schema.tables.values();
-    let detached = tables.find(|it| parent_of(it).is_some() && !attached.contains(&it.id));
-    Ok(detached.map(|it| {
+    let detached = tables.find(|table| parent_of(table).is_some() && !attached.contains(&table.id));
+    Ok(detached.map(|partition| {
         format!(
             "partition {} was detached directly in the source. Attach it again",
-            it.flat_name()
+            partition.flat_name()
         )
     }))
 }

@@ -287,9 +287,9 @@ impl ForeignKey {
         let keys = rows.chunk_by(|one, other| one[..4] == other[..4]);
         Vec::from_iter(keys.map(|rows| ForeignKey {
             child: pair(&rows[0], 1),
-            readable_as: Some(rows[0][3].clone()).filter(|it| !it.is_empty()),
+            readable_as: Some(rows[0][3].clone()).filter(|text| !text.is_empty()),
             parent: pair(&rows[0], 4),
-            columns: rows.iter().map(|it| pair(it, 6)).collect(),
+            columns: rows.iter().map(|row| pair(row, 6)).collect(),
         }))
     }
 }
@@ -435,7 +435,7 @@ impl SchemaStep<'_> {
         let is_view = |id| {
             [self.first, self.last]
                 .iter()
-                .any(|it| it.views.contains_key(&id))
+                .any(|schema| schema.views.contains_key(&id))
         };
         if self.before.is_of_own_definition(self.change) || self.change.table().is_some_and(is_view)
         {
@@ -448,20 +448,21 @@ impl SchemaStep<'_> {
                     .before
                     .table(*table)
                     .into_iter()
-                    .flat_map(|it| &it.checks);
-                let columns = |schema: &Schema| schema.table(*table).map(|it| it.columns.len());
+                    .flat_map(|table| &table.checks);
+                let columns =
+                    |schema: &Schema| schema.table(*table).map(|table| table.columns.len());
                 // A limit only goes with its column.
                 checks
                     .into_iter()
-                    .any(|it| it.id == *constraint && is_generated(&it.name))
+                    .any(|check| check.id == *constraint && is_generated(&check.name))
                     && columns(self.last) < columns(self.before)
             }
             SchemaChange::PutTriggers { table, .. } => is_gone(*table),
-            SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => self
+            SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => self
                 .last
                 .sequences
-                .get(&it.id)
-                .is_some_and(|it| it.owner.is_some()),
+                .get(&sequence.id)
+                .is_some_and(|sequence| sequence.owner.is_some()),
             SchemaChange::SetCollation { collation, .. } => {
                 collation.is_none_or(Collation::is_basic)
             }
@@ -473,7 +474,7 @@ impl SchemaStep<'_> {
             change => change.table().is_some_and(|id| {
                 [self.before, self.last]
                     .iter()
-                    .any(|it| it.is_progress_table(id.0))
+                    .any(|schema| schema.is_progress_table(id.0))
             }),
         }
     }
@@ -484,19 +485,21 @@ impl SchemaStep<'_> {
             SchemaChange::SetCollation { collation, .. } => vec![*collation],
             SchemaChange::AddColumn { column, .. } => vec![column.collation],
             SchemaChange::AddIndex { index, .. } => index.options.collations.clone(),
-            SchemaChange::CreateTable(table) => {
-                table.columns.iter().map(|it| it.collation).collect()
-            }
+            SchemaChange::CreateTable(table) => table
+                .columns
+                .iter()
+                .map(|column| column.collation)
+                .collect(),
             SchemaChange::PutTypes(types) => types
                 .iter()
-                .map(|it| self.last.type_collation(&it.ty()))
+                .map(|user_type| self.last.type_collation(&user_type.ty()))
                 .collect(),
             _ => Vec::new(),
         };
         named
             .into_iter()
             .flatten()
-            .filter(|it| !it.is_basic())
+            .filter(|collation| !collation.is_basic())
             .collect()
     }
 
@@ -518,8 +521,8 @@ impl SchemaStep<'_> {
             .before
             .table(*table)
             .into_iter()
-            .flat_map(|it| &it.checks);
-        match checks.find(|it| it.id == *constraint && is_generated(&it.name)) {
+            .flat_map(|table| &table.checks);
+        match checks.find(|check| check.id == *constraint && is_generated(&check.name)) {
             Some(check) => Err(format!(
                 "values beyond {}, which its column cannot hold",
                 check.name

@@ -97,7 +97,7 @@ pub(crate) async fn with_keys(
         connection,
         table,
         "row_key",
-        keys.iter().map(|it| split(it).0).collect(),
+        keys.iter().map(|key| split(key).0).collect(),
     )
     .await
 }
@@ -112,7 +112,7 @@ pub(crate) async fn with_contents(
         connection,
         table,
         "hash",
-        rows.iter().map(|it| hash(it)).collect(),
+        rows.iter().map(|row| hash(row)).collect(),
     )
     .await
 }

@@ -183,10 +183,10 @@ impl Syntax {
             return Some(column.fill(column.is_null));
         }
         let compared = column.fill(column.compared?);
-        Some(
-            (self.literal)(column, value)
-                .map_or_else(|| "1 = 0".to_owned(), |it| format!("{compared} = {it}")),
-        )
+        Some((self.literal)(column, value).map_or_else(
+            || "1 = 0".to_owned(),
+            |literal| format!("{compared} = {literal}"),
+        ))
     }
 
     /// The condition that the rows must at least satisfy, if the server can test it.
@@ -263,7 +263,7 @@ impl Syntax {
         let mut parts = Vec::new();
         for (column, value) in positions
             .into_iter()
-            .map(|it| (&layout.columns[it], &row[it]))
+            .map(|position| (&layout.columns[position], &row[position]))
         {
             let found = self.equals(column, value);
             if !value.is_null() && (is_keyless || found.is_none()) {
@@ -315,7 +315,10 @@ impl Syntax {
 impl Layout {
     /// The query for all rows, to which a WHERE can be added.
     pub fn select(&self) -> String {
-        let selected = self.columns.iter().map(|it| it.fill(it.selected));
+        let selected = self
+            .columns
+            .iter()
+            .map(|column| column.fill(column.selected));
         // A table may have no columns.
         let selected = if self.columns.is_empty() {
             "1".to_owned()
@@ -331,11 +334,12 @@ impl Layout {
             .table
             .key_positions()
             .into_iter()
-            .map(|it| &self.columns[it]);
+            .map(|position| &self.columns[position]);
         // Without its table, the name could mean the column of the result.
-        joined(key.map(|it| {
-            it.sorted
-                .replace(PLAIN, &format!("{}.{}", self.name, it.name))
+        joined(key.map(|column| {
+            column
+                .sorted
+                .replace(PLAIN, &format!("{}.{}", self.name, column.name))
         }))
     }
 }

@@ -35,9 +35,9 @@ pub(crate) async fn affected_object(
     if footprint.dropped.is_empty() {
         return Ok(None);
     }
-    let is_foreign = |it: &ObjectName| {
-        let namespace = schema.namespace_named(&it.schema);
-        namespace.is_none_or(|namespace| schema.relation_named(namespace, &it.name).is_none())
+    let is_foreign = |object: &ObjectName| {
+        let namespace = schema.namespace_named(&object.schema);
+        namespace.is_none_or(|namespace| schema.relation_named(namespace, &object.name).is_none())
     };
     Ok(connection
         .dependents(&footprint.dropped)
@@ -77,7 +77,9 @@ pub(crate) async fn prove_now(connection: &mut dyn Connection, table: &Table) ->
 pub(crate) async fn check_tables(connection: &mut dyn Connection, schema: &Schema) -> Result<()> {
     let names = fenced_names(kind(connection), schema);
     let inventory = connection.inventory(&names).await?;
-    Ok(names.iter().try_for_each(|it| inventory.check_table(it))?)
+    Ok(names
+        .iter()
+        .try_for_each(|name| inventory.check_table(name))?)
 }
 
 fn fenced_names(kind: ReplicaKind, schema: &Schema) -> Vec<ObjectName> {

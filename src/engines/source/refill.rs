@@ -45,17 +45,21 @@ impl SavedSchema {
     /// Reads the file, unless it is missing or describes another database.
     pub fn load(path: PathBuf, database: Uuid, runtime: &Runtime) -> SavedSchema {
         let stored = runtime.disk().read(&path).ok();
-        let stored = stored.and_then(|it| unpack::<Remembered>(&it).ok());
+        let stored = stored.and_then(|bytes| unpack::<Remembered>(&bytes).ok());
         SavedSchema {
             path,
             database,
-            content: Mutex::new(stored.filter(|it| it.database == database)),
+            content: Mutex::new(stored.filter(|remembered| remembered.database == database)),
         }
     }
 
     /// The data cluster whose source the database was when it was last seen intact.
     pub async fn cluster(&self) -> Option<ClusterId> {
-        self.content.lock().await.as_ref().map(|it| it.cluster)
+        self.content
+            .lock()
+            .await
+            .as_ref()
+            .map(|remembered| remembered.cluster)
     }
 
     /// Records that the database is no source any more.
@@ -82,7 +86,7 @@ impl SavedSchema {
             return Ok(());
         };
         let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
-        let version = position.map(|it| it.1.schema);
+        let version = position.map(|entry| entry.1.schema);
         let mut creation = match content.as_ref() {
             Some(known) if known.cluster == cluster && known.version == version => return Ok(()),
             Some(known) if known.cluster == cluster => known.creation.clone(),
@@ -139,7 +143,7 @@ pub async fn prepare(
         .lock()
         .await
         .as_ref()
-        .map(|it| it.creation.clone())
+        .map(|remembered| remembered.creation.clone())
         .unwrap_or_default();
     if engine.kind() == EngineKind::Postgres {
         creation = connection.creation(schema).await?;
@@ -147,7 +151,7 @@ pub async fn prepare(
     creation.retain(|id, _| lost.contains(id) || *id == NO_TABLE && !lost.is_empty());
     if let Some(table) = tables(schema)
         .iter()
-        .find(|it| lost.contains(&it.id) && !creation.contains_key(&it.id))
+        .find(|table| lost.contains(&table.id) && !creation.contains_key(&table.id))
     {
         return Err(uncreated(
             table,
@@ -186,8 +190,8 @@ pub async fn prepare(
 }
 
 fn tables(schema: &Schema) -> Vec<&Table> {
-    let all = schema.tables.values().map(|it| &**it);
-    all.filter(|it| !schema.views.contains_key(&it.id))
+    let all = schema.tables.values().map(|table| &**table);
+    all.filter(|table| !schema.views.contains_key(&table.id))
         .collect()
 }
 
@@ -201,14 +205,19 @@ async fn missing(
         .keys()
         .chain(schema.views.keys())
         .filter_map(|id| schema.heading(*id))
-        .map(|it| (it.id, ObjectName::relation(it.namespace, &it.name)))
+        .map(|relation| {
+            (
+                relation.id,
+                ObjectName::relation(relation.namespace, &relation.name),
+            )
+        })
         .unzip();
     let found = connection.inventory(&names).await?;
     Ok(ids
         .into_iter()
         .zip(&names)
-        .filter(|it| found.mark(it.1).is_none())
-        .map(|it| it.0)
+        .filter(|pair| found.mark(pair.1).is_none())
+        .map(|pair| pair.0)
         .collect())
 }
 
@@ -229,7 +238,7 @@ async fn is_due(
         let dropped = missing(connection, &stored).await?;
         if tables(&stored)
             .iter()
-            .all(|it| !(dropped.contains(&it.id) && lost.contains(&it.id)))
+            .all(|table| !(dropped.contains(&table.id) && lost.contains(&table.id)))
         {
             return Ok(false);
         }

@@ -151,7 +151,7 @@ impl SourceService {
             SourceRequest::Snapshot(id, step) => {
                 let mut current = self.slot_of(id).await.lock().await;
                 let mut snapshot = current
-                    .take_if(|it| it.id == id)
+                    .take_if(|snapshot| snapshot.id == id)
                     .ok_or_else(|| gone("snapshot"))?;
                 let stays = !matches!(step, SnapshotStep::Close);
                 let answer = snapshot.answer(step).await?;
@@ -192,7 +192,9 @@ impl SourceService {
                 let obstacle =
                     ownership::repair_obstacle(&mut *connection, &schema.adopted_by(self.database))
                         .await?;
-                obstacle.map_or(Ok(SourceAnswer::Done), |it| Err(SourceError::Refused(it)))
+                obstacle.map_or(Ok(SourceAnswer::Done), |obstacle| {
+                    Err(SourceError::Refused(obstacle))
+                })
             }
             request => {
                 let mut connection = self.connection().await?;
@@ -220,7 +222,12 @@ impl SourceService {
     }
 
     async fn slot_of(&self, snapshot: u64) -> &Mutex<Option<Snapshot>> {
-        let of_views = self.view_snapshot.lock().await.as_ref().map(|it| it.id);
+        let of_views = self
+            .view_snapshot
+            .lock()
+            .await
+            .as_ref()
+            .map(|snapshot| snapshot.id);
         if of_views == Some(snapshot) {
             &self.view_snapshot
         } else {
@@ -417,8 +424,8 @@ impl SourceService {
     async fn connection(&self) -> Result<Box<dyn Connection>, StorageError> {
         let pooled = {
             let mut pool = self.pool.lock();
-            pool.retain(|(it, since)| {
-                !it.is_closed() && self.runtime.now().since(*since) < POOLED_MAX
+            pool.retain(|(connection, since)| {
+                !connection.is_closed() && self.runtime.now().since(*since) < POOLED_MAX
             });
             pool.pop()
         };

@@ -64,7 +64,7 @@ fn line(name: &str) -> String {
 }
 
 fn lines(names: &[String]) -> String {
-    Vec::from_iter(names.iter().map(|it| line(it))).join("\n")
+    Vec::from_iter(names.iter().map(|name| line(name))).join("\n")
 }
 
 fn table(connection: &dyn Queries) -> String {
@@ -87,7 +87,7 @@ pub async fn read(connection: &mut dyn Queries) -> Result<Vec<Holding>> {
         rows = connection.fetch(&sql, &columns).await?;
     }
     let mut found = Vec::new();
-    for shard in Shard::each(|it| it) {
+    for shard in Shard::each(|shard| shard) {
         let listed = rows.iter().find_map(|row| match &row[..] {
             [Value::Int(number), Value::Text(name), Value::Text(tables)]
                 if *number == shard.number() as i64 =>
@@ -115,7 +115,7 @@ pub async fn read(connection: &mut dyn Queries) -> Result<Vec<Holding>> {
 pub async fn others(connection: &mut dyn Queries) -> Result<Vec<Holding>> {
     let own = connection.syntax().shard;
     let mut found = read(connection).await?;
-    found.retain(|it| it.is_claimed && it.shard != own);
+    found.retain(|holding| holding.is_claimed && holding.shard != own);
     Ok(found)
 }
 
@@ -124,8 +124,8 @@ fn free_sequences(schema: &Schema) -> Vec<String> {
     let free = schema
         .sequences
         .values()
-        .filter(|it| it.owner.is_none() && !it.hidden);
-    free.map(|it| it.namespace.flatten(&it.name).into())
+        .filter(|sequence| sequence.owner.is_none() && !sequence.hidden);
+    free.map(|sequence| sequence.namespace.flatten(&sequence.name).into())
         .collect()
 }
 
@@ -138,7 +138,7 @@ pub async fn taken_sequences(connection: &mut dyn Queries) -> Result<Vec<[String
         taken.extend(
             free_sequences(&schema)
                 .into_iter()
-                .map(|it| [it, other.holder()]),
+                .map(|sequence| [sequence, other.holder()]),
         );
     }
     Ok(taken)
@@ -157,7 +157,7 @@ pub(crate) async fn check_sequences(
     let taken = taken_sequences(connection).await?;
     taken
         .iter()
-        .find(|it| own.contains(&it[0]))
+        .find(|entry| own.contains(&entry[0]))
         .map_or(Ok(()), |[name, holder]| {
             Err(SourceError::Outdated(
                 Vec::new(),
@@ -171,7 +171,7 @@ async fn own(connection: &mut dyn Queries) -> Result<Option<Holding>> {
     Ok(read(connection)
         .await?
         .into_iter()
-        .find(|it| it.shard == own))
+        .find(|holding| holding.shard == own))
 }
 
 /// Adds the row of a shard. Fails if another agent has just done so.
@@ -265,9 +265,10 @@ pub(crate) async fn conflict(
 
 fn names(schema: &Schema) -> Vec<String> {
     let tables = schema.tables.values();
-    let held = tables
-        .filter(|it| !schema.views.contains_key(&it.id) && !schema.is_progress_table(it.id.0));
-    held.map(|it| it.flat_name().into_owned()).collect()
+    let held = tables.filter(|table| {
+        !schema.views.contains_key(&table.id) && !schema.is_progress_table(table.id.0)
+    });
+    held.map(|table| table.flat_name().into_owned()).collect()
 }
 
 /// Takes the tables of a schema for the shard, before anything is done to them.
@@ -278,12 +279,12 @@ pub(crate) async fn hold(
     let has_list = schema
         .source
         .as_ref()
-        .is_some_and(|it| !it.chosen.is_empty());
+        .is_some_and(|source| !source.chosen.is_empty());
     let wanted = if has_list { names(schema) } else { Vec::new() };
     if has_list && wanted.is_empty() {
         return Ok(());
     }
-    let earlier = own(connection).await?.and_then(|it| it.tables);
+    let earlier = own(connection).await?.and_then(|holding| holding.tables);
     if let Some(reason) = conflict(connection, &wanted).await? {
         return Err(SourceError::Refused(reason));
     }
@@ -312,9 +313,9 @@ pub(crate) async fn follow(connection: &mut dyn Queries, schema: &Schema) -> Res
 /// Removes the shard's row and its endpoint id. The last shard leaves nothing behind.
 pub async fn leave(connection: &mut dyn Queries) -> Result<()> {
     let (syntax, mut rest) = (connection.syntax(), read(connection).await?);
-    rest.retain(|it| it.shard != syntax.shard);
+    rest.retain(|holding| holding.shard != syntax.shard);
     let is_last = rest.is_empty() && state::exists(connection, Shard::FIRST, TABLE).await?;
-    for shard in Shard::each(|it| it) {
+    for shard in Shard::each(|shard| shard) {
         if is_last || shard == syntax.shard {
             let sql = format!("DROP TABLE IF EXISTS {}", syntax.own_of(shard, "identity"));
             connection.run(&sql).await?;
@@ -338,7 +339,7 @@ pub async fn identity(connection: &mut dyn Queries, shard: Shard) -> Result<Opti
     Ok(match rows.first().and_then(|row| row.first()) {
         Some(Value::Text(text)) => Uuid::parse_str(text.trim_start_matches(SHARED_MARK))
             .ok()
-            .filter(|it| !it.is_nil()),
+            .filter(|uuid| !uuid.is_nil()),
         _ => None,
     })
 }

@@ -19,16 +19,20 @@ pub async fn refuse_large_rows(
 ) -> Result<Vec<String>> {
     let mut refusals = Vec::new();
     for layout in connection.layouts(schema).await?.values() {
-        let lengths = layout
-            .columns
-            .iter()
-            .filter_map(|it| match it.ty.without_modifier() {
-                Type::Bytea => Some(format!("coalesce(octet_length({}), 0)", it.name)),
-                Type::Text | Type::Json | Type::Jsonb | Type::Array(_) | Type::Defined(_) => Some(
-                    format!("coalesce(octet_length(concat({}, '')), 0)", it.name),
-                ),
-                _ => None,
-            });
+        let lengths =
+            layout
+                .columns
+                .iter()
+                .filter_map(|column| match column.ty.without_modifier() {
+                    Type::Bytea => Some(format!("coalesce(octet_length({}), 0)", column.name)),
+                    Type::Text | Type::Json | Type::Jsonb | Type::Array(_) | Type::Defined(_) => {
+                        Some(format!(
+                            "coalesce(octet_length(concat({}, '')), 0)",
+                            column.name
+                        ))
+                    }
+                    _ => None,
+                });
         let Some(sum) = lengths.reduce(|sum, length| format!("{sum} + {length}")) else {
             continue;
         };

@@ -115,7 +115,7 @@ impl Snapshot {
             && let more = self.next(table).await?
             && !more.is_empty()
         {
-            bytes += more.iter().map(|it| row_bytes(it)).sum::<usize>();
+            bytes += more.iter().map(|row| row_bytes(row)).sum::<usize>();
             rows.extend(more);
         }
         Ok(rows)

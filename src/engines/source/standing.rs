@@ -33,8 +33,8 @@ impl Standing {
         let replicas = state::get::<Vec<(Uuid, String)>>(connection, entry::REPLICAS).await?;
         Ok(Some(Standing {
             cluster: claim.cluster,
-            position: position.map(|it| it.1),
-            replicas: replicas.map(|it| it.1),
+            position: position.map(|entry| entry.1),
+            replicas: replicas.map(|entry| entry.1),
         }))
     }
 }

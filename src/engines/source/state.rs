@@ -209,7 +209,7 @@ pub async fn reserved_object(connection: &mut dyn Connection) -> Result<Option<S
         [Value::Text(name)]
             if LEFTOVERS
                 .iter()
-                .all(|it| !name.starts_with(&syntax.own(it))) =>
+                .all(|leftover| !name.starts_with(&syntax.own(leftover))) =>
         {
             Some(name.to_string())
         }
@@ -247,7 +247,9 @@ pub(crate) async fn claim_of(connection: &mut dyn Connection) -> Result<Option<C
 pub(crate) async fn shared_schema(
     connection: &mut dyn Queries,
 ) -> Result<Option<(uuid::Uuid, Arc<Schema>)>> {
-    Ok(get(connection, entry::SHARED_SCHEMA).await?.map(|it| it.1))
+    Ok(get(connection, entry::SHARED_SCHEMA)
+        .await?
+        .map(|entry| entry.1))
 }
 
 /// What a shard has adopted of the schema that it has applied. It is empty unless the shard is a replica.
@@ -264,7 +266,7 @@ pub(crate) async fn adopted_schema(connection: &mut dyn Queries, shard: Shard) -
 pub(crate) async fn schema(connection: &mut dyn Queries) -> Result<Option<Arc<Schema>>> {
     match get(connection, entry::SCHEMA).await? {
         Some((_, schema)) => Ok(Some(schema)),
-        None => Ok(shared_schema(connection).await?.map(|it| it.1)),
+        None => Ok(shared_schema(connection).await?.map(|shared| shared.1)),
     }
 }
 
@@ -367,7 +369,7 @@ pub(crate) async fn expect_fenced(connection: &mut dyn Queries) -> Result<()> {
 /// The query for a column of the position's entry, whose `number` is the applied index. It has no row
 /// unless the write fence has refused all writes of other programs.
 pub fn position_query(syntax: &Syntax, column: &str) -> String {
-    let [source, edits, fence] = ["source", "edits", "guard"].map(|it| syntax.own(it));
+    let [source, edits, fence] = ["source", "edits", "guard"].map(|name| syntax.own(name));
     format!(
         "SELECT {column} FROM {source} WHERE name = '{}' AND NOT EXISTS (SELECT 1 FROM {edits}) \
          AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)",

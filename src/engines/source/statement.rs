@@ -88,13 +88,13 @@ pub fn texts(syntax: &Syntax, statement: &Statement) -> Result<Vec<Text>> {
             let positions = [&positions[..], &nulls[..]].concat();
             let parts = rows.chunks(SEARCHES_MAX);
             parts
-                .map(|it| table.search(syntax, &positions, it, *limit))
+                .map(|chunk| table.search(syntax, &positions, chunk, *limit))
                 .collect()
         }
         Action::Insert => table.insert(syntax, rows),
         Action::Update(_) | Action::Delete => {
             let each = rows.iter().map(|row| {
-                let key = Row::from_iter(table.key.iter().map(|it| row[*it].clone()));
+                let key = Row::from_iter(table.key.iter().map(|position| row[*position].clone()));
                 let condition = table.equal(syntax, &table.key, &key)?;
                 table.change(syntax, action, row, &condition)
             });
@@ -168,16 +168,18 @@ impl Target {
         let selected = self
             .columns
             .iter()
-            .map(|it| it.selected.replace(PLAIN, &it.name));
+            .map(|column| column.selected.replace(PLAIN, &column.name));
         let select = format!("SELECT {} FROM {} WHERE", joined(selected), self.name);
-        let conditions = lists.iter().map(|it| self.equal(syntax, positions, it));
+        let conditions = lists
+            .iter()
+            .map(|values| self.equal(syntax, positions, values));
         let conditions = conditions.collect::<Result<Vec<_>>>()?;
         let sql = if self.key == positions {
             format!("{select} {}", conditions.join(" OR "))
         } else {
-            let each = conditions
-                .iter()
-                .map(|it| format!("SELECT * FROM ({select} {it} LIMIT {limit}) AS s"));
+            let each = conditions.iter().map(|condition| {
+                format!("SELECT * FROM ({select} {condition} LIMIT {limit}) AS s")
+            });
             Vec::from_iter(each).join(" UNION ALL ")
         };
         Ok(Text::Query(sql, self.columns.clone()))
@@ -185,12 +187,13 @@ impl Target {
 
     fn insert(&self, syntax: &Syntax, rows: &[Row]) -> Result<Vec<Text>> {
         let columns = self.columns.iter().enumerate();
-        let columns = Vec::from_iter(columns.filter(|(_, it)| it.assignment != Assignment::Never));
+        let columns =
+            Vec::from_iter(columns.filter(|(_, column)| column.assignment != Assignment::Never));
         if columns.is_empty() {
             let sql = format!("INSERT INTO {} DEFAULT VALUES", self.name);
             return combined("", "; ", rows.iter().map(|_| Ok(sql.clone())));
         }
-        let names = joined(columns.iter().map(|(_, it)| it.name.clone()));
+        let names = joined(columns.iter().map(|(_, column)| column.name.clone()));
         let start = format!(
             "INSERT INTO {} ({names}) {} VALUES ",
             self.name, syntax.before_values
@@ -198,7 +201,7 @@ impl Target {
         let each = rows.iter().map(|row| {
             let values = columns
                 .iter()
-                .map(|(at, it)| syntax.written_to(&self.name, it, &row[*at]));
+                .map(|(at, column)| syntax.written_to(&self.name, column, &row[*at]));
             Ok(format!("({})", joined(values.collect::<Result<Vec<_>>>()?)))
         });
         combined(&start, ", ", each)

@@ -128,7 +128,7 @@ impl Stream {
                     self.reached = until;
                 }
                 Ok(Some(Event::Begin { offset, stamp })) => {
-                    let heartbeat = self.landmark.map_or(0, |it| it.heartbeat);
+                    let heartbeat = self.landmark.map_or(0, |landmark| landmark.heartbeat);
                     self.open = Some(Landmark {
                         offset,
                         stamp,
@@ -138,7 +138,7 @@ impl Stream {
                 Ok(Some(Event::Heartbeat(number))) => self.count_heartbeat(number)?,
                 Ok(Some(Event::Changes(changes))) => {
                     deadline = deadline.min(self.runtime.now() + LINGER);
-                    bytes += changes.iter().map(|it| it.bytes()).sum::<usize>();
+                    bytes += changes.iter().map(|change| change.bytes()).sum::<usize>();
                     page.changes.extend(changes);
                 }
                 Ok(Some(Event::Definitions)) => page.saw_definitions = true,
@@ -273,9 +273,9 @@ mod tests {
         let page = stream
             .page(request)
             .await
-            .map_err(|it| it.reason().to_owned())?;
+            .map_err(|error| error.reason().to_owned())?;
         Ok((
-            page.changes.iter().map(|it| it.table().0).collect(),
+            page.changes.iter().map(|change| change.table().0).collect(),
             page.end,
         ))
     }

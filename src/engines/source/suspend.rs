@@ -26,7 +26,9 @@ const MARK: i64 = -1;
 pub(crate) async fn altered_tables(
     connection: &mut dyn Connection,
 ) -> Result<Option<BTreeSet<TableId>>, StorageError> {
-    Ok(state::get(connection, entry::ALTERED).await?.map(|it| it.1))
+    Ok(state::get(connection, entry::ALTERED)
+        .await?
+        .map(|entry| entry.1))
 }
 
 /// Returns a schema without the tables that are known to be altered.
@@ -62,11 +64,11 @@ pub(crate) async fn check_unrestored(
     };
     let run = state::number(connection, &sql).await?;
     let stored = state::get::<i64>(connection, entry::RUN).await?;
-    if stored.is_some_and(|it| Some(it.1) == run) {
+    if stored.is_some_and(|entry| Some(entry.1) == run) {
         return Ok(SourceAnswer::Done);
     }
     let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
-    if position.is_none_or(|(_, it)| it.applied < acknowledged) {
+    if position.is_none_or(|(_, position)| position.applied < acknowledged) {
         return Err(SourceError::Refused(
             "the source may have been restored".to_owned(),
         ));
@@ -100,7 +102,7 @@ impl Switch<'_> {
         let shapes = stored_shapes(self.connection).await?;
         let layouts = self.connection.layouts(&checked).await?;
         for (id, shape) in shapes {
-            if layouts.get(&id).is_none_or(|it| it.shape != shape) {
+            if layouts.get(&id).is_none_or(|layout| layout.shape != shape) {
                 altered.insert(id);
             }
         }
@@ -109,7 +111,7 @@ impl Switch<'_> {
         }
         // On changed or renumbered rows, a replayed transaction can fail without anyone being told.
         let position = state::get::<LogPosition>(self.connection, entry::POSITION).await?;
-        if !is_commanded && position.is_some_and(|(_, it)| it.applied < acknowledged) {
+        if !is_commanded && position.is_some_and(|(_, position)| position.applied < acknowledged) {
             return Err(SourceError::Refused(
                 "the source lacks acknowledged writes, and was also changed directly. Restore a newer backup, \
                  or CALL pyql.reimport() to replay the log and lose the writes that no longer fit"

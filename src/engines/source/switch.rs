@@ -206,7 +206,7 @@ impl Switch<'_> {
             }
             self.runtime.sleep(LOCK_PAUSE).await;
             let present = self.connection.prepared_transactions().await?;
-            waiting.retain(|it| present.contains(it));
+            waiting.retain(|transaction| present.contains(transaction));
         }
         Ok(())
     }
@@ -248,7 +248,9 @@ impl Switch<'_> {
         ];
         self.transaction(
             number,
-            &entries.map(|it| state::removal(syntax, it)).join("; "),
+            &entries
+                .map(|entry| state::removal(syntax, entry))
+                .join("; "),
         )
         .await?;
         let statements = self.connection.restoration().await?;
@@ -275,7 +277,9 @@ impl Switch<'_> {
         ];
         self.transaction(
             number,
-            &unused.map(|it| format!("DELETE FROM {it}")).join("; "),
+            &unused
+                .map(|table| format!("DELETE FROM {table}"))
+                .join("; "),
         )
         .await
     }
@@ -284,7 +288,7 @@ impl Switch<'_> {
         let mut next = 1;
         let mut reader = self.engine.connect(self.runtime).await?;
         let layouts = reader.layouts(schema).await?;
-        for layout in layouts.values().filter(|it| is_keyless(&it.table)) {
+        for layout in layouts.values().filter(|layout| is_keyless(&layout.table)) {
             let table = layout.table.id;
             keyless::change(self.connection, &[KeylessChange::Clear(table)]).await?;
             reader.open(&layout.select(), &layout.columns).await?;
@@ -311,7 +315,11 @@ impl Switch<'_> {
         let own = ownership::own_counters(self.connection, &schema).await?;
         let is_exact = is_fenced && self.engine.kind() == EngineKind::Postgres;
         // Tables that were not imported may take numbers from an imported sequence.
-        let may_fall = is_exact && schema.source.as_ref().is_none_or(|it| it.chosen.is_empty());
+        let may_fall = is_exact
+            && schema
+                .source
+                .as_ref()
+                .is_none_or(|source| source.chosen.is_empty());
         let counters = Vec::from_iter(wanted.iter().map(|(counter, _)| counter.clone()));
         let found = self.connection.counters(&counters).await?;
         let changed = wanted
@@ -319,8 +327,8 @@ impl Switch<'_> {
             .zip(found)
             .filter(|((counter, wanted), found)| {
                 own.contains(&counter.sequence)
-                    && found.is_some_and(|it| {
-                        it != *wanted && (may_fall || it.last_value < wanted.last_value)
+                    && found.is_some_and(|counter| {
+                        counter != *wanted && (may_fall || counter.last_value < wanted.last_value)
                     })
             });
         let syntax = self.connection.syntax();

@@ -24,17 +24,17 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Vec<String>> {
         .table()
         .and_then(|id| step.before.table(id).or(step.after.table(id)));
     let table = table
-        .filter(|it| it.namespace == Namespace::Public)
+        .filter(|table| table.namespace == Namespace::Public)
         .ok_or("schemas, views, functions or types")?;
     let name = quote(&table.name);
     let alter = |change: String| vec![format!("ALTER TABLE {name} {change}")];
     let last = step.last.table(table.id);
     // The foreign keys of new tables and columns are a part of their definitions.
     let is_new = |key: &ForeignKey| {
-        key.columns.iter().all(|it| {
+        key.columns.iter().all(|column| {
             step.first
                 .table(table.id)
-                .is_none_or(|first| first.column(*it).is_none())
+                .is_none_or(|first| first.column(*column).is_none())
         })
     };
     Ok(match step.change {
@@ -52,12 +52,13 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Vec<String>> {
             {
                 return Err("a new column without a constant for the existing rows".to_owned());
             }
-            let key = last.and_then(|it| {
-                it.foreign_keys
+            let key = last.and_then(|table| {
+                table
+                    .foreign_keys
                     .iter()
                     .find(|key| key.columns == [column.id])
             });
-            let reference = key.map(|it| reference(it, step.last)).unwrap_or_default();
+            let reference = key.map(|key| reference(key, step.last)).unwrap_or_default();
             alter(format!(
                 "ADD {} {reference}",
                 definition(column, false, Some(fill))?
@@ -71,7 +72,7 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Vec<String>> {
             let index = table
                 .indexes
                 .iter()
-                .find(|it| it.id == *index && !it.constraint)
+                .find(|candidate| candidate.id == *index && !candidate.constraint)
                 .ok_or("dropping a unique constraint")?;
             vec![format!("DROP INDEX IF EXISTS {}", quote(&index.name))]
         }
@@ -91,8 +92,8 @@ fn names(table: &Table, columns: &[ColumnId]) -> String {
     joined(
         columns
             .iter()
-            .filter_map(|it| table.column(*it))
-            .map(|it| quote(&it.name)),
+            .filter_map(|column| table.column(*column))
+            .map(|column| quote(&column.name)),
     )
 }
 
@@ -104,14 +105,14 @@ fn create(table: &Table, last: &Table, schema: &Schema) -> Translation<Vec<Strin
     let is_numbered = |column: &Column| {
         schema
             .sequences_of(table.id)
-            .any(|it| it.owner == Some((table.id, column.id)))
+            .any(|sequence| sequence.owner == Some((table.id, column.id)))
     };
     let mut parts = Vec::new();
     for (_, column) in table.visible() {
         let constant = column
             .default
             .as_ref()
-            .map(|it| constant(&stored::text(it, None, schema), &column.ty));
+            .map(|default| constant(&stored::text(default, None, schema), &column.ty));
         parts.push(match constant {
             _ if is_numbered(column) && key == [column.id] => {
                 format!("{} INTEGER PRIMARY KEY AUTOINCREMENT", quote(&column.name))
@@ -129,18 +130,19 @@ fn create(table: &Table, last: &Table, schema: &Schema) -> Translation<Vec<Strin
             constant => definition(column, true, constant.and_then(Result::ok).as_ref())?,
         });
     }
-    if !key.is_empty() && !table.visible().any(|(_, it)| is_numbered(it)) {
+    if !key.is_empty() && !table.visible().any(|(_, column)| is_numbered(column)) {
         parts.push(format!("PRIMARY KEY ({})", names(table, &key)));
     }
-    let keys = last
-        .foreign_keys
-        .iter()
-        .filter(|key| key.columns.iter().all(|it| table.column(*it).is_some()));
-    parts.extend(keys.map(|it| {
+    let keys = last.foreign_keys.iter().filter(|key| {
+        key.columns
+            .iter()
+            .all(|column| table.column(*column).is_some())
+    });
+    parts.extend(keys.map(|key| {
         format!(
             "FOREIGN KEY ({}) {}",
-            names(table, &it.columns),
-            reference(it, schema)
+            names(table, &key.columns),
+            reference(key, schema)
         )
     }));
     let create = Ok(format!(
@@ -150,7 +152,7 @@ fn create(table: &Table, last: &Table, schema: &Schema) -> Translation<Vec<Strin
     ));
     [create]
         .into_iter()
-        .chain(table.indexes.iter().map(|it| create_index(table, it)))
+        .chain(table.indexes.iter().map(|index| create_index(table, index)))
         .collect()
 }
 
@@ -158,7 +160,7 @@ fn create(table: &Table, last: &Table, schema: &Schema) -> Translation<Vec<Strin
 fn constant(sql: &str, ty: &Type) -> Result<Value, String> {
     let quoted = sql
         .strip_prefix('\'')
-        .and_then(|it| it.rsplit_once('\''))
+        .and_then(|rest| rest.rsplit_once('\''))
         .map(|(text, _)| text.replace("''", "'"));
     let is_word = sql.starts_with(char::is_alphabetic) && !matches!(sql, "true" | "false");
     let value = text::input(quoted.as_deref().unwrap_or(sql), ty, Io::stored()).ok();
@@ -199,12 +201,20 @@ fn definition(
         form: form.to_owned(),
         ..StoredColumn::plain(&column.name, ty.clone())
     };
-    let default = default.filter(|it| !it.is_null()).map(|value| match value {
-        Value::Float(number) if number.is_finite() => Some(format!("{number:?}")),
-        value => values::literal(&stored, value).filter(|it| !it.contains(values::REAL)),
-    });
     let default = default
-        .map(|it| it.map(|it| format!(" DEFAULT {it}")).ok_or("this default"))
+        .filter(|value| !value.is_null())
+        .map(|value| match value {
+            Value::Float(number) if number.is_finite() => Some(format!("{number:?}")),
+            value => {
+                values::literal(&stored, value).filter(|literal| !literal.contains(values::REAL))
+            }
+        });
+    let default = default
+        .map(|literal| {
+            literal
+                .map(|literal| format!(" DEFAULT {literal}"))
+                .ok_or("this default")
+        })
         .transpose()?;
     let not_null = if column.not_null && (is_in_new_table || default.is_some()) {
         " NOT NULL"
@@ -219,9 +229,13 @@ fn definition(
 }
 
 fn reference(key: &ForeignKey, schema: &Schema) -> String {
-    let parent = schema
-        .table(key.parent)
-        .map(|it| format!("{} ({})", quote(&it.name), names(it, &key.parent_columns)));
+    let parent = schema.table(key.parent).map(|parent| {
+        format!(
+            "{} ({})",
+            quote(&parent.name),
+            names(parent, &key.parent_columns)
+        )
+    });
     let deferral = if key.initially_deferred {
         " DEFERRABLE INITIALLY DEFERRED"
     } else {

@@ -48,7 +48,7 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
         let column = typing::choose(connection, table, columns, key)?;
         with_null
             .borrow_mut()
-            .extend(column.map(|it| format!("column {it} of table {table}")));
+            .extend(column.map(|column| format!("column {column} of table {table}")));
         Ok(())
     })?;
     for object in with_null.into_inner() {
@@ -60,7 +60,7 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
     }
     for name in chosen
         .iter()
-        .filter(|it| found.tables.iter().all(|table| table.name != **it))
+        .filter(|name| found.tables.iter().all(|table| table.name != **name))
         .collect::<Vec<_>>()
     {
         found.refuse(
@@ -78,15 +78,14 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
             let name = Some(format!("{RANGE_LIMIT}{}", column.name));
             table
                 .constraints
-                .extend(typing::limit(column).map(|it| Constraint {
+                .extend(typing::limit(column).map(|limit| Constraint {
                     name,
-                    ..Constraint::limit(&it)
+                    ..Constraint::limit(&limit)
                 }));
-            if let Some(ty) = column
-                .ty
-                .as_ref()
-                .filter(|ty| column_type(&column.declared).is_none_or(|it| !it.same_base(ty)))
-            {
+            if let Some(ty) = column.ty.as_ref().filter(|ty| {
+                column_type(&column.declared)
+                    .is_none_or(|declared_type| !declared_type.same_base(ty))
+            }) {
                 notes.push(format!(
                     "column {} of table {} is altered: it gets the type {ty}, which holds its values and its default",
                     column.name, table.name
@@ -106,13 +105,16 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
 fn check_closure(connection: &Connection, found: &Existing, report: &mut Report) -> Result<()> {
     let mut all = pyql_sqlite::existing::read(connection, "main")?;
     programs::add(connection, &mut all)?;
-    let has = |existing: &Existing, name: &str| existing.tables.iter().any(|it| it.name == name);
-    let keys = all
-        .tables
-        .iter()
-        .flat_map(|table| table.constraints.iter().map(move |it| (table, it)));
-    let crossing = keys.filter(|(table, it)| {
-        matches!(&it.kind, ConstraintKind::ForeignKey { parent, .. } if has(&all, parent) && has(found, parent) != has(found, &table.name))
+    let has =
+        |existing: &Existing, name: &str| existing.tables.iter().any(|table| table.name == name);
+    let keys = all.tables.iter().flat_map(|table| {
+        table
+            .constraints
+            .iter()
+            .map(move |constraint| (table, constraint))
+    });
+    let crossing = keys.filter(|(table, constraint)| {
+        matches!(&constraint.kind, ConstraintKind::ForeignKey { parent, .. } if has(&all, parent) && has(found, parent) != has(found, &table.name))
     });
     for (table, _) in crossing {
         report.add_crossing_key(&format!("a foreign key of table {}", table.name), true);
@@ -120,7 +122,7 @@ fn check_closure(connection: &Connection, found: &Existing, report: &mut Report)
     let tables = Vec::from_iter(
         all.tables
             .iter()
-            .map(|it| (it.name.clone(), has(found, &it.name))),
+            .map(|table| (table.name.clone(), has(found, &table.name))),
     );
     report
         .refusals
@@ -177,7 +179,8 @@ fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Optio
     let listed: Vec<(String, String, bool)> = listed.collect::<rusqlite::Result<_>>()?;
     let mut columns = Vec::new();
     for (_, column) in table.visible() {
-        let Some((_, declared, is_generated)) = listed.iter().find(|it| it.0 == column.name) else {
+        let Some((_, declared, is_generated)) = listed.iter().find(|entry| entry.0 == column.name)
+        else {
             return Ok(None);
         };
         let assignment = if *is_generated {
@@ -192,9 +195,9 @@ fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Optio
     }
     let unknown = listed
         .iter()
-        .find(|it| !it.2 && table.column_named(&it.0).is_none());
+        .find(|entry| !entry.2 && table.column_named(&entry.0).is_none());
     Ok(Some(Layout {
-        unknown_column: unknown.map(|it| it.0.clone()),
+        unknown_column: unknown.map(|entry| entry.0.clone()),
         table: table.clone(),
         name: quote(&table.name),
         columns: columns.into(),
@@ -218,7 +221,7 @@ fn stored(
         );
         let read = |row: &rusqlite::Row<'_>| {
             row.get_ref(0)
-                .map(|it| (matches!(it, ValueRef::Blob(_)), values::printed(it)))
+                .map(|value| (matches!(value, ValueRef::Blob(_)), values::printed(value)))
         };
         connection.query_row(&sql, [], read).optional()
     };
@@ -231,7 +234,7 @@ fn stored(
     };
     let is_in_key = table
         .primary_key()
-        .is_some_and(|it| it.contains(&column.id));
+        .is_some_and(|key| key.contains(&column.id));
     let (compared, sorted) = match ty {
         Type::Numeric(_) if declared == typing::DIGITS_TYPE => {
             stored.form = values::DIGITS.to_owned();
@@ -246,7 +249,7 @@ fn stored(
                 ""
             };
             stored.form = sample()?
-                .and_then(|it| it.1)
+                .and_then(|sampled| sampled.1)
                 .unwrap_or_else(|| usual.to_owned());
             // Only in a key have all values the same form.
             ((is_in_key || *ty == Type::Date).then_some(PLAIN), "({})")
@@ -322,7 +325,7 @@ impl Catalog for FileConnection {
             schema
                 .tables
                 .values()
-                .filter(|it| stores_rows(schema, it.id))
+                .filter(|table| stores_rows(schema, table.id))
                 .cloned(),
         );
         self.with(move |connection| {
@@ -330,8 +333,9 @@ impl Catalog for FileConnection {
                 .iter()
                 .filter_map(|table| layout(connection, table).transpose());
             layouts
-                .map(|it| {
-                    it.map(|it| (it.table.id, Arc::new(it)))
+                .map(|result| {
+                    result
+                        .map(|layout| (layout.table.id, Arc::new(layout)))
                         .map_err(storage_error)
                 })
                 .collect()
@@ -341,9 +345,9 @@ impl Catalog for FileConnection {
 
     async fn open_view(&mut self, heading: &Table) -> Result<()> {
         self.limit_time(VIEW_TIME_MAX).await?;
-        let columns = Vec::from_iter(heading.columns.iter().map(|it| StoredColumn {
+        let columns = Vec::from_iter(heading.columns.iter().map(|column| StoredColumn {
             form: values::DIGITS.to_owned(),
-            ..StoredColumn::plain(&it.name, it.ty.clone())
+            ..StoredColumn::plain(&column.name, column.ty.clone())
         }));
         let sql = format!("SELECT * FROM {}", quote(&heading.name));
         Queries::open(self, &sql, &columns.into()).await
@@ -363,7 +367,11 @@ impl Catalog for FileConnection {
         let sql = "SELECT k.\"table\", t.name FROM sqlite_schema AS t, pragma_foreign_key_list(t.name) AS k \
             WHERE t.type = 'table'";
         let mut keys = self.texts::<2>(sql).await?;
-        keys.retain(|[parent, _]| names.iter().any(|it| it.name.eq_ignore_ascii_case(parent)));
+        keys.retain(|[parent, _]| {
+            names
+                .iter()
+                .any(|name| name.name.eq_ignore_ascii_case(parent))
+        });
         Ok(keys
             .iter()
             .map(|[_, child]| ObjectName::flat(child))
@@ -380,12 +388,12 @@ impl Catalog for FileConnection {
         self.with(move |connection| {
             let lasts = counters
                 .iter()
-                .map(|it| last_number(connection, it.table.as_deref()?));
+                .map(|counter| last_number(connection, counter.table.as_deref()?));
             Ok(lasts
                 .map(|last| {
-                    last.map(|it| SequenceValue {
-                        last_value: it.max(1),
-                        is_called: it > 0,
+                    last.map(|number| SequenceValue {
+                        last_value: number.max(1),
+                        is_called: number > 0,
                     })
                 })
                 .collect())
@@ -403,8 +411,8 @@ impl Catalog for FileConnection {
             let statements = Vec::from_iter(
                 found
                     .iter()
-                    .filter(|it| it[0] == name)
-                    .map(|it| it[1].clone()),
+                    .filter(|row| row[0] == name)
+                    .map(|row| row[1].clone()),
             );
             (!statements.is_empty()).then_some((*id, statements))
         });

@@ -85,7 +85,7 @@ impl WriteFence for FileConnection {
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
-        let [prefix, guard, edits] = [PREFIX, "guard", "edits"].map(|it| self.syntax().own(it));
+        let [prefix, guard, edits] = [PREFIX, "guard", "edits"].map(|name| self.syntax().own(name));
         let mut statements = Vec::new();
         if self.texts("PRAGMA journal_mode").await? != [["wal"]] {
             state::put(self, HAD_JOURNAL, &()).await?;
@@ -103,7 +103,7 @@ impl WriteFence for FileConnection {
         for table in schema
             .tables
             .values()
-            .filter(|it| stores_rows(schema, it.id))
+            .filter(|table| stores_rows(schema, table.id))
         {
             for event in ["insert", "update", "delete"] {
                 if found
@@ -126,7 +126,7 @@ impl WriteFence for FileConnection {
 
     async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let mut found = self.triggers().await?;
-        found.retain(|[_, of]| schema.tables.values().all(|it| it.name != *of));
+        found.retain(|[_, of]| schema.tables.values().all(|table| table.name != *of));
         Ok(found
             .iter()
             .map(|[name, _]| format!("DROP TRIGGER {}", quote(name)))

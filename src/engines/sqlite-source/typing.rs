@@ -48,11 +48,11 @@ pub(super) fn choose(
     let mut all = Vec::from_iter(
         columns
             .iter()
-            .map(|it| Candidates::of(it, key.contains(&it.name))),
+            .map(|column| Candidates::of(column, key.contains(&column.name))),
     );
     let sql = format!(
         "SELECT {} FROM {}",
-        joined(columns.iter().map(|it| quote(&it.name))),
+        joined(columns.iter().map(|column| quote(&column.name))),
         quote(table)
     );
     let mut statement = connection.prepare(&sql).map_err(storage_error)?;
@@ -94,7 +94,7 @@ impl Candidates {
             _ if column
                 .default
                 .as_ref()
-                .is_some_and(|it| it.starts_with("'0000-00-00")) =>
+                .is_some_and(|default| default.starts_with("'0000-00-00")) =>
             {
                 vec![Type::Text]
             }
@@ -130,7 +130,7 @@ impl Candidates {
         self.has_texts |= matches!(stored, ValueRef::Text(_));
         if has_shapes(&self.types[0]) && self.shapes.len() < SHAPES_MAX {
             self.shapes
-                .extend(printed(stored).map(|it| Form::shape(&it)));
+                .extend(printed(stored).map(|text| Form::shape(&text)));
         }
         if self.types[0] == Type::Bytea {
             return;

@@ -39,7 +39,7 @@ fn bytes(bytes: &[u8]) -> String {
     format!(
         "x'{}'",
         digits
-            .map(|it| char::from(b"0123456789abcdef"[usize::from(it)]))
+            .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
             .collect::<String>()
     )
 }
@@ -101,8 +101,8 @@ pub(super) fn decode(stored: ValueRef<'_>, ty: &Type, form: &str) -> Option<Valu
             let text = printed(stored)?;
             TRUTH_TEXTS
                 .iter()
-                .find_map(|pair| pair.iter().position(|it| *it == text))
-                .map(|it| Value::Bool(it == 1))
+                .find_map(|pair| pair.iter().position(|spelling| *spelling == text))
+                .map(|position| Value::Bool(position == 1))
         }
         (ValueRef::Text(_), Type::Numeric(_)) if form != DIGITS => None,
         (_, Type::Numeric(_)) => {
@@ -114,7 +114,7 @@ pub(super) fn decode(stored: ValueRef<'_>, ty: &Type, form: &str) -> Option<Valu
             let exact = Value::Numeric(Numeric::parse(&digits).ok()?);
             modifier::fit(exact.clone(), ty, false)
                 .ok()
-                .filter(|it| pyql_types::compare::is_equal(it, &exact))
+                .filter(|fitted| pyql_types::compare::is_equal(fitted, &exact))
         }
         (ValueRef::Integer(number), Type::Timestamptz(digits)) => {
             let time = number.checked_mul(unit(*digits))?.checked_add(UNIX_EPOCH)?;
@@ -134,8 +134,9 @@ pub(super) fn decode(stored: ValueRef<'_>, ty: &Type, form: &str) -> Option<Valu
 /// Reads a date or time in the form of ISO 8601, if the type has all its parts.
 fn time(text: &str, ty: &Type) -> Option<Value> {
     let is_plain = |text: &str| {
-        text.chars()
-            .all(|it| it.is_ascii_digit() || matches!(it, ':' | '.' | ' ' | 'T'))
+        text.chars().all(|character| {
+            character.is_ascii_digit() || matches!(character, ':' | '.' | ' ' | 'T')
+        })
     };
     let clock = if matches!(ty, Type::Time(_)) {
         Some(text)
@@ -156,7 +157,7 @@ fn time(text: &str, ty: &Type) -> Option<Value> {
     let exact = pyql_types::text::input(text, &ty.without_modifier(), Io::stored()).ok()?;
     modifier::fit(exact.clone(), ty, false)
         .ok()
-        .filter(|it| *it == exact)
+        .filter(|fitted| *fitted == exact)
 }
 
 /// Prints a timestamp like the `sample`: with its separator, its zone, and its zeros at the end.

@@ -83,7 +83,7 @@ impl Checkpointer {
     /// Frees disk space: ends the log's claim on it, and makes the writer truncate a large log.
     pub fn cut(&mut self) -> Result<(), StorageError> {
         let log = std::fs::metadata(self.watch.log_path());
-        let is_large = log.is_ok_and(|it| it.len() >= CUT_BYTES_MIN);
+        let is_large = log.is_ok_and(|metadata| metadata.len() >= CUT_BYTES_MIN);
         if is_large || self.watch.log_pages().claimed_bytes() > 0 {
             self.watch.move_pages(&self.connection)?;
         }

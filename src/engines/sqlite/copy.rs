@@ -141,12 +141,12 @@ pub fn replace(path: &Path, copy: &Path) -> Result<(), StorageError> {
 
 /// Completes a replacement that has begun, also after a crash. The copy may be the only replica.
 pub(crate) fn finish_replacement(path: &Path) -> Result<(), StorageError> {
-    let [mark, incoming] = [".replacing", ".incoming"].map(|it| beside(path, it));
+    let [mark, incoming] = [".replacing", ".incoming"].map(|suffix| beside(path, suffix));
     if !mark.try_exists().map_err(io)? {
         return remove(&incoming);
     }
     // Freeing large files is slow, and must happen after the lock is released.
-    let _old = ["", "-wal"].map(|it| std::fs::File::open(beside(path, it)));
+    let _old = ["", "-wal"].map(|suffix| std::fs::File::open(beside(path, suffix)));
     {
         let _names = FILE_NAMES.write();
         remove_log(path)?;

@@ -97,8 +97,11 @@ impl DifferenceScan<'_> {
         let (mut left, mut right) = (own.next()?, agreed.next()?);
         while left.is_some() || right.is_some() {
             self.throttle();
-            if !left.zip(right).is_some_and(|it| are_identical(it, table)) {
-                let held = left.map(|it| read(it, table)).transpose()?;
+            if !left
+                .zip(right)
+                .is_some_and(|pair| are_identical(pair, table))
+            {
+                let held = left.map(|row| read(row, table)).transpose()?;
                 let mut counterpart = None;
                 if let Some(held) = &held {
                     counterpart = self.counterpart(table, held, &mut in_agreed, true)?;

@@ -161,7 +161,10 @@ impl Subject {
                 }
             }
             // A failed checkpoint is repeated after the next entry.
-            let _ = self.checkpointer.as_mut().map(|it| it.run_if_due());
+            let _ = self
+                .checkpointer
+                .as_mut()
+                .map(|checkpointer| checkpointer.run_if_due());
             if index == CUT_AFTER
                 && let Some(writer) = self.writer.as_ref()
             {
@@ -261,7 +264,7 @@ fn any_fault_of_the_file_system_leaves_the_same_checksum() {
     let of_case = |(operation, codes, manners): (On, &'static [c_int], &'static [FailureMode])| {
         let pairs = codes
             .iter()
-            .flat_map(|code| manners.iter().map(|it| (*code, *it)));
+            .flat_map(|code| manners.iter().map(|manner| (*code, *manner)));
         pairs.map(move |(code, manner)| (operation, code, manner))
     };
     let left: Mutex<Vec<Manners>> = Mutex::new(CASES.into_iter().flat_map(of_case).collect());

@@ -108,7 +108,10 @@ impl<C: Borrow<Connection>> FileSnapshot<C> {
             search.offset
         );
         let mut select = self.connection.borrow().prepare(&sql)?;
-        let values = search.conditions.iter().map(|it| values::encode(&it.value));
+        let values = search
+            .conditions
+            .iter()
+            .map(|condition| values::encode(&condition.value));
         let mut stored = select.query(params_from_iter(values))?;
         let Some(row) = stored.next()? else {
             return Ok(None);
@@ -155,7 +158,7 @@ impl<C: Borrow<Connection>> FileSnapshot<C> {
         room: &mut usize,
     ) -> Result<Vec<Row>, StorageError> {
         let after = self.last.take();
-        let values = || conditions.iter().map(|it| &it.value);
+        let values = || conditions.iter().map(|condition| &condition.value);
         let mut sql = select(table, conditions, after.as_ref())?;
         if after.is_none() && !conditions.is_empty() {
             // With ORDER BY, SQLite would rather read the whole table than a range of an index.

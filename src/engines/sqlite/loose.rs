@@ -47,7 +47,10 @@ pub(crate) fn create(database: &ApplyConnection, columns: &str) -> rusqlite::Res
 /// Empties a table and its indexes, if it is large.
 pub(crate) fn empty_table(database: &ApplyConnection, table: &Table) -> rusqlite::Result<()> {
     if is_large(database, table)? {
-        let indexes = table.indexes.iter().flat_map(|it| names_of_index(it.id));
+        let indexes = table
+            .indexes
+            .iter()
+            .flat_map(|index| names_of_index(index.id));
         let own = [table.storage_name().into_owned(), key_index_name(table)];
         empty(database, indexes.chain(own))?;
     }
@@ -112,7 +115,7 @@ pub(crate) fn find_garbage(
     let sql = "SELECT name FROM sqlite_schema WHERE instr(name, ?) = 1";
     let mut statement = database.prepare(sql)?;
     let mut names = statement.query_map([PREFIX], |row| row.get::<_, String>(0))?;
-    let unused = names.find(|name| !name.as_ref().is_ok_and(|it| is_used(it)));
+    let unused = names.find(|name| !name.as_ref().is_ok_and(|name| is_used(name)));
     unused.transpose()
 }
 

@@ -32,7 +32,7 @@ impl Projection {
             Some(stored.position(id).map_or(fill, |at| &row[at]).clone())
         };
         let columns = self.table.columns.iter();
-        Vec::from_iter(columns.map(|it| value(it.id).unwrap_or(Value::Null)))
+        Vec::from_iter(columns.map(|column| value(column.id).unwrap_or(Value::Null)))
     }
 
     /// The number of a row that is in `stored`; 0 unless that is a heap.
@@ -55,7 +55,7 @@ impl Projection {
         let key = params_from_iter(key.iter().map(|at| values::encode(&row[*at])));
         connection
             .prepare_cached(&sql)?
-            .query_row(key, |it| it.get(0))
+            .query_row(key, |row| row.get(0))
     }
 
     /// The part of CREATE TABLE after the name of a row log.
@@ -88,28 +88,28 @@ impl RowLogs {
 
     /// Ends the logs of a table whose rows change by other means than single writes.
     pub(crate) fn end(&mut self, table: TableId) {
-        self.0.retain(|it| it.projection.table.id != table);
+        self.0.retain(|log| log.projection.table.id != table);
     }
 
     /// Ends the logs that expect another value in a column that is being added.
     pub(crate) fn end_unless_filled(&mut self, table: TableId, column: ColumnId, fill: &Value) {
-        self.0.retain(|it| {
-            let expected = it.projection.needed.get(&column);
-            it.projection.table.id != table || expected.is_none_or(|it| it == fill)
+        self.0.retain(|log| {
+            let expected = log.projection.needed.get(&column);
+            log.projection.table.id != table || expected.is_none_or(|expected| expected == fill)
         });
     }
 
     pub(crate) fn end_named(&mut self, name: &str) {
-        self.0.retain(|it| it.name != name);
+        self.0.retain(|log| log.name != name);
     }
 
     pub(crate) fn has(&self, table: TableId) -> bool {
-        self.0.iter().any(|it| it.projection.table.id == table)
+        self.0.iter().any(|log| log.projection.table.id == table)
     }
 
     /// Whether the log with this name has all changes since it began.
     pub(crate) fn is_complete(&self, name: &str) -> bool {
-        self.0.iter().any(|it| it.name == name)
+        self.0.iter().any(|log| log.name == name)
     }
 
     /// Records the old and the new version of a row. The last of them must be in `stored`.
@@ -120,7 +120,7 @@ impl RowLogs {
         versions: [Option<&Row>; 2],
     ) -> rusqlite::Result<()> {
         let logs = self.0.iter();
-        for log in logs.filter(|it| it.projection.table.id == stored.id) {
+        for log in logs.filter(|log| log.projection.table.id == stored.id) {
             let [old, new] = versions.map(|row| Some(log.projection.of(stored, row?)));
             if old == new {
                 continue;

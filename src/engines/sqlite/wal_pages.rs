@@ -69,7 +69,10 @@ impl WalPages {
         }
         self.largest_commit = self.largest_commit.max(written - self.written);
         self.written = written;
-        if self.claimed_at.is_none_or(|it| written >= it + CLAIM_EVERY) {
+        if self
+            .claimed_at
+            .is_none_or(|claimed_at| written >= claimed_at + CLAIM_EVERY)
+        {
             self.claimed_at = Some(written);
             self.claim.set(self.growth().unwrap_or(0));
         }

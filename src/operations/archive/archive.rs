@@ -51,7 +51,7 @@ impl ArchiveStore {
     /// Lists the archives in the store, ordered by the ids of their clusters.
     pub async fn archives(&self) -> Result<Vec<Archive>> {
         let groups = ids(self.store.folders("").await?).into_iter();
-        Ok(groups.map(|it| self.of_group(it)).collect())
+        Ok(groups.map(|group| self.of_group(group)).collect())
     }
 }
 
@@ -62,8 +62,13 @@ impl Archive {
 
     /// Another cluster that has an archive in the same store.
     pub(crate) async fn other_cluster(&self) -> Result<Option<Uuid>> {
-        let mut groups = self.within.archives().await?.into_iter().map(|it| it.group);
-        Ok(groups.find(|it| *it != self.group))
+        let mut groups = self
+            .within
+            .archives()
+            .await?
+            .into_iter()
+            .map(|archive| archive.group);
+        Ok(groups.find(|group| *group != self.group))
     }
 
     fn path(&self, name: &str) -> String {
@@ -95,7 +100,7 @@ impl Archive {
             .store
             .files(&self.path(folder), beginning)
             .await?;
-        let mut files = Vec::from_iter(names.iter().filter_map(|it| File::parse(it)));
+        let mut files = Vec::from_iter(names.iter().filter_map(|name| File::parse(name)));
         files.sort();
         Ok(files)
     }
@@ -126,7 +131,8 @@ impl Archive {
         file: File,
         record: impl Serialize + Send + 'static,
     ) -> Result<()> {
-        let encode = move || msgpack::encode(&record).map_err(|it| Error::internal(it.to_string()));
+        let encode =
+            move || msgpack::encode(&record).map_err(|error| Error::internal(error.to_string()));
         self.write(folder, file, encode).await
     }
 
@@ -166,7 +172,7 @@ impl Archive {
 }
 
 fn ids(names: Vec<String>) -> Vec<Uuid> {
-    let mut ids = Vec::from_iter(names.iter().filter_map(|it| Uuid::parse_str(it).ok()));
+    let mut ids = Vec::from_iter(names.iter().filter_map(|name| Uuid::parse_str(name).ok()));
     ids.sort();
     ids
 }

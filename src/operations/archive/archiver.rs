@@ -97,9 +97,11 @@ impl Archiver {
             .parts
             .logs
             .node
-            .with_catalog(|it| Some(it.archive.store.as_ref()?.id));
+            .with_catalog(|catalog| Some(catalog.archive.store.as_ref()?.id));
         let is_expected = expected.is_none() || expected == self.parts.archive.lock().store;
-        if !is_expected || checked.is_none_or(|it| now.since(it) >= self.check_every()) {
+        if !is_expected
+            || checked.is_none_or(|checked_at| now.since(checked_at) >= self.check_every())
+        {
             self.read_store_id().await?;
             *self.checked.lock() = Some(now);
         }

@@ -86,7 +86,7 @@ impl<'a> CatalogArchiver<'a> {
     fn change_waiting(&self, change: impl FnOnce(&mut VecDeque<Observed>)) {
         let mut waiting = self.waiting.lock();
         change(&mut waiting);
-        self.progress.state.lock().behind_since = waiting.front().map(|it| it.time);
+        self.progress.state.lock().behind_since = waiting.front().map(|record| record.time);
     }
 
     /// Writes the queued catalogs. Returns when the store answers, but has lost the archive or the
@@ -102,7 +102,7 @@ impl<'a> CatalogArchiver<'a> {
             let next = self.waiting.lock().front().cloned();
             if let Some(next) = next {
                 let time = self.retry(|| self.write_one(&next, previous)).await;
-                self.change_waiting(|it| drop(it.pop_front()));
+                self.change_waiting(|waiting| drop(waiting.pop_front()));
                 self.progress.changes.end(Ok(time), runtime.now());
                 previous = Some(time);
                 *self.archiver.last_catalog.lock() = previous;
@@ -126,7 +126,7 @@ impl<'a> CatalogArchiver<'a> {
         // The clock of the last leader may have been ahead.
         let time = observed
             .time
-            .max(previous.map_or(0, |it| it.saturating_add(1)));
+            .max(previous.map_or(0, |previous| previous.saturating_add(1)));
         let record = CatalogRecord {
             catalog: observed.catalog.clone(),
             previous,

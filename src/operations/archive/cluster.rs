@@ -96,7 +96,11 @@ pub(crate) fn run(
         services.group.ended().run_until_cancelled(archived).await;
         let id = cluster.id;
         drop((services, cluster));
-        let is_dropped = || own.log.node.with_catalog(|it| it.cluster(id).is_none());
+        let is_dropped = || {
+            own.log
+                .node
+                .with_catalog(|catalog| catalog.cluster(id).is_none())
+        };
         // A leader that was frozen may learn of the drop before it learns of its successor.
         let led_until_drop = is_dropped() && own.log.prove_leadership().await.is_ok();
         // There may be no next leader: the data cluster was dropped, or all nodes are stopped.
@@ -118,7 +122,8 @@ impl ClusterArchiver {
         let position = *self.position.lock();
         let (archiver, progress) = (self.archiver.clone(), self.progress.clone());
         let (database, time) = (self.log.database(), archiver.now());
-        let (folder, file) = if position.map_or(Index(0), |it| it.archived) < last_write {
+        let (folder, file) = if position.map_or(Index(0), |position| position.archived) < last_write
+        {
             tracing::warn!(
                 database,
                 "the database was dropped, and the archive may lack its last writes"
@@ -150,7 +155,7 @@ impl ClusterArchiver {
         let mut position = self.position.lock();
         change(&mut position);
         let mut state = self.progress.state.lock();
-        state.needs_after = position.map(|it| it.archived);
+        state.needs_after = position.map(|position| position.archived);
         // Until a generation has its backup, it continues that of the one before it, if any.
         state.lacks_backup = position.is_none_or(|position| match position.backup {
             Some((index, _)) => self.precedes_unlogged(index),
@@ -161,7 +166,7 @@ impl ClusterArchiver {
     /// Unlike [`Log::with_cluster`], this also answers after the data cluster was dropped.
     fn last_write(&self) -> Index {
         self.log
-            .with_state(|it| Some(it.cluster.as_ref()?.last_write))
+            .with_state(|state| Some(state.cluster.as_ref()?.last_write))
             .unwrap_or_default()
     }
 
@@ -171,8 +176,8 @@ impl ClusterArchiver {
     }
 
     fn epoch(&self) -> u64 {
-        let epoch = self.log.with_state(|it| it.cluster.as_ref()?.epoch);
-        epoch.map_or(0, |it| it.number)
+        let epoch = self.log.with_state(|state| state.cluster.as_ref()?.epoch);
+        epoch.map_or(0, |epoch| epoch.number)
     }
 
     /// Finds out where the last leader has stopped.
@@ -182,8 +187,8 @@ impl ClusterArchiver {
         let mut earlier = generations::list(archive, cluster.id).await?;
         let last = earlier.pop();
         self.progress.state.lock().lacks_backup = earlier.is_empty();
-        let Some(generation) = last.filter(|it| it.epoch == self.epoch()) else {
-            self.update(|it| *it = None);
+        let Some(generation) = last.filter(|generation| generation.epoch == self.epoch()) else {
+            self.update(|position| *position = None);
             return Ok(());
         };
         let listing = Listing::of(archive, generation).await?;
@@ -193,8 +198,8 @@ impl ClusterArchiver {
         }
         let ends = listing.segments().map(|(_, upto)| upto);
         let archived = ends.fold(generation.after, Index::max);
-        self.update(|it| {
-            *it = Some(Position {
+        self.update(|position| {
+            *position = Some(Position {
                 generation,
                 archived,
                 backup,
@@ -269,7 +274,10 @@ impl ClusterArchiver {
     /// Waits while a former leader adds pieces to the backup of the current generation.
     async fn await_upload(&self) -> Result<()> {
         let archive = &self.archiver.archive;
-        let unfinished = self.position.lock().filter(|it| it.backup.is_none());
+        let unfinished = self
+            .position
+            .lock()
+            .filter(|position| position.backup.is_none());
         let Some(Position { generation, .. }) = unfinished else {
             return Ok(());
         };
@@ -289,9 +297,11 @@ impl ClusterArchiver {
     }
 
     fn note_backup(&self, generation: Generation, backup: Option<(Index, i64)>) {
-        self.update(|it| {
-            let own = it.iter_mut().filter(|it| it.generation == generation);
-            own.for_each(|it| it.backup = backup);
+        self.update(|current| {
+            let own = current
+                .iter_mut()
+                .filter(|position| position.generation == generation);
+            own.for_each(|position| position.backup = backup);
         });
     }
 
@@ -336,24 +346,31 @@ impl ClusterArchiver {
         let Some((_, end)) = self.unarchived() else {
             return Ok(time);
         };
-        while let Some((position, _)) = self.unarchived().filter(|it| it.0.archived < end) {
+        while let Some((position, _)) = self
+            .unarchived()
+            .filter(|unarchived| unarchived.0.archived < end)
+        {
             let after = position.archived;
             if after.0 + 1 < self.log.first_index().0 {
                 tracing::warn!(
                     database = self.log.database(),
                     "the log was deleted before it was archived, so point-in-time recovery has a gap until the next backup"
                 );
-                self.update(|it| *it = None);
+                self.update(|position| *position = None);
                 break;
             }
             let upto = self.write_segment(position.generation, after, end).await?;
             // A generation may have begun meanwhile, but only at the same index.
-            let archived = self.position.lock().map(|it| it.archived);
+            let archived = self.position.lock().map(|position| position.archived);
             invariant!(
                 archived == Some(after),
                 "a segment after entry {after} continues an archive that ends at {archived:?}"
             )?;
-            self.update(|it| it.iter_mut().for_each(|it| it.archived = upto));
+            self.update(|current| {
+                current
+                    .iter_mut()
+                    .for_each(|position| position.archived = upto)
+            });
         }
         Ok(time)
     }
@@ -367,7 +384,7 @@ impl ClusterArchiver {
     ) -> Result<Index> {
         let (archive, folder) = (&self.archiver.archive, generation.folder());
         let page = history::page(&self.log, after, end).await?;
-        let upto = segment_end(after, page.iter().map(|it| it.index))?;
+        let upto = segment_end(after, page.iter().map(|entry| entry.index))?;
         let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
         if let Some(entry) = entries.iter().rfind(|entry| entry.has_unlogged_rows()) {
             self.note_unlogged(entry.index);
@@ -375,15 +392,15 @@ impl ClusterArchiver {
         let chunks = entries
             .iter()
             .filter_map(Entry::chunks)
-            .flat_map(|it| &it.chunks);
-        for index in Vec::from_iter(chunks.map(|it| it.index)) {
+            .flat_map(|list| &list.chunks);
+        for index in Vec::from_iter(chunks.map(|chunk| chunk.index)) {
             let command = self
                 .log
                 .entries(index, 1)
                 .await?
                 .into_iter()
                 .next()
-                .and_then(|it| it.command);
+                .and_then(|entry| entry.command);
             let Some(Command::Chunk(chunk)) = command.as_deref() else {
                 return Err(Violation::report(format!("entry {index} is not a chunk")).into());
             };
@@ -392,7 +409,10 @@ impl ClusterArchiver {
                 .write(&folder, File::Chunk(index), move || Ok(chunk.bytes.clone()))
                 .await?;
         }
-        let format = self.log.node.with_catalog(|it| it.common_format());
+        let format = self
+            .log
+            .node
+            .with_catalog(|catalog| catalog.common_format());
         archive
             .put(
                 &folder,
@@ -440,7 +460,7 @@ impl ClusterArchiver {
         self.archiver.check_store().await?;
         let position = *self.position.lock();
         let Some((generation, (_, time))) =
-            position.and_then(|it| Some((it.generation, it.backup?)))
+            position.and_then(|position| Some((position.generation, position.backup?)))
         else {
             return Ok(());
         };
@@ -453,13 +473,17 @@ impl ClusterArchiver {
     /// Decides whether a backup is due, and reports that.
     fn is_backup_due(&self, cluster: &DataCluster) -> bool {
         let now = self.archiver.now();
-        let backup = self.position.lock().and_then(|it| it.backup);
-        let outdated = backup.filter(|it| it.0 < self.last_write()).map(|it| it.1);
+        let backup = self.position.lock().and_then(|position| position.backup);
+        let outdated = backup
+            .filter(|backup| backup.0 < self.last_write())
+            .map(|backup| backup.1);
         // A backup from a clock that was ahead must not put off the next one.
         let recent = -JUMP_MICROS..micros(self.archiver.config.backup_every);
-        let is_old = outdated.is_some_and(|it| !recent.contains(&(now - it)));
-        let is_filling = cluster.entry().is_ok_and(|it| is_restoring(&it.name))
-            || cluster.definition().is_ok_and(|it| it.schema.is_hidden());
+        let is_old = outdated.is_some_and(|time| !recent.contains(&(now - time)));
+        let is_filling = cluster.entry().is_ok_and(|entry| is_restoring(&entry.name))
+            || cluster
+                .definition()
+                .is_ok_and(|definition| definition.schema.is_hidden());
         let is_unusable = backup.is_none_or(|(index, _)| self.precedes_unlogged(index));
         let is_due = (is_unusable || is_old) && !is_filling;
         let mut state = self.progress.state.lock();
@@ -471,11 +495,11 @@ impl ClusterArchiver {
     /// Begins a generation, unless the current one still lacks its backup.
     fn begin_generation(&self, cluster: &DataCluster) -> Generation {
         let position = *self.position.lock();
-        if let Some(unfinished) = position.filter(|it| it.backup.is_none()) {
+        if let Some(unfinished) = position.filter(|position| position.backup.is_none()) {
             return unfinished.generation;
         }
-        let after = position.map_or_else(|| self.log.state().applied, |it| it.archived);
-        let sibling = position.filter(|it| it.generation.after == after);
+        let after = position.map_or_else(|| self.log.state().applied, |position| position.archived);
+        let sibling = position.filter(|position| position.generation.after == after);
         let generation = Generation {
             cluster: cluster.id,
             epoch: self.epoch(),
@@ -484,10 +508,10 @@ impl ClusterArchiver {
             begun: self
                 .archiver
                 .now()
-                .max(sibling.map_or(0, |it| it.generation.begun + 1)),
+                .max(sibling.map_or(0, |sibling| sibling.generation.begun + 1)),
         };
-        self.update(|it| {
-            *it = Some(Position {
+        self.update(|position| {
+            *position = Some(Position {
                 generation,
                 archived: after,
                 backup: None,

@@ -57,7 +57,10 @@ impl Coverage {
                 *known = (*known).max(*complete);
             }
         }
-        let written = heartbeats.values().filter_map(|it| it.last_catalog).max();
+        let written = heartbeats
+            .values()
+            .filter_map(|heartbeat| heartbeat.last_catalog)
+            .max();
         let stored = archive.files(CATALOGS).await?.pop();
         coverage.lost_catalog = written.filter(|&time| stored < Some(File::Catalog { time }));
         coverage.lacks_heartbeats = heartbeats.is_empty();
@@ -73,8 +76,8 @@ impl Coverage {
         archived: Index,
     ) -> Result<Option<i64>> {
         let claims = self.claims(archive, cluster).await?;
-        let held = claims.iter().filter(|it| it.last_write <= archived);
-        Ok(held.map(|it| it.time).max())
+        let held = claims.iter().filter(|claim| claim.last_write <= archived);
+        Ok(held.map(|claim| claim.time).max())
     }
 
     /// What the leaders of a database have said about its archive.

@@ -14,14 +14,14 @@ pub(crate) fn archived(catalog: &Catalog) -> Catalog {
     let clusters = catalog
         .clusters
         .values()
-        .filter(|it| !is_restoring(&it.name));
-    let bare = |it: &Arc<Cluster>| {
+        .filter(|cluster| !is_restoring(&cluster.name));
+    let bare = |cluster: &Arc<Cluster>| {
         let group = GroupRecord::default();
         (
-            it.id,
+            cluster.id,
             Arc::new(Cluster {
                 group,
-                ..Cluster::clone(it)
+                ..Cluster::clone(cluster)
             }),
         )
     };
@@ -46,19 +46,20 @@ pub fn without_clusters(catalog: &Catalog) -> Catalog {
 
 /// Some roles with their settings, and those of which they are members.
 pub fn of_roles(catalog: &Catalog, roles: impl IntoIterator<Item = UserId>) -> Catalog {
-    let principals = roles.into_iter().filter_map(|it| catalog.principal(it));
-    let ids =
-        BTreeSet::from_iter(principals.flat_map(|it| memberships(&catalog.users, it.id, false)));
+    let principals = roles.into_iter().filter_map(|role| catalog.principal(role));
+    let ids = BTreeSet::from_iter(
+        principals.flat_map(|principal| memberships(&catalog.users, principal.id, false)),
+    );
     let users = catalog
         .users
         .iter()
-        .filter(|(id, it)| ids.contains(&it.parent.unwrap_or(**id)));
+        .filter(|(id, user)| ids.contains(&user.parent.unwrap_or(**id)));
     let defaults = catalog
         .defaults
         .iter()
-        .filter(|it| it.of.user.is_some_and(|it| ids.contains(&it)));
+        .filter(|defaults| defaults.of.user.is_some_and(|user| ids.contains(&user)));
     Catalog {
-        users: Arc::new(users.map(|(id, it)| (*id, it.clone())).collect()),
+        users: Arc::new(users.map(|(id, user)| (*id, user.clone())).collect()),
         defaults: Arc::new(defaults.cloned().collect()),
         ..Catalog::default()
     }
@@ -70,18 +71,18 @@ pub fn of_cluster(catalog: &Catalog, cluster: &Arc<Cluster>) -> Catalog {
     let names = catalog
         .names
         .iter()
-        .filter(|it| it.owner == cluster.owner && it.name == cluster.name);
+        .filter(|name| name.owner == cluster.owner && name.name == cluster.name);
     let defaults = catalog
         .defaults
         .iter()
-        .filter(|it| it.of.cluster == Some(cluster.id));
+        .filter(|defaults| defaults.of.cluster == Some(cluster.id));
     let roles = (cluster
         .access
         .iter()
         .chain(cluster.granted.keys())
         .chain(&cluster.guests))
-    .chain(names.clone().flat_map(|it| &it.users))
-    .chain(defaults.filter_map(|it| it.of.user.as_ref()))
+    .chain(names.clone().flat_map(|entry| &entry.users))
+    .chain(defaults.filter_map(|defaults| defaults.of.user.as_ref()))
     .chain([&cluster.owner]);
     Catalog {
         clusters: [(cluster.id, cluster.clone())].into(),

@@ -21,7 +21,7 @@ impl Listing {
     /// The times of the complete backups, the oldest first. There are two if a deposed leader has
     /// completed one, too.
     pub(crate) fn backups(&self) -> impl DoubleEndedIterator<Item = i64> {
-        self.files.iter().filter_map(|it| match it {
+        self.files.iter().filter_map(|file| match file {
             File::Backup { time } => Some(*time),
             _ => None,
         })
@@ -29,13 +29,13 @@ impl Listing {
 
     /// The number of pieces of all backups, also of unfinished ones.
     pub(crate) fn pieces(&self) -> usize {
-        let is_piece = |it: &&File| matches!(it, File::Copy { .. });
+        let is_piece = |file: &&File| matches!(file, File::Copy { .. });
         self.files.iter().filter(is_piece).count()
     }
 
     /// The indexes after and up to which the segments have entries, in order. They can overlap.
     pub(crate) fn segments(&self) -> impl DoubleEndedIterator<Item = (Index, Index)> {
-        self.files.iter().filter_map(|it| match it {
+        self.files.iter().filter_map(|file| match file {
             File::Segment { after, upto } => Some((*after, *upto)),
             _ => None,
         })
@@ -45,7 +45,11 @@ impl Listing {
 /// The generations of a data cluster, the oldest first.
 pub(crate) async fn list(archive: &Archive, cluster: ClusterId) -> Result<Vec<Generation>> {
     let names = archive.folders(&cluster_folder(cluster)).await?;
-    let mut all = Vec::from_iter(names.iter().filter_map(|it| Generation::parse(cluster, it)));
+    let mut all = Vec::from_iter(
+        names
+            .iter()
+            .filter_map(|name| Generation::parse(cluster, name)),
+    );
     all.sort();
     Ok(all)
 }
@@ -68,7 +72,7 @@ pub(crate) async fn expire(archive: &Archive, cluster: ClusterId, oldest: i64) -
             && Listing::of(archive, *generation)
                 .await?
                 .backups()
-                .any(|it| it <= oldest)
+                .any(|time| time <= oldest)
         {
             return delete(archive, &all[..position]).await;
         }

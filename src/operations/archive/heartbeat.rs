@@ -34,7 +34,7 @@ pub(crate) fn run(archiver: Arc<Archiver>, leaders: Arc<Leaders>) -> BoxFuture<'
             parts.runtime.sleep(pause).await;
             pause = interval.min(2 * pause);
             let failure = beat(&archiver, &leaders, &mut last).await.err();
-            parts.archive.lock().failure = failure.map(|it| it.message().to_owned());
+            parts.archive.lock().failure = failure.map(|error| error.message().to_owned());
         }
     })
 }
@@ -80,7 +80,7 @@ async fn beat(
     }
     let catalog = node.catalog();
     // What a clock that was ahead has claimed must not hold for writes that are still to come.
-    heartbeat.databases.retain(|_, it| it.time <= time);
+    heartbeat.databases.retain(|_, claim| claim.time <= time);
     // What is known of a dropped database moves to its folder, and expires with that folder.
     for (id, Complete { time, last_write }) in heartbeat.databases.clone() {
         if catalog.cluster(id).is_none() {
@@ -103,9 +103,14 @@ async fn resume(archiver: &Archiver) -> Result<Heartbeat> {
         own.timeline.note_restart(now);
         return Ok(own);
     }
-    let newest = all.values().map(|it| &it.timeline).max_by_key(|it| it.time);
+    let newest = all
+        .values()
+        .map(|heartbeat| &heartbeat.timeline)
+        .max_by_key(|timeline| timeline.time);
     Ok(Heartbeat {
-        timeline: newest.map(|it| it.inherited(now)).unwrap_or_default(),
+        timeline: newest
+            .map(|timeline| timeline.inherited(now))
+            .unwrap_or_default(),
         ..Heartbeat::default()
     })
 }
@@ -118,14 +123,22 @@ async fn complete_databases(services: Arc<GroupServices>) -> Vec<(ClusterId, Ind
     let is_closing = services
         .cluster
         .get()
-        .is_ok_and(|it| it.replicas.idle.is_hibernating());
+        .is_ok_and(|cluster| cluster.replicas.idle.is_hibernating());
     if is_closing || group.prove_leadership().await.is_err() {
         return Vec::new();
     }
     if let Some(id) = group.log.cluster_id() {
-        let is_archived = |last: &Index| services.archive().is_some_and(|it| it.has_writes(*last));
-        let last_write = group.log.with_cluster(|it| it.last_write);
-        return Vec::from_iter(last_write.filter(is_archived).map(|it| (id, it)));
+        let is_archived = |last: &Index| {
+            services
+                .archive()
+                .is_some_and(|archive| archive.has_writes(*last))
+        };
+        let last_write = group.log.with_cluster(|cluster| cluster.last_write);
+        return Vec::from_iter(
+            last_write
+                .filter(is_archived)
+                .map(|last_write| (id, last_write)),
+        );
     }
     // While the cluster expects a store, a database hibernates only after it is archived there.
     let catalog = group.catalog();
@@ -134,12 +147,12 @@ async fn complete_databases(services: Arc<GroupServices>) -> Vec<(ClusterId, Ind
         .archive
         .store
         .as_ref()
-        .filter(|it| Some(it.id) == own_store)
+        .filter(|store| Some(store.id) == own_store)
     else {
         return Vec::new();
     };
     let all = catalog.clusters.values();
-    all.filter_map(|it| Some((it.id, it.group.closure()?)))
+    all.filter_map(|cluster| Some((cluster.id, cluster.group.closure()?)))
         .filter(|(_, hibernation)| hibernation.at >= store.since)
         .map(|(id, hibernation)| (id, hibernation.last_write))
         .collect()

@@ -98,7 +98,7 @@ pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<Archiv
                 .filter(|id| next.catalog.cluster(*id).is_none())
                 .collect();
         }
-        if let Some(time) = next.previous.filter(|it| *it > time) {
+        if let Some(time) = next.previous.filter(|previous| *previous > time) {
             return Err(missing(CATALOGS, File::Catalog { time }));
         }
         let users = Arc::make_mut(&mut with_later_roles.users);
@@ -159,20 +159,23 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
         if extent.backups.is_empty() {
             let backup: Backup = archive.get(&folder, File::Backup { time }).await?;
             let chain = SegmentChain::new(&listings[position..], backup.head.index);
-            extent.reached = chain.segments.last().map_or(backup.head.index, |it| it.2);
+            extent.reached = chain
+                .segments
+                .last()
+                .map_or(backup.head.index, |segment| segment.2);
             extent.has_gap = chain.has_gap;
         }
         extent.backups.push(time);
     }
     extent.last = extent.backups.last().copied();
     if let Some(newest) = listings.last() {
-        let ends = newest.segments().map(|it| it.1);
+        let ends = newest.segments().map(|range| range.1);
         extent.end = ends.fold(newest.generation.after, Index::max);
     }
     let last = listings
         .iter()
         .rev()
-        .find_map(|it| Some((it.generation, it.segments().next_back()?)));
+        .find_map(|listing| Some((listing.generation, listing.segments().next_back()?)));
     if extent.last.is_some()
         && let Some((generation, (after, upto))) = last
     {
@@ -181,7 +184,7 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
             .await?;
         extent.last = extent
             .last
-            .max(segment.entries.last().and_then(|it| it.time));
+            .max(segment.entries.last().and_then(|entry| entry.time));
     }
     Ok(extent)
 }
@@ -199,7 +202,7 @@ pub async fn verify(
         archive.runtime().sleep(FIRST_CATALOG_MAX).await;
     }
     // This comes first, since with a wrong key each file would be reported.
-    let last = last_catalog(archive).await?.map(|it| it.catalog);
+    let last = last_catalog(archive).await?.map(|record| record.catalog);
     if last.is_none() {
         report(damaged(CATALOGS, "is empty"));
     }
@@ -217,13 +220,13 @@ pub async fn verify(
     let mut clusters = BTreeSet::from_iter(archive.clusters().await?);
     clusters.extend(
         last.iter()
-            .flat_map(|it| it.clusters.values())
-            .map(|it| it.id),
+            .flat_map(|catalog| catalog.clusters.values())
+            .map(|cluster| cluster.id),
     );
     for cluster in clusters {
         let name = last
             .as_ref()
-            .and_then(|it| Some(it.qualified_name(it.cluster(cluster)?)));
+            .and_then(|catalog| Some(catalog.qualified_name(catalog.cluster(cluster)?)));
         count += verify_cluster(archive, &coverage, cluster, name, report, notes).await?;
     }
     Ok(count)
@@ -286,7 +289,7 @@ async fn verify_cluster(
                 shown_time(*last)
             )
         }
-        Some(_) if claimed.is_some_and(|it| it.last_write > extent.reached) => {
+        Some(_) if claimed.is_some_and(|claim| claim.last_write > extent.reached) => {
             "lacks the newest files of its log. If they were deleted from the archive, put them back.".to_owned()
         }
         _ => return Ok(count),
@@ -315,7 +318,7 @@ async fn resumed_after_recovery(archive: &Archive, listings: &[Listing]) -> Resu
 
 async fn exists(archive: &Archive, cluster: ClusterId) -> Result<bool> {
     let last = last_catalog(archive).await?;
-    Ok(last.is_some_and(|it| it.catalog.cluster(cluster).is_some()))
+    Ok(last.is_some_and(|record| record.catalog.cluster(cluster).is_some()))
 }
 
 /// Returns the number of the files. Fails only if the store does.
@@ -354,7 +357,7 @@ async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]
             let record: CatalogRecord = archive.get(folder, file).await?;
             let previous = record.previous.map(|time| File::Catalog { time });
             // Those before the first have expired.
-            Vec::from_iter(previous.filter(|it| files.first() < Some(it)))
+            Vec::from_iter(previous.filter(|file| files.first() < Some(file)))
         }
         File::Backup { .. } => {
             let Backup {
@@ -366,13 +369,16 @@ async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]
             let segment: Segment = archive.get(folder, file).await?;
             let lists = segment.entries.iter().filter_map(Entry::chunks);
             lists
-                .flat_map(|it| &it.chunks)
-                .map(|it| File::Chunk(it.index))
+                .flat_map(|list| &list.chunks)
+                .map(|chunk| File::Chunk(chunk.index))
                 .collect()
         }
         _ => return archive.read(folder, file, |_, _| Ok(())).await,
     };
-    match needed.iter().find(|it| files.binary_search(it).is_err()) {
+    match needed
+        .iter()
+        .find(|file| files.binary_search(file).is_err())
+    {
         Some(file) => Err(missing(folder, *file)),
         None => Ok(()),
     }

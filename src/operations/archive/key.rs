@@ -93,7 +93,7 @@ impl ArchiveKey {
     /// it was changed or moved.
     pub(crate) fn open(&self, path: &str, mut file: Vec<u8>) -> Result<Vec<u8>> {
         let parts = file.split_at_mut_checked(HEADER_BYTES);
-        let Some((header, sealed)) = parts.filter(|it| it.0.starts_with(MAGIC)) else {
+        let Some((header, sealed)) = parts.filter(|parts| parts.0.starts_with(MAGIC)) else {
             return Err(damaged(
                 path,
                 "does not begin like the files of this version",

@@ -91,16 +91,22 @@ impl File {
             _ => {}
         }
         let (kind, rest) = name.split_once('-')?;
-        let time = |it: u64| i64::try_from(it).ok();
+        let time = |number: u64| i64::try_from(number).ok();
         let file = match (kind, &numbers(rest)?[..]) {
             ("node", &[id]) => File::Node(NodeId(id)),
-            ("catalog", &[it]) => File::Catalog { time: time(it)? },
-            ("dropped", &[it]) => File::Dropped { time: time(it)? },
-            ("complete", &[it, index]) => File::Complete {
-                time: time(it)?,
+            ("catalog", &[micros]) => File::Catalog {
+                time: time(micros)?,
+            },
+            ("dropped", &[micros]) => File::Dropped {
+                time: time(micros)?,
+            },
+            ("complete", &[micros, index]) => File::Complete {
+                time: time(micros)?,
                 last_write: Index(index),
             },
-            ("backup", &[it]) => File::Backup { time: time(it)? },
+            ("backup", &[micros]) => File::Backup {
+                time: time(micros)?,
+            },
             ("copy", &[id, number]) => File::Copy { id, number },
             ("log", &[after, upto]) => File::Segment {
                 after: Index(after),
@@ -131,7 +137,7 @@ impl fmt::Display for File {
 }
 
 fn numbers(text: &str) -> Option<Vec<u64>> {
-    text.split('-').map(|it| it.parse().ok()).collect()
+    text.split('-').map(|digits| digits.parse().ok()).collect()
 }
 
 #[cfg(test)]

@@ -70,7 +70,11 @@ pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>
     let (leaders, own_tasks) = (leaders.clone(), tasks.clone());
     tasks.spawn("start archiving", async move {
         let terms = leaders.groups.node_services.watch_terms(|services| {
-            let Some(progress) = services.archive().filter(|it| it.claim()).cloned() else {
+            let Some(progress) = services
+                .archive()
+                .filter(|archiver| archiver.claim())
+                .cloned()
+            else {
                 return;
             };
             let archiver = archiver.clone();

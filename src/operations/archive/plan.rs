@@ -61,7 +61,7 @@ impl RestorePlan {
             let period = UnloggedPeriod { from, until };
             return Err(unreachable(period.cause()).hint(period.advice()));
         }
-        let archived = chain.segments.last().map_or(start.0, |it| it.2);
+        let archived = chain.segments.last().map_or(start.0, |segment| segment.2);
         let complete_until = if has_passed && end < archived {
             at.time
         } else if chain.has_gap && time < at.time {
@@ -72,7 +72,7 @@ impl RestorePlan {
             let until = coverage.until(archive, cluster, archived).await?;
             until.unwrap_or(time).max(time)
         };
-        chain.segments.retain(|it| it.1 < end);
+        chain.segments.retain(|segment| segment.1 < end);
         Ok(RestorePlan {
             generation,
             backup,
@@ -108,7 +108,9 @@ impl RestorePlan {
 fn choose_backup(listings: &[Listing], at: PointInTime) -> Result<(usize, i64)> {
     let backups = || {
         let all = listings.iter().enumerate();
-        all.flat_map(|(position, it)| it.backups().map(move |time| ((position, time), time)))
+        all.flat_map(|(position, listing)| {
+            listing.backups().map(move |time| ((position, time), time))
+        })
     };
     // A backup from a clock that was behind may have writes from after the first occurrence.
     let jump = if at.occurrence == Some(Occurrence::First) {
@@ -116,8 +118,9 @@ fn choose_backup(listings: &[Listing], at: PointInTime) -> Result<(usize, i64)> 
     } else {
         None
     };
-    let before_jump = jump.and_then(|(from, _)| backups().take_while(|it| it.1 < from).last());
-    let found = before_jump.map(|it| it.0).or(at.find(backups())?);
+    let before_jump =
+        jump.and_then(|(from, _)| backups().take_while(|backup| backup.1 < from).last());
+    let found = before_jump.map(|backup| backup.0).or(at.find(backups())?);
     found.ok_or_else(|| {
         unreachable(match backups().next() {
             Some((_, time)) => format!("its first backup is of {}", shown_time(time)),
@@ -154,12 +157,12 @@ async fn search_log(
     // or through all of them if a clock is known to have jumped.
     let is_steady = at.jump.is_none() && at.occurrence.is_none();
     let limit = if is_steady {
-        listings.get(2).map(|it| it.generation)
+        listings.get(2).map(|listing| listing.generation)
     } else {
         None
     };
     while let Some((generation, upto, read)) = reads.next().await {
-        if search.has_passed() && limit.is_some_and(|it| generation >= it) {
+        if search.has_passed() && limit.is_some_and(|limit| generation >= limit) {
             break;
         }
         let segment = match read {

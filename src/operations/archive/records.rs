@@ -108,7 +108,7 @@ impl Entry {
         batch
             .transactions
             .iter()
-            .all(|it| self.skip.contains(&it.id))
+            .all(|transaction| self.skip.contains(&transaction.id))
     }
 
     /// See [`history::has_unlogged_rows`].

@@ -42,7 +42,7 @@ pub async fn build_snapshot(
             runtime
                 .disk()
                 .write_part(&path, end, &piece)
-                .map_err(|it| failed(&path, &it))
+                .map_err(|error| failed(&path, &error))
         };
         archive
             .read(
@@ -114,12 +114,12 @@ impl Restoring<'_> {
             check_format(format)?;
             let head = &mut self.backup.head;
             head.format = head.format.max(format);
-            entries.retain(|it| it.index > head.index && it.index <= self.end);
+            entries.retain(|entry| entry.index > head.index && entry.index <= self.end);
             let mut deliveries = Vec::new();
             for entry in entries {
                 deliveries.extend(self.advance(&folder, entry).await?);
             }
-            if let Some(last) = deliveries.last().map(|it| it.index) {
+            if let Some(last) = deliveries.last().map(|delivery| delivery.index) {
                 let apply = move || replay.apply(&deliveries, last).map(|()| replay);
                 replay = runtime.blocking(apply).await?;
             }
@@ -169,7 +169,7 @@ impl Restoring<'_> {
                 runtime
                     .disk()
                     .write_part(&path, 0, &bytes)
-                    .map_err(|it| failed(&path, &it))
+                    .map_err(|error| failed(&path, &error))
             };
             self.archive
                 .read(folder, File::Chunk(chunk.index), keep)

@@ -18,12 +18,12 @@ pub(crate) struct SegmentChain {
 impl SegmentChain {
     /// Finds the chain from an index. `listings` begin with the generation of its backup.
     pub(crate) fn new(listings: &[Listing], mut reached: Index) -> SegmentChain {
-        let epoch = listings.first().map(|it| it.generation.epoch);
+        let epoch = listings.first().map(|listing| listing.generation.epoch);
         let same = listings
             .iter()
-            .filter(|it| Some(it.generation.epoch) == epoch);
+            .filter(|listing| Some(listing.generation.epoch) == epoch);
         let all = BTreeMap::from_iter(
-            same.flat_map(|it| it.segments().map(|range| (range, it.generation))),
+            same.flat_map(|listing| listing.segments().map(|range| (range, listing.generation))),
         );
         let (mut segments, mut has_gap) = (Vec::new(), false);
         for ((after, upto), generation) in all {
@@ -33,8 +33,9 @@ impl SegmentChain {
                 reached = upto;
             }
         }
-        let is_beyond =
-            |it: &Listing| Some(it.generation.epoch) != epoch || it.generation.after > reached;
+        let is_beyond = |listing: &Listing| {
+            Some(listing.generation.epoch) != epoch || listing.generation.after > reached
+        };
         SegmentChain {
             segments,
             has_gap: has_gap || listings.iter().any(is_beyond),
@@ -69,7 +70,7 @@ mod tests {
     fn chain(listings: &[Listing], from: u64) -> (Vec<u64>, bool) {
         let chain = SegmentChain::new(listings, Index(from));
         (
-            chain.segments.iter().map(|it| it.2.0).collect(),
+            chain.segments.iter().map(|segment| segment.2.0).collect(),
             chain.has_gap,
         )
     }

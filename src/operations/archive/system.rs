@@ -86,7 +86,8 @@ async fn keep_expiring(archiver: &Archiver, group: &GroupHandle, progress: &Arch
 /// Wakes hibernating data clusters at intervals, and when the cluster expects another store. Never returns.
 async fn keep_waking(archiver: &Archiver, group: &GroupHandle, leaders: &Leaders, begun: i64) {
     let node = &group.log.node;
-    let expected_since = || node.with_catalog(|it| Some(it.archive.store.as_ref()?.since));
+    let expected_since =
+        || node.with_catalog(|catalog| Some(catalog.archive.store.as_ref()?.since));
     loop {
         let since = expected_since();
         wake_hibernating(archiver, group, leaders, since.unwrap_or(begun).max(begun)).await;
@@ -178,7 +179,11 @@ async fn wake_hibernating(archiver: &Archiver, group: &GroupHandle, leaders: &Le
             .saturating_sub(micros(archiver.config.backup_every)),
     );
     for cluster in group.catalog().clusters.values() {
-        if cluster.group.closure().is_some_and(|it| it.at < before) {
+        if cluster
+            .group
+            .closure()
+            .is_some_and(|closure| closure.at < before)
+        {
             // One without a majority is reported elsewhere, and tried again the next time.
             let _ = leaders.of(Some(cluster.id)).find_node().await;
             group.runtime.sleep(WAKE_EVERY).await;
@@ -191,7 +196,7 @@ async fn expire(archiver: &Archiver, group: &GroupHandle) -> Result<()> {
     let archive = &archiver.archive;
     let oldest = archiver.oldest_restorable.borrow().unwrap_or(i64::MIN);
     let catalogs = archive.files(CATALOGS).await?;
-    let earlier = catalogs.partition_point(|it| *it <= File::Catalog { time: oldest });
+    let earlier = catalogs.partition_point(|file| *file <= File::Catalog { time: oldest });
     archive
         .delete(CATALOGS, &catalogs[..earlier.saturating_sub(1)])
         .await?;

@@ -70,17 +70,17 @@ impl Timeline {
     /// Moves on to `now`, while `elapsed` has passed on the monotonic clock. Returns the oldest time
     /// that must stay restorable if history is kept for `keep`.
     pub(crate) fn advance(&mut self, now: i64, elapsed: i64, keep: i64) -> i64 {
-        self.skips.iter_mut().for_each(|it| it.age += elapsed);
+        self.skips.iter_mut().for_each(|skip| skip.age += elapsed);
         // By then all that was written before the skip is old enough, whatever the clock says.
-        self.skips.retain(|it| it.age < keep);
+        self.skips.retain(|skip| skip.age < keep);
         let length = now - self.time - elapsed;
         if length > JUMP_MICROS {
             self.skips.push(Skip { length, age: 0 });
         }
         let skips = &mut self.skips;
         if skips.len() > SKIPS_MAX
-            && let Some(younger) =
-                (1..skips.len()).min_by_key(|it| skips[it - 1].age - skips[*it].age)
+            && let Some(younger) = (1..skips.len())
+                .min_by_key(|position| skips[position - 1].age - skips[*position].age)
         {
             skips[younger].length = skips[younger]
                 .length
@@ -88,7 +88,7 @@ impl Timeline {
             skips.remove(younger - 1);
         }
         self.time = now;
-        let lengths = skips.iter().map(|it| it.length);
+        let lengths = skips.iter().map(|skip| skip.length);
         lengths.fold(now.saturating_sub(keep), i64::saturating_sub)
     }
 }

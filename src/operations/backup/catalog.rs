@@ -81,22 +81,22 @@ impl GroupDirectory {
         let roles = catalog
             .users
             .values()
-            .filter(|it| it.kind != UserKind::Service);
-        let ids = roles.clone().map(|it| it.id);
+            .filter(|user| user.kind != UserKind::Service);
+        let ids = roles.clone().map(|role| role.id);
         let databases = catalog.clusters.values();
         GroupDirectory {
             databases: databases
-                .map(|it| ExistingDatabase::of(&catalog, it))
+                .map(|cluster| ExistingDatabase::of(&catalog, cluster))
                 .collect(),
             is_archived: services.group.parts.log_retention.is_archived,
             time: Some(services.group.log.node.clock.now()),
-            created_by_users: ids.filter(|it| catalog.creator_of(*it).is_some()).collect(),
-            roles: roles.map(|it| (it.id, it.name.clone())).collect(),
+            created_by_users: ids.filter(|id| catalog.creator_of(*id).is_some()).collect(),
+            roles: roles.map(|role| (role.id, role.name.clone())).collect(),
             group: services.group.log.node.group(),
             clusters: catalog
                 .clusters
                 .values()
-                .map(|it| catalog.qualified_name(it))
+                .map(|cluster| catalog.qualified_name(cluster))
                 .collect(),
         }
     }
@@ -113,7 +113,7 @@ impl GroupDirectory {
             group == self.group || before.contains_key(id) || self.created_by_users.contains(id)
         };
         let users = Arc::make_mut(&mut old.users).values_mut();
-        for user in users.filter(|it| it.kind != UserKind::Service) {
+        for user in users.filter(|user| user.kind != UserKind::Service) {
             let name = match self.roles.get(&user.id) {
                 Some(name) => name.clone(),
                 None if by_name.get(&user.name).is_some_and(is_stranger) => {
@@ -132,9 +132,9 @@ fn own_role(catalog: &Catalog, old: &User) -> Option<UserId> {
     let same = catalog
         .users
         .get(&old.id)
-        .filter(|it| it.kind != UserKind::Service);
+        .filter(|user| user.kind != UserKind::Service);
     same.or_else(|| catalog.user_named(&old.name))
-        .map(|it| it.id)
+        .map(|user| user.id)
 }
 
 impl CatalogRestore {
@@ -183,7 +183,7 @@ struct Run<'a> {
 impl Run<'_> {
     fn role(&self, old: UserId) -> Result<UserId> {
         let user = self.old.principal(old);
-        let found = user.and_then(|it| own_role(&self.services.catalog(), it));
+        let found = user.and_then(|user| own_role(&self.services.catalog(), user));
         found.ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_OBJECT,
@@ -193,7 +193,7 @@ impl Run<'_> {
     }
 
     fn roles<'i>(&self, old: impl IntoIterator<Item = &'i UserId>) -> Result<Vec<UserId>> {
-        old.into_iter().map(|it| self.role(*it)).collect()
+        old.into_iter().map(|id| self.role(*id)).collect()
     }
 
     async fn restore_definitions(&mut self) -> Result<()> {
@@ -221,12 +221,13 @@ impl Run<'_> {
     async fn set_limits(&self, step: RestoreStep) -> Result<()> {
         let node = &self.services.group.log.node;
         for setting in self.old.limits.iter() {
-            let Ok(user) = setting.user.map(|it| self.role(it)).transpose() else {
+            let Ok(user) = setting.user.map(|user| self.role(user)).transpose() else {
                 continue;
             };
             let (limit, value) = (setting.limit, Some(setting.value));
             let current = node.limit(limit, user.unwrap_or(UserId(Uuid::nil())));
-            if step == RestoreStep::Limits || current.is_some_and(|it| it < setting.value) {
+            if step == RestoreStep::Limits || current.is_some_and(|current| current < setting.value)
+            {
                 let command = CatalogCommand::SetLimit { limit, user, value };
                 self.admin.change(command).await?;
             }
@@ -237,14 +238,20 @@ impl Run<'_> {
     /// Creates the missing roles, each after those of which it is a member.
     async fn create_roles(&mut self) -> Result<()> {
         let users = self.old.users.values();
-        let accounts =
-            BTreeMap::from_iter(users.clone().filter_map(|it| Some((it.parent?, it.id))));
-        let mut waiting = Vec::from_iter(users.filter(|it| it.kind != UserKind::Service));
+        let accounts = BTreeMap::from_iter(
+            users
+                .clone()
+                .filter_map(|user| Some((user.parent?, user.id))),
+        );
+        let mut waiting = Vec::from_iter(users.filter(|user| user.kind != UserKind::Service));
         let mut done = BTreeSet::new();
         while !waiting.is_empty() {
-            let (ready, rest): (Vec<_>, _) = waiting
-                .into_iter()
-                .partition(|it| it.options.member_of.keys().all(|role| done.contains(role)));
+            let (ready, rest): (Vec<_>, _) = waiting.into_iter().partition(|user| {
+                user.options
+                    .member_of
+                    .keys()
+                    .all(|role| done.contains(role))
+            });
             if ready.is_empty() {
                 let message = "a role is a member of one that is not given, or of itself";
                 return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -326,11 +333,11 @@ impl Run<'_> {
         let (catalog, owner) = (self.services.catalog(), self.role(old.owner)?);
         let named = |name: &str| {
             let mut clusters = catalog.clusters.values();
-            clusters.find(|it| it.owner == owner && it.name == name)
+            clusters.find(|cluster| cluster.owner == owner && cluster.name == name)
         };
         // It has its own name if the request is repeated.
         let found = named(&interim_name(old)).or_else(|| named(&old.name));
-        found.map(|it| it.id).ok_or_else(|| {
+        found.map(|cluster| cluster.id).ok_or_else(|| {
             let message = format!("database \"{}\" does not exist", old.name);
             Error::new(SqlState::INVALID_CATALOG_NAME, message)
         })
@@ -342,15 +349,17 @@ impl Run<'_> {
         let (placement, access) = (old.placement.clone(), self.roles(&old.access)?);
         if self.is_own_group {
             let roles = BTreeSet::from_iter(old.access.iter().chain(old.granted.keys()));
-            let roles = roles.into_iter().filter_map(|it| self.old.principal(*it));
-            let note = |it: &Arc<User>| {
+            let roles = roles
+                .into_iter()
+                .filter_map(|role| self.old.principal(*role));
+            let note = |user: &Arc<User>| {
                 format!(
                     "role {} has the access that it had at that point in time",
-                    it.name
+                    user.name
                 )
             };
             self.notes
-                .extend(roles.filter(|it| it.id != old.owner).map(note));
+                .extend(roles.filter(|role| role.id != old.owner).map(note));
         }
         let mut commands = vec![
             CatalogCommand::SetPlacement { cluster, placement },
@@ -370,9 +379,9 @@ impl Run<'_> {
             .old
             .defaults
             .iter()
-            .filter(|it| it.of.cluster == Some(old.id))
+            .filter(|defaults| defaults.of.cluster == Some(old.id))
         {
-            let user = defaults.of.user.map(|it| self.role(it)).transpose()?;
+            let user = defaults.of.user.map(|user| self.role(user)).transpose()?;
             let own = DefaultScope {
                 cluster: Some(cluster),
                 user,
@@ -381,7 +390,7 @@ impl Run<'_> {
         }
         self.admin.rename_cluster(cluster, &old.name).await?;
         let names = self.old.names.iter();
-        for binding in names.filter(|it| it.owner == old.owner && it.name == old.name) {
+        for binding in names.filter(|entry| entry.owner == old.owner && entry.name == old.name) {
             let users = self.roles(&binding.users)?;
             self.admin
                 .change(CatalogCommand::BindName { cluster, users })

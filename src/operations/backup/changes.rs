@@ -70,7 +70,7 @@ pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
         schema
             .created_namespaces
             .iter()
-            .map(|it| SchemaChange::DropNamespace(*it)),
+            .map(|namespace| SchemaChange::DropNamespace(*namespace)),
     );
     let public = SchemaChange::CreateNamespace(Namespace::Public);
     changes.extend(schema.is_public_dropped.then_some(public));
@@ -113,35 +113,41 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
     let mut changes = Vec::from_iter(
         created_namespaces
             .iter()
-            .map(|it| SchemaChange::CreateNamespace(*it)),
+            .map(|namespace| SchemaChange::CreateNamespace(*namespace)),
     );
     changes.extend(is_public_dropped.then_some(SchemaChange::DropNamespace(Namespace::Public)));
-    changes.extend(extensions.iter().map(|(name, it)| SchemaChange::Extension {
-        name: name.clone(),
-        state: Some(it.clone()),
-    }));
+    changes.extend(
+        extensions
+            .iter()
+            .map(|(name, extension)| SchemaChange::Extension {
+                name: name.clone(),
+                state: Some(extension.clone()),
+            }),
+    );
     let objects = objects
         .values()
-        .filter(|it| it.statistics().is_none())
-        .map(|it| ObjectChange::Put(Box::new(owned(it))));
-    let locale = locale.clone().map(|it| ObjectChange::Locale(Some(it)));
+        .filter(|object| object.statistics().is_none())
+        .map(|object| ObjectChange::Put(Box::new(owned(object))));
+    let locale = locale
+        .clone()
+        .map(|locale| ObjectChange::Locale(Some(locale)));
     changes.extend(objects.chain(locale).map(SchemaChange::Objects));
     changes.push(SchemaChange::PutTypes(types.values().map(owned).collect()));
     changes.extend(
         routines
             .values()
-            .map(|it| SchemaChange::PutRoutine(Box::new(owned(it)))),
+            .map(|routine| SchemaChange::PutRoutine(Box::new(owned(routine)))),
     );
     changes.extend(
         sequences
             .values()
-            .map(|it| SchemaChange::CreateSequence(owned(it))),
+            .map(|sequence| SchemaChange::CreateSequence(owned(sequence))),
     );
-    changes.extend(tables.values().map(|it| {
+    changes.extend(tables.values().map(|table| {
         SchemaChange::CreateTable(Table {
             foreign_keys: Vec::new(),
             checks: Vec::new(),
-            ..owned(it)
+            ..owned(table)
         })
     }));
     changes
@@ -150,10 +156,10 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
 /// The changes that create all other objects.
 pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
     let mut changes = Vec::new();
-    for it in schema.tables.values() {
-        let table = it.id;
-        let keys = it.foreign_keys.iter();
-        let checks = it.checks.iter();
+    for definition in schema.tables.values() {
+        let table = definition.id;
+        let keys = definition.foreign_keys.iter();
+        let checks = definition.checks.iter();
         changes.extend(
             keys.cloned()
                 .map(|key| SchemaChange::AddForeignKey { table, key }),
@@ -178,37 +184,35 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
         schema
             .views
             .values()
-            .map(|it| SchemaChange::PutView(Box::new(owned(it)))),
+            .map(|view| SchemaChange::PutView(Box::new(owned(view)))),
     );
     changes.extend(
         schema
             .triggers
             .iter()
-            .map(|(table, it)| SchemaChange::PutTriggers {
+            .map(|(table, triggers)| SchemaChange::PutTriggers {
                 table: *table,
-                triggers: it.iter().map(owned).collect(),
+                triggers: triggers.iter().map(owned).collect(),
             }),
     );
-    changes.extend(
-        schema
-            .partitioning
-            .iter()
-            .map(|(table, it)| SchemaChange::PutPartitioning {
-                table: *table,
-                partitioning: Partitioning::clone(it),
-            }),
-    );
+    changes.extend(schema.partitioning.iter().map(|(table, partitioning)| {
+        SchemaChange::PutPartitioning {
+            table: *table,
+            partitioning: Partitioning::clone(partitioning),
+        }
+    }));
     let statistics = schema.objects_of_kind(ObjectKind::Statistics);
-    changes
-        .extend(statistics.map(|it| SchemaChange::Objects(ObjectChange::Put(Box::new(owned(it))))));
+    changes.extend(
+        statistics.map(|object| SchemaChange::Objects(ObjectChange::Put(Box::new(owned(object))))),
+    );
     let texts = schema
         .comments
         .iter()
-        .map(|(on, it)| (*on, Remark::Text(Some(it.to_string()))));
+        .map(|(on, comment)| (*on, Remark::Text(Some(comment.to_string()))));
     let properties = schema
         .properties
         .iter()
-        .map(|(on, it)| (*on, Remark::Properties(it.clone())));
+        .map(|(on, properties)| (*on, Remark::Properties(properties.clone())));
     changes.extend(
         texts
             .chain(properties)
@@ -222,9 +226,10 @@ fn privileges(schema: &Schema) -> impl Iterator<Item = PrivilegeChange> {
     let privileges = schema
         .privileges
         .iter()
-        .map(|(oid, it)| PrivilegeChange::Put(*oid, Box::new(owned(it))));
+        .map(|(oid, privileges)| PrivilegeChange::Put(*oid, Box::new(owned(privileges))));
     let defaults = schema.default_grants.iter();
-    let defaults = defaults.map(|(id, it)| PrivilegeChange::Defaults(*id, Some(it.clone())));
+    let defaults =
+        defaults.map(|(id, grants)| PrivilegeChange::Defaults(*id, Some(grants.clone())));
     let authors = schema.authors.iter();
     let authors = authors.map(|(oid, authors)| PrivilegeChange::Authors(*oid, authors.clone()));
     privileges.chain(defaults).chain(authors)

@@ -49,7 +49,7 @@ impl Backups {
         let is_complete = progress.is_waiting();
         progress
             .failure
-            .map_or(Ok(is_complete), |it| Err(it.into()))
+            .map_or(Ok(is_complete), |failure| Err(failure.into()))
     }
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
     let first = services.node_services.first_term(created.await?).await?;
     let _lead = first.group.pin_leadership();
     Box::pin(replace(job, None, first.cluster.get()?, (&staged, &schema))).await?;
-    job.update(|it| it.state = JobStatus::Waiting);
+    job.update(|progress| progress.state = JobStatus::Waiting);
     while job.confirm_client().await.is_ok() {}
     job.cancel.cancel();
     Ok(())

@@ -70,7 +70,7 @@ pub(super) async fn run(
             "this version could not restore the backup: {}",
             error.message()
         );
-        job.update(|it| it.notes.push(note));
+        job.update(|progress| progress.notes.push(note));
     }
     let mut lead = Some(lead);
     loop {
@@ -126,14 +126,16 @@ fn definitions(
         settings: catalog.defaults_of(sessions).to_vec(),
         sharers: cluster.access.iter().filter_map(name).collect(),
         granted: granted
-            .filter_map(|(id, it)| Some((name(id)?, *it)))
+            .filter_map(|(id, privileges)| Some((name(id)?, *privileges)))
             .collect(),
         schema: Arc::new(schema),
     }
 }
 
 fn name_of(catalog: &Catalog, user: UserId) -> Option<String> {
-    catalog.principal(user).map(|it| it.name.clone())
+    catalog
+        .principal(user)
+        .map(|principal| principal.name.clone())
 }
 
 /// The parts of a backup. Reading a part again returns the same bytes.
@@ -230,8 +232,8 @@ impl Export {
                 if content.is_some() && self.starts.len() == position + 1 {
                     self.starts.push(next);
                 }
-                content.map_or((PartKind::End, Vec::new(), rows), |it| {
-                    (PartKind::Rows, it, rows)
+                content.map_or((PartKind::End, Vec::new(), rows), |content| {
+                    (PartKind::Rows, content, rows)
                 })
             }
         };

@@ -184,7 +184,9 @@ impl Header {
         let backup = take(input)?;
         let number = take(input)?;
         let [kind] = take(input)?;
-        let kind = PartKind::ALL.into_iter().find(|it| *it as u8 == kind);
+        let kind = PartKind::ALL
+            .into_iter()
+            .find(|candidate| *candidate as u8 == kind);
         let header = Header {
             backup: Uuid::from_bytes(backup),
             number: u32::from_be_bytes(number),

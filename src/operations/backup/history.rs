@@ -59,12 +59,13 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
     let is_in_log = state
         .cluster
         .as_ref()
-        .and_then(|it| it.epoch)
-        .map_or(head.epoch == 0, |it| {
-            head.epoch == it.number || head.epoch == it.number - 1 && head.index <= it.after
+        .and_then(|cluster| cluster.epoch)
+        .map_or(head.epoch == 0, |epoch| {
+            head.epoch == epoch.number
+                || head.epoch == epoch.number - 1 && head.index <= epoch.after
         });
-    let last_write = state.cluster.as_ref().map(|it| it.last_write);
-    let is_unchanged = last_write.is_some_and(|it| it <= head.index);
+    let last_write = state.cluster.as_ref().map(|cluster| cluster.last_write);
+    let is_unchanged = last_write.is_some_and(|last_write| last_write <= head.index);
     Err(if at < head.time {
         unreachable(format!("the backup was made at a later time, {made}"))
     } else if at > now {
@@ -132,7 +133,7 @@ impl History {
         match entry.command.as_deref()? {
             Command::Schema(change) => entry.reverted |= is_skipped(change.id),
             Command::Batch(batch) => {
-                let ids = || batch.transactions.iter().map(|it| it.id);
+                let ids = || batch.transactions.iter().map(|transaction| transaction.id);
                 entry.skip.extend(ids().filter(|id| is_skipped(*id)));
                 // Such a batch may be for another version of the schema.
                 if ids().all(|id| entry.skip.contains(&id)) {
@@ -151,7 +152,7 @@ pub async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> 
         return Ok(Vec::new());
     }
     let mut entries = log.entries(Index(after.0 + 1), DELIVERY_BYTES_MAX).await?;
-    entries.retain(|it| it.index <= end);
+    entries.retain(|entry| entry.index <= end);
     if entries.is_empty() {
         Err(Error::internal(format!("the log ends before entry {end}")))
     } else {

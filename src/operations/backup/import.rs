@@ -46,7 +46,7 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
         drop(hold.take());
         match load(job, restore, staged.insert(ready)).await {
             Ok(()) => return Ok(()),
-            Err(error) => job.update(|it| it.failure = Some(JobFailure::from(&error))),
+            Err(error) => job.update(|progress| progress.failure = Some(JobFailure::from(&error))),
         }
     }
 }
@@ -68,12 +68,12 @@ async fn receive(
             None => begin(job, restore, bytes).await,
             Some(begun) => add(job, restore, &begun.0, bytes).await.map(|()| begun),
         };
-        let last = added.as_ref().map(|it| it.0.lock().reader.last);
+        let last = added.as_ref().map(|import| import.0.lock().reader.last);
         if let Ok(last) = last {
-            job.update(|it| it.parts = last.number + 1);
+            job.update(|progress| progress.parts = last.number + 1);
         }
         let _ = reply.send(last.map(|_| Vec::new()).map_err(Clone::clone));
-        if last.is_ok_and(|it| it.kind == PartKind::End) {
+        if last.is_ok_and(|header| header.kind == PartKind::End) {
             return added;
         } else {
             begun = Some(added?);
@@ -108,7 +108,8 @@ async fn begin(
     let mut hold = None;
     if let Some(at) = restore.at {
         let leading = job.services.node_services.leading(Some(head.cluster));
-        hold = leading.and_then(|it| Some(it.manager().ok()?.compactor.hold_log(head.index)));
+        hold = leading
+            .and_then(|leading| Some(leading.manager().ok()?.compactor.hold_log(head.index)));
         let log = history::source_log(&job.services.group.parts.logs, head).await?;
         head.index = check_reach(&log, head, at, now)?;
     }
@@ -186,15 +187,15 @@ async fn replay(
     let history = History::find(log, head, at).await?;
     let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?
-        && let Some(last) = entries.last().map(|it| it.index)
+        && let Some(last) = entries.last().map(|entry| entry.index)
     {
         let moved = entries
             .iter()
-            .filter_map(|it| history::sequence_values(it, head.cluster));
+            .filter_map(|entry| history::sequence_values(entry, head.cluster));
         sequence_values.extend(moved.flatten().copied());
         let deliveries = entries
             .into_iter()
-            .filter_map(|it| history.delivery(log, it));
+            .filter_map(|entry| history.delivery(log, entry));
         let deliveries = Vec::from_iter(deliveries);
         let stage = stage.clone();
         job.work(move || stage.lock().apply(&deliveries, last))

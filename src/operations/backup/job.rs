@@ -176,9 +176,9 @@ impl Job {
 
     /// Waits for a call. `None` if the job is to end.
     pub(super) async fn next_call(&self, calls: &mut Calls) -> Option<(JobCall, Reply)> {
-        self.update(|it| {
-            if it.state == JobStatus::Working {
-                it.state = JobStatus::Waiting;
+        self.update(|progress| {
+            if progress.state == JobStatus::Working {
+                progress.state = JobStatus::Waiting;
             }
         });
         loop {
@@ -192,9 +192,9 @@ impl Job {
 
     /// Records the result, and keeps it until the client ends the job.
     pub(super) async fn end(&self, result: Result<()>, calls: &mut Calls) {
-        self.update(|it| {
-            it.state = JobStatus::Ended;
-            it.failure = result.as_ref().err().map(JobFailure::from);
+        self.update(|progress| {
+            progress.state = JobStatus::Ended;
+            progress.failure = result.as_ref().err().map(JobFailure::from);
         });
         while let Some((_, reply)) = self.next_call(calls).await {
             let _ = reply.send(result.clone().and(Err(wrong_call())));

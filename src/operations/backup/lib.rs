@@ -166,8 +166,8 @@ impl Backups {
     /// Finds a job of this user.
     pub fn find(&self, user: &User, id: Uuid) -> Result<Arc<Job>> {
         let job = self.jobs.lock().get(&(user.id, id)).cloned();
-        let job = job.filter(|it| !it.cancel.is_cancelled());
-        job.inspect(|it| it.touch()).ok_or_else(no_job)
+        let job = job.filter(|job| !job.cancel.is_cancelled());
+        job.inspect(|job| job.touch()).ok_or_else(no_job)
     }
 }
 
@@ -187,13 +187,13 @@ fn make_room(jobs: &Jobs, catalog: &Catalog, user: &User) -> Result<()> {
     let account = catalog.account_of(user.id);
     let of_account = jobs
         .values()
-        .filter(|it| catalog.account_of(it.user) == account);
+        .filter(|job| catalog.account_of(job.user) == account);
     if of_account.count() < USER_JOBS_MAX && (jobs.len() < JOBS_MAX || is_admin(user)) {
         return Ok(());
     }
-    let own = jobs.values().filter(|it| it.user == user.id);
-    let oldest = own.max_by_key(|it| it.silence());
-    if let Some(job) = oldest.filter(|it| it.silence() > YIELDS_AFTER) {
+    let own = jobs.values().filter(|job| job.user == user.id);
+    let oldest = own.max_by_key(|job| job.silence());
+    if let Some(job) = oldest.filter(|job| job.silence() > YIELDS_AFTER) {
         job.cancel.cancel();
     }
     Err(Error::unavailable(format!(

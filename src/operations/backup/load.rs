@@ -87,7 +87,12 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
             replace(cluster.clone()).await?;
-            notes.extend(cluster.definition().iter().flat_map(|it| replica_notes(it)));
+            notes.extend(
+                cluster
+                    .definition()
+                    .iter()
+                    .flat_map(|definition| replica_notes(definition)),
+            );
         }
         RestoreTarget::New { name, owner } => {
             let hidden = restoring_name(services.runtime().random_u64());
@@ -118,25 +123,29 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
         user = user.name,
         "restored from a backup"
     );
-    job.update(|it| it.notes = notes);
+    job.update(|progress| progress.notes = notes);
     Ok(())
 }
 
 /// Returns the notes for the owner of external replicas after a restore in place.
 fn replica_notes(cluster: &ClusterState) -> Vec<String> {
     let mut notes = Vec::new();
-    if cluster.replicas.values().any(|it| it.location.is_remote()) {
+    if cluster
+        .replicas
+        .values()
+        .any(|replica| replica.location.is_remote())
+    {
         notes.push("the tables in external replicas are new: privileges, indexes and views that you had added there must be created again".to_owned());
     }
     let behind = cluster
         .replicas
         .values()
-        .filter(|it| it.state != ReplicaState::InSync);
-    notes.extend(behind.map(|it| {
+        .filter(|replica| replica.state != ReplicaState::InSync);
+    notes.extend(behind.map(|replica| {
         format!(
             "replica {} ({}) is not in sync, and gets the rows when it is repaired",
-            it.id,
-            it.location.engine().name()
+            replica.id,
+            replica.location.engine().name()
         )
     }));
     notes
@@ -220,7 +229,7 @@ pub(super) async fn replace(
         Ok(chunks)
     };
     match prepared.await {
-        Ok(chunks) => entry.chunks = Some(chunks).filter(|it| !it.chunks.is_empty()),
+        Ok(chunks) => entry.chunks = Some(chunks).filter(|list| !list.chunks.is_empty()),
         Err(error) => {
             abandon(&cluster.log, of).await;
             return Err(error);
@@ -229,7 +238,7 @@ pub(super) async fn replace(
     job.begin("applying on the replicas", "");
     // The log remembers ids only for a limited number of entries.
     entry.id = cluster.ids.next();
-    let tables_in_chunks = schema.tables.keys().map(|it| ids.table(*it)).collect();
+    let tables_in_chunks = schema.tables.keys().map(|id| ids.table(*id)).collect();
     let order = CommitRequest {
         id: entry.id,
         content: CommitContent::Schema {
@@ -286,13 +295,13 @@ fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntr
 }
 
 fn sequence_values(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectId, SequenceValue)> {
-    let sequence_value = |it| definitions.sequence_values.get(it).copied();
+    let sequence_value = |id| definitions.sequence_values.get(id).copied();
     let sequences = definitions.schema.sequences.iter();
     sequences
-        .map(|(id, it)| {
+        .map(|(id, sequence)| {
             (
                 ids.object(*id),
-                sequence_value(id).unwrap_or(SequenceValue::before_first(it)),
+                sequence_value(id).unwrap_or(SequenceValue::before_first(sequence)),
             )
         })
         .collect()
@@ -312,7 +321,7 @@ async fn log_rows(
     let has_entry_limit = definition
         .replicas
         .values()
-        .any(|it| it.engine != EngineKind::Sqlite);
+        .any(|replica| replica.engine != EngineKind::Sqlite);
     let of = list.of;
     let log = |position: usize, writes: Vec<Write>| async move {
         log_restored_chunk(&cluster.log, cluster.id, (of, position), &writes).await
@@ -391,6 +400,6 @@ pub(super) fn declared_locale(schema: &Schema) -> Option<Arc<Definition>> {
         has_ascii_citext: false,
         ..Definition::clone(schema.locale.as_ref()?)
     };
-    let is_plain = Definition::of_libc("C", "C").is_ok_and(|it| it == locale);
+    let is_plain = Definition::of_libc("C", "C").is_ok_and(|c_locale| c_locale == locale);
     (!is_plain).then(|| Arc::new(locale))
 }

@@ -84,7 +84,10 @@ impl PointInTime {
 impl<T: Copy> Search<T> {
     /// Takes the next item of the history, with its time in microseconds since 1970.
     pub fn see(&mut self, item: T, time: i64) {
-        let jump = self.target.jump.filter(|it| (it.0..=it.1).contains(&time));
+        let jump = self
+            .target
+            .jump
+            .filter(|jump| (jump.0..=jump.1).contains(&time));
         self.conflict = self.conflict.or(jump);
         if time > self.target.time {
             self.later = self.later.max(Some(time));
@@ -132,7 +135,10 @@ mod tests {
     #[test]
     fn a_time_that_is_passed_twice_needs_an_occurrence() {
         let find = |seconds: [i64; 4], occurrence| {
-            let history = seconds.map(|it| it * 1_000_000).into_iter().enumerate();
+            let history = seconds
+                .map(|second| second * 1_000_000)
+                .into_iter()
+                .enumerate();
             PointInTime::new(Some(50_000_000), occurrence)
                 .find(history)
                 .ok()

@@ -44,13 +44,20 @@ pub(super) fn check_reader(
     );
     let tables = schema.tables.values();
     let mut unread = tables
-        .filter(|it| !actor.may_use(schema, it.namespace) || !actor.sees_all_of(schema, it.id))
-        .map(|it| it.id.0);
+        .filter(|table| {
+            !actor.may_use(schema, table.namespace) || !actor.sees_all_of(schema, table.id)
+        })
+        .map(|table| table.id.0);
     let may_read = |oid| actor.may(schema, oid, Kind::Sequence, Privileges::SELECT);
-    let sequences = schema.sequences.values().filter(|it| !it.hidden);
-    let unread = unread
-        .next()
-        .or_else(|| sequences.map(|it| it.id.0).find(|it| !may_read(*it)));
+    let sequences = schema
+        .sequences
+        .values()
+        .filter(|sequence| !sequence.hidden);
+    let unread = unread.next().or_else(|| {
+        sequences
+            .map(|sequence| sequence.id.0)
+            .find(|oid| !may_read(*oid))
+    });
     unread.map_or(Ok(()), |oid| {
         Err(denied(schema, oid).hint(
             "A backup needs SELECT on all tables and sequences, and no row security may apply to its user.",
@@ -108,7 +115,7 @@ impl RestoreTarget {
         if catalog
             .clusters
             .values()
-            .any(|it| it.owner == owner && it.name == name)
+            .any(|cluster| cluster.owner == owner && cluster.name == name)
         {
             let message = format!("database \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, message)
@@ -127,7 +134,7 @@ impl RestoreTarget {
 
 /// Fails with 42602 unless a restored data cluster may get this name.
 pub fn check_name(name: &str) -> Result<()> {
-    let is_forbidden = |it: char| it == '/' || it.is_control();
+    let is_forbidden = |character: char| character == '/' || character.is_control();
     let is_reserved = name == SYSTEM_CLUSTER || is_restoring(name);
     if is_reserved
         || !(1..=MAX_IDENTIFIER_BYTES).contains(&name.len())
@@ -163,7 +170,7 @@ pub(super) fn with_own_roles(
                 definitions
                     .roles
                     .get(&id)
-                    .map_or(id.to_string(), |it| quote(it)),
+                    .map_or(id.to_string(), |name| quote(name)),
             ),
             _ => None,
         });
@@ -186,16 +193,17 @@ pub(super) fn with_own_roles(
     for (oid, old) in &definitions.schema.privileges {
         let mut privileges = ObjectPrivileges::clone(old);
         privileges.owner = owning(privileges.owner);
-        privileges.map_grants(|it| own_grants(it, find));
+        privileges.map_grants(|grants| own_grants(grants, find));
         privileges.policies.retain_mut(|policy| {
             policy.roles = policy.roles.iter().copied().filter_map(find).collect();
             !policy.roles.is_empty()
         });
         schema.privileges.insert(*oid, Arc::new(privileges));
     }
-    schema.default_grants.retain(|_, it| {
-        let stays = !restore.no_owner || !matches!(it.owner, Some(Role::User(_)));
-        (it.owner, it.grants) = (owning(it.owner), own_grants(&it.grants, find));
+    schema.default_grants.retain(|_, defaults| {
+        let stays = !restore.no_owner || !matches!(defaults.owner, Some(Role::User(_)));
+        (defaults.owner, defaults.grants) =
+            (owning(defaults.owner), own_grants(&defaults.grants, find));
         stays
     });
     // A backup can lock any authors, so its code never gets more privileges than `user` has.
@@ -224,10 +232,13 @@ fn match_roles(
     restore: &Restore,
 ) -> Result<BTreeMap<UserId, UserId>> {
     let is_trusted = |role: UserId| {
-        let mut owned = catalog.clusters.values().filter(|it| it.owner == owner);
+        let mut owned = catalog
+            .clusters
+            .values()
+            .filter(|cluster| cluster.owner == owner);
         catalog.trusts_name(user.id, role)
             || catalog.trusts_name(owner, role)
-            || owned.any(|it| Roles::of(catalog, it.id, owner).trusts_name(catalog, role))
+            || owned.any(|cluster| Roles::of(catalog, cluster.id, owner).trusts_name(catalog, role))
     };
     let named = definitions
         .schema
@@ -240,7 +251,7 @@ fn match_roles(
     for id in BTreeSet::from_iter(named) {
         let by_name = || catalog.user_named(definitions.roles.get(&id)?);
         let by_id = catalog.users.get(&id);
-        let by_id = by_id.filter(|it| it.kind != UserKind::Service);
+        let by_id = by_id.filter(|user| user.kind != UserKind::Service);
         let Some(found) = by_id.or_else(by_name) else {
             continue;
         };
@@ -267,7 +278,7 @@ pub(super) fn check_new_owner(
 ) -> Result<()> {
     // The log may bring more functions.
     let has_code = !definitions.schema.routines.is_empty() || restore.at.is_some();
-    let new = catalog.users.get(&owner).map_or("", |it| &it.name);
+    let new = catalog.users.get(&owner).map_or("", |user| &user.name);
     if !has_code || restore.no_owner || new == head.owner {
         return Ok(());
     }
@@ -294,16 +305,19 @@ fn own_grants(grants: &Grants, find: impl Fn(Role) -> Option<Role>) -> Grants {
 
 fn check_owners(schema: &Schema, catalog: &Catalog, user: &User) -> Result<()> {
     let own = memberships(&catalog.users, user.id, false);
-    let of_defaults = schema.default_grants.values().filter_map(|it| it.owner);
+    let of_defaults = schema
+        .default_grants
+        .values()
+        .filter_map(|grant| grant.owner);
     for owner in schema
         .privileges
         .values()
-        .filter_map(|it| it.owner)
+        .filter_map(|privileges| privileges.owner)
         .chain(of_defaults)
     {
         match owner {
             Role::User(id) if !is_admin(user) && !own.contains(&id) => {
-                let name = catalog.users.get(&id).map_or("", |it| &it.name);
+                let name = catalog.users.get(&id).map_or("", |user| &user.name);
                 let message =
                     format!("must be member of role \"{name}\", which owns objects in the backup");
                 return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
@@ -320,11 +334,11 @@ pub(super) fn access_notes(definitions: &Definitions, name: &str) -> Vec<String>
     let shared = definitions
         .sharers
         .iter()
-        .map(|it| (it, "SHARE".to_owned()));
+        .map(|sharer| (sharer, "SHARE".to_owned()));
     let granted = definitions.granted.iter().map(|(role, privileges)| {
         (
             role,
-            Vec::from_iter(privileges.each().map(|it| it.2)).join(", "),
+            Vec::from_iter(privileges.each().map(|privilege| privilege.2)).join(", "),
         )
     });
     let note = |(role, what): (&String, String)| {

@@ -77,7 +77,9 @@ impl BackupReader {
                 self.definitions = Some(definitions);
                 0
             }
-            (PartKind::Rows, Some(it)) => rows::read(&part.content()?, &it.schema, add)?,
+            (PartKind::Rows, Some(definitions)) => {
+                rows::read(&part.content()?, &definitions.schema, add)?
+            }
             (PartKind::End, Some(_)) if self.last.rows == self.head.rows => 0,
             _ => {
                 return Err(damaged(format!(

@@ -21,11 +21,11 @@ pub(super) async fn wait_for_refusals(
     id: ClusterId,
 ) -> Result<()> {
     for _ in 0..TRIES_MAX {
-        if log.with_cluster(|it| it.schema.source.is_some()) != Some(true) {
+        if log.with_cluster(|cluster| cluster.schema.source.is_some()) != Some(true) {
             return Ok(());
         }
         let leading = services.node_services.leading(Some(id));
-        if let Some(cluster) = leading.and_then(|it| it.cluster.get().ok()) {
+        if let Some(cluster) = leading.and_then(|leading| leading.cluster.get().ok()) {
             return cluster.replicas.confirm_evaluation().await;
         }
         if let Some(peers) = services.peers()

@@ -29,15 +29,15 @@ pub(super) struct Renumbering(BTreeMap<u32, u32>);
 impl Renumbering {
     /// Nothing changes if `target` has never had an id of these relations.
     pub(super) fn new(schema: &Schema, target: &Schema) -> Result<Renumbering> {
-        let parts = schema.tables.values().flat_map(|it| it.objects());
+        let parts = schema.tables.values().flat_map(|table| table.objects());
         let relations = schema
             .tables
             .keys()
             .chain(schema.views.keys())
-            .map(|it| it.0);
-        let others = parts.chain(schema.sequences.keys().copied()).map(|it| it.0);
+            .map(|id| id.0);
+        let others = parts.chain(schema.sequences.keys().copied()).map(|id| id.0);
         let old: BTreeSet<u32> = relations.chain(others).collect();
-        if old.first().is_none_or(|it| *it >= target.next_object) {
+        if old.first().is_none_or(|first| *first >= target.next_object) {
             return Ok(Renumbering(BTreeMap::new()));
         }
         let first = schema.next_object.max(target.next_object);
@@ -79,34 +79,44 @@ impl Renumbering {
         let Ok(old) =
             old.try_map_sql::<Infallible>(&|sql, _| Ok(sql.with_relations(|oid| self.oid(oid))));
         Schema {
-            tables: map(old.tables.iter(), table, |it| Arc::new(self.heading(it))),
-            views: map(&old.views, table, |it| Arc::new(self.view(it))),
-            sequences: map(old.sequences.iter(), object, |it| {
-                Arc::new(self.sequence(it))
+            tables: map(old.tables.iter(), table, |table| {
+                Arc::new(self.heading(table))
             }),
-            routines: map(&old.routines, object, |it| Arc::new(self.routine(it))),
-            objects: map(&old.objects, |id| *id, |it| Arc::new(self.named(it))),
+            views: map(&old.views, table, |view| Arc::new(self.view(view))),
+            sequences: map(old.sequences.iter(), object, |sequence| {
+                Arc::new(self.sequence(sequence))
+            }),
+            routines: map(&old.routines, object, |routine| {
+                Arc::new(self.routine(routine))
+            }),
+            objects: map(
+                &old.objects,
+                |id| *id,
+                |object| Arc::new(self.named(object)),
+            ),
             types: map(
                 &old.types,
                 |id| *id,
-                |it| {
+                |user_type| {
                     Arc::new(UserType {
-                        defined: self.defined(&it.defined),
-                        ..owned(it)
+                        defined: self.defined(&user_type.defined),
+                        ..owned(user_type)
                     })
                 },
             ),
             triggers: map(&old.triggers, table, Vec::clone),
             disabled_triggers: old.disabled_triggers.iter().map(table).collect(),
-            partitioning: map(&old.partitioning, table, |it| {
-                Arc::new(self.partitioning(it))
+            partitioning: map(&old.partitioning, table, |partitioning| {
+                Arc::new(self.partitioning(partitioning))
             }),
             comments: map(&old.comments, target, Arc::clone),
-            properties: map(&old.properties, target, |it| self.properties(it)),
+            properties: map(&old.properties, target, |properties| {
+                self.properties(properties)
+            }),
             privileges: map(
                 &old.privileges,
-                |it| self.oid(*it),
-                |it| Arc::new(self.privileges(it)),
+                |oid| self.oid(*oid),
+                |privileges| Arc::new(self.privileges(privileges)),
             ),
             authors: map(&old.authors, |oid| self.oid(*oid), Clone::clone),
             ..old
@@ -118,7 +128,7 @@ impl Renumbering {
         table.id = self.table(table.id);
         for column in &mut table.columns {
             column.ty = self.ty(&column.ty);
-            column.domain = column.domain.as_ref().map(|it| self.ty(it));
+            column.domain = column.domain.as_ref().map(|domain| self.ty(domain));
         }
         let key = match &mut table.key {
             PrimaryKey::Declared { id, .. } | PrimaryKey::Hidden { sequence: id, .. } => Some(id),
@@ -127,10 +137,10 @@ impl Renumbering {
         let identities = table
             .columns
             .iter_mut()
-            .filter_map(|it| it.identity.as_mut());
-        let ids = identities.map(|it| &mut it.sequence).chain(key);
-        let ids = ids.chain(table.indexes.iter_mut().map(|it| &mut it.id));
-        for id in ids.chain(table.checks.iter_mut().map(|it| &mut it.id)) {
+            .filter_map(|column| column.identity.as_mut());
+        let ids = identities.map(|identity| &mut identity.sequence).chain(key);
+        let ids = ids.chain(table.indexes.iter_mut().map(|index| &mut index.id));
+        for id in ids.chain(table.checks.iter_mut().map(|check| &mut check.id)) {
             *id = self.object(*id);
         }
         for key in &mut table.foreign_keys {
@@ -181,9 +191,9 @@ impl Renumbering {
         view.attributes = old
             .attributes
             .iter()
-            .map(|it| (self.oid(it.0), it.1))
+            .map(|attribute| (self.oid(attribute.0), attribute.1))
             .collect();
-        view.keys = old.keys.iter().map(|it| self.object(*it)).collect();
+        view.keys = old.keys.iter().map(|key| self.object(*key)).collect();
         if let Ok(base) = &mut view.base {
             base.relation = self.table(base.relation);
         }
@@ -195,8 +205,8 @@ impl Renumbering {
         uses: &mut BTreeMap<u32, BTreeSet<ColumnId>>,
         types: &mut BTreeSet<u32>,
     ) {
-        *uses = map(&*uses, |it| self.oid(*it), BTreeSet::clone);
-        *types = types.iter().map(|it| self.oid(*it)).collect();
+        *uses = map(&*uses, |oid| self.oid(*oid), BTreeSet::clone);
+        *types = types.iter().map(|oid| self.oid(*oid)).collect();
     }
 
     fn sequence(&self, old: &Arc<Sequence>) -> Sequence {
@@ -209,8 +219,14 @@ impl Renumbering {
 
     fn routine(&self, old: &Arc<Routine>) -> Routine {
         let mut routine = owned(old);
-        let state = routine.aggregate.as_mut().map(|it| &mut it.state);
-        let parameters = routine.parameters.iter_mut().map(|it| &mut it.ty);
+        let state = routine
+            .aggregate
+            .as_mut()
+            .map(|aggregate| &mut aggregate.state);
+        let parameters = routine
+            .parameters
+            .iter_mut()
+            .map(|parameter| &mut parameter.ty);
         for ty in parameters.chain([&mut routine.result]).chain(state) {
             *ty = self.oid(*ty);
         }
@@ -231,14 +247,14 @@ impl Renumbering {
                 .map(|(table, bound)| (self.table(table), bound)),
             inherited: map(&old.inherited, object, object),
             inheritance: Inheritance {
-                parent: old.inheritance.parent.map(|it| self.table(it)),
+                parent: old.inheritance.parent.map(|parent| self.table(parent)),
                 ..old.inheritance.clone()
             },
         }
     }
 
     fn properties(&self, old: &Properties) -> Properties {
-        let index = |id: Option<ObjectId>| id.map(|it| self.object(it));
+        let index = |id: Option<ObjectId>| id.map(|id| self.object(id));
         Properties {
             replica_identity: old.replica_identity.map(|(kind, id)| (kind, index(id))),
             clustered_on: index(old.clustered_on),
@@ -262,5 +278,7 @@ fn map<'a, K: 'a, V: 'a, M: FromIterator<(K, V)>>(
     key: impl Fn(&K) -> K,
     value: impl Fn(&V) -> V,
 ) -> M {
-    old.into_iter().map(|it| (key(it.0), value(it.1))).collect()
+    old.into_iter()
+        .map(|entry| (key(entry.0), value(entry.1)))
+        .collect()
 }

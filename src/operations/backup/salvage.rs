@@ -39,10 +39,10 @@ impl Export {
                 format!("{} cannot be restored: {cause}", file.display()),
             )
         };
-        let damaged = |it: StorageError| unusable(SqlState::DATA_CORRUPTED, it.to_string());
+        let damaged = |error: StorageError| unusable(SqlState::DATA_CORRUPTED, error.to_string());
         let copy = scratch.join("replica.db");
         let modified = copy_unchanged(file, &copy)
-            .map_err(|it| unusable(SqlState::IO_ERROR, it.to_string()))?;
+            .map_err(|error| unusable(SqlState::IO_ERROR, error.to_string()))?;
         pyql_sqlite::copy::correct(&copy).map_err(damaged)?;
         let mut reader = TransferSource::open(&copy).map_err(damaged)?;
         let mut schema = reader.schema.without_imports();
@@ -58,7 +58,7 @@ impl Export {
             index: reader.log_position.applied,
             time: modified
                 .duration_since(UNIX_EPOCH)
-                .map_or(0, |it| it.as_micros() as i64),
+                .map_or(0, |duration| duration.as_micros() as i64),
             rows,
             lacks_imports: false,
         };
@@ -83,10 +83,10 @@ impl Export {
 /// Copies a database with its write-ahead log, and returns when they were last written.
 fn copy_unchanged(file: &Path, copy: &Path) -> io::Result<SystemTime> {
     let modified = || {
-        ["", "-wal"].map(|it| {
-            beside(file, it)
+        ["", "-wal"].map(|suffix| {
+            beside(file, suffix)
                 .metadata()
-                .and_then(|it| it.modified())
+                .and_then(|metadata| metadata.modified())
                 .ok()
         })
     };
@@ -115,18 +115,20 @@ fn scan(
             let own = schema
                 .sequences
                 .values()
-                .filter(|it| numbers(schema, it, table, column));
-            numbered.extend(own.map(|it| (at, it)));
+                .filter(|sequence| numbers(schema, sequence, table, column));
+            numbered.extend(own.map(|sequence| (at, sequence)));
         }
         let mut page = reader.stored_rows(table, None)?;
-        while let Some(after) = page.last().map(|it| key_of(table, it)) {
+        while let Some(after) = page.last().map(|row| key_of(table, row)) {
             count += page.len() as u64;
             for &(at, sequence) in &numbered {
                 let used = page.iter().filter_map(|row| match row[at] {
-                    Value::Int(it) if (sequence.min..=sequence.max).contains(&it) => Some(it),
+                    Value::Int(number) if (sequence.min..=sequence.max).contains(&number) => {
+                        Some(number)
+                    }
                     _ => None,
                 });
-                let used = used.chain(values.get(&sequence.id).map(|it| it.last_value));
+                let used = used.chain(values.get(&sequence.id).map(|value| value.last_value));
                 let last = if sequence.increment > 0 {
                     used.max()
                 } else {
@@ -154,11 +156,20 @@ fn numbers(schema: &Schema, sequence: &Sequence, table: &Table, column: &Column)
     let mut tables = schema.lineage(table.id).filter_map(|id| schema.table(id));
     tables.any(|table| {
         // Unlike `column_named`, this finds the hidden key, which has a sequence too.
-        let same = table.columns.iter().find(|it| it.name == column.name);
+        let same = table
+            .columns
+            .iter()
+            .find(|candidate| candidate.name == column.name);
         same.is_some_and(|column| {
             sequence.owner == Some((table.id, column.id))
-                || column.identity.iter().any(|it| it.sequence == sequence.id)
-                || column.default.iter().any(|it| it.depends_on(object))
+                || column
+                    .identity
+                    .iter()
+                    .any(|identity| identity.sequence == sequence.id)
+                || column
+                    .default
+                    .iter()
+                    .any(|default| default.depends_on(object))
         })
     })
 }

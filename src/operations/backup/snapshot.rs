@@ -101,19 +101,19 @@ pub(super) async fn take_or_pin(
         .schema
         .source
         .as_ref()
-        .is_some_and(|it| it.phase == Phase::Following)
+        .is_some_and(|source| source.phase == Phase::Following)
     {
         sequence_values = counters_of_source(request).await?;
     }
     let head = Head {
         format: catalog.common_format(),
         group: cluster.log.node.group(),
-        epoch: before.epoch.map_or(0, |it| it.number),
+        epoch: before.epoch.map_or(0, |epoch| epoch.number),
         cluster: cluster.id,
         name: entry.name.clone(),
         owner: catalog
             .principal(entry.owner)
-            .map(|it| it.name.clone())
+            .map(|owner| owner.name.clone())
             .unwrap_or_default(),
         index: copy.index.max(state.applied),
         time,
@@ -154,7 +154,7 @@ async fn copy_any(
     let state = request.cluster.definition()?;
     let mut sources: Vec<&Replica> = state.in_sync().collect();
     let here = ReplicaLocation::Embedded(request.services.node());
-    sources.sort_by_key(|it| (it.location != here, it.location.is_remote()));
+    sources.sort_by_key(|replica| (replica.location != here, replica.location.is_remote()));
     let mut copied = Err(Error::unavailable("no replica is in sync"));
     for replica in sources {
         if copied.is_err() && !request.cancel.is_cancelled() {
@@ -190,7 +190,7 @@ async fn copy(
                     .endpoint
                     .copy_out(progress)
                     .await
-                    .map(|it| (it, None));
+                    .map(|copy| (copy, None));
             }
         };
         match cluster
@@ -212,9 +212,9 @@ async fn copy(
     // The replica may have been ahead of the others, and diverge from them in its last entries.
     wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
     let now = cluster.replicas.replica(replica.id);
-    let has_stayed = now.is_some_and(|it| {
-        it.state == ReplicaState::InSync
-            && (it.since == replica.since || replica.incarnation.is_none())
+    let has_stayed = now.is_some_and(|current| {
+        current.state == ReplicaState::InSync
+            && (current.since == replica.since || replica.incarnation.is_none())
     });
     if has_stayed && copy.index >= at_least && !handle.damaged.load(Ordering::Relaxed) {
         Ok((copy, pinned))
@@ -225,7 +225,7 @@ async fn copy(
 
 async fn wait_until_stable(cluster: &DataCluster, index: Index) -> Result<()> {
     let mut stable = cluster.replicas.stable_watch();
-    let reached = async { stable.wait_for(|it| *it >= index).await.is_ok() };
+    let reached = async { stable.wait_for(|stable| *stable >= index).await.is_ok() };
     match cluster.runtime.timeout(STABLE_MAX, reached).await {
         Ok(true) => Ok(()),
         _ => Err(Error::unavailable("the replicas do not apply the log")),

@@ -23,16 +23,16 @@ pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> 
             format!("{}: ", table.object),
             format!(" of {}: ", table.object),
         );
-        let is_own = |it: &&String| {
-            it.starts_with(&whole) || it.starts_with("column ") && it.contains(&part)
+        let is_own = |line: &&String| {
+            line.starts_with(&whole) || line.starts_with("column ") && line.contains(&part)
         };
         let Some(refusal) = report.refusals.iter().find(is_own) else {
             continue;
         };
-        let is_part_of_imported = definitions.before_rows.iter().any(|it| {
-            it.object == table.object
-                && it.create.contains(" PARTITION OF ")
-                && work.statements.plan(&it.create).is_ok()
+        let is_part_of_imported = definitions.before_rows.iter().any(|row| {
+            row.object == table.object
+                && row.create.contains(" PARTITION OF ")
+                && work.statements.plan(&row.create).is_ok()
         });
         if is_part_of_imported || work.source.imported.contains_key(&table.object) {
             refuse_any(title, std::iter::once(refusal))?;
@@ -41,14 +41,18 @@ pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> 
     }
     definitions
         .tables
-        .retain(|it| !left_out.contains(&it.object));
+        .retain(|table| !left_out.contains(&table.object));
     let is_kept = |object: &str| {
         let owner = object
             .rfind(" of table ")
             .map_or(object, |at| &object[at + " of ".len()..]);
         !left_out.contains(object) && !left_out.contains(owner)
     };
-    definitions.before_rows.retain(|it| is_kept(&it.object));
-    definitions.after_rows.retain(|it| is_kept(&it.object));
+    definitions
+        .before_rows
+        .retain(|definition| is_kept(&definition.object));
+    definitions
+        .after_rows
+        .retain(|definition| is_kept(&definition.object));
     Ok(())
 }

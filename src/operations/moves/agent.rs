@@ -52,7 +52,7 @@ impl Agent {
     }
 
     pub(crate) async fn examine(&self, scope: Scope) -> Result<Definitions> {
-        ask!(self, SourceRequest::Examine(scope), SourceAnswer::Examined(it) => *it)
+        ask!(self, SourceRequest::Examine(scope), SourceAnswer::Examined(definitions) => *definitions)
     }
 
     /// Returns `None` if no other program has changed the source.
@@ -70,13 +70,13 @@ impl Agent {
             },
         );
         Ok(match self.0.ask_source(request).await? {
-            SourceAnswer::Suspended(it) => Some(it),
+            SourceAnswer::Suspended(suspension) => Some(suspension),
             _ => None,
         })
     }
 
     pub(crate) async fn poll(&self) -> Result<Poll> {
-        ask!(self, SourceRequest::Poll, SourceAnswer::Polled(it) => it)
+        ask!(self, SourceRequest::Poll, SourceAnswer::Polled(polled) => polled)
     }
 
     /// Fails only if definitions are known to differ. An agent that does not answer cannot tell.
@@ -88,26 +88,26 @@ impl Agent {
     }
 
     pub(crate) async fn marker(&self) -> Result<Position> {
-        ask!(self, SourceRequest::Marker, SourceAnswer::Position(it) => it)
+        ask!(self, SourceRequest::Marker, SourceAnswer::Position(position) => position)
     }
 
     pub(crate) async fn counters(
         &self,
         counters: Vec<Counter>,
     ) -> Result<Vec<Option<SequenceValue>>> {
-        ask!(self, SourceRequest::Counters(counters), SourceAnswer::Counters(it) => it)
+        ask!(self, SourceRequest::Counters(counters), SourceAnswer::Counters(counters) => counters)
     }
 
     pub(crate) async fn follow(&self, following: Following) -> Result<u64> {
-        ask!(self, SourceRequest::Follow(following), SourceAnswer::Number(it) => it)
+        ask!(self, SourceRequest::Follow(following), SourceAnswer::Number(number) => number)
     }
 
     pub(crate) async fn changes(&self, request: PageRequest) -> Result<Page> {
-        ask!(self, SourceRequest::Changes(request), SourceAnswer::Changes(it) => it)
+        ask!(self, SourceRequest::Changes(request), SourceAnswer::Changes(changes) => changes)
     }
 
     pub(crate) async fn number_keyless(&self, number: u64, schema: Arc<Schema>) -> Result<u64> {
-        ask!(self, SourceRequest::Switch(number, SwitchStep::NumberKeyless(schema)), SourceAnswer::Number(it) => it)
+        ask!(self, SourceRequest::Switch(number, SwitchStep::NumberKeyless(schema)), SourceAnswer::Number(number) => number)
     }
 
     pub(crate) async fn drain(
@@ -120,7 +120,7 @@ impl Agent {
             schema: schema.version,
             has_stream,
         };
-        ask!(self, SourceRequest::Switch(number, step), SourceAnswer::Position(it) => it)
+        ask!(self, SourceRequest::Switch(number, step), SourceAnswer::Position(position) => position)
     }
 
     pub(crate) async fn view_snapshot(&self, schema: Arc<Schema>) -> Result<Snapshot> {
@@ -146,13 +146,13 @@ impl Snapshot {
     }
 
     pub(crate) async fn rows(&self, table: &Table, page: u64) -> Result<Vec<Row>> {
-        let rows = ask!(self.agent, self.step(SnapshotStep::Rows(table.id, page)), SourceAnswer::Rows(it) => it)?;
+        let rows = ask!(self.agent, self.step(SnapshotStep::Rows(table.id, page)), SourceAnswer::Rows(rows) => rows)?;
         rows.iter().try_for_each(|row| check_row(table, row))?;
         Ok(rows)
     }
 
     pub(crate) async fn summarize(&self, table: TableId) -> Result<BTreeMap<u32, Digest>> {
-        ask!(self.agent, self.step(SnapshotStep::Summarize(table)), SourceAnswer::Buckets(it) => it)
+        ask!(self.agent, self.step(SnapshotStep::Summarize(table)), SourceAnswer::Buckets(buckets) => buckets)
     }
 
     pub(crate) async fn summarize_view(&self, view: ComparedView) -> Result<ViewSummary> {
@@ -175,7 +175,7 @@ impl Snapshot {
         table: TableId,
         buckets: BTreeSet<u32>,
     ) -> Result<Vec<(String, u128)>> {
-        ask!(self.agent, self.step(SnapshotStep::List(table, buckets)), SourceAnswer::Listed(it) => it)
+        ask!(self.agent, self.step(SnapshotStep::List(table, buckets)), SourceAnswer::Listed(listed) => listed)
     }
 
     /// An agent that is not reached closes it after some time.

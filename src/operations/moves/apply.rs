@@ -36,16 +36,23 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn all(schema: &Schema, cascades: &[Cascade]) -> Vec<Link> {
-        let tables = BTreeMap::from_iter(schema.tables.values().map(|it| (it.flat_name(), it)));
+        let tables = BTreeMap::from_iter(
+            schema
+                .tables
+                .values()
+                .map(|table| (table.flat_name(), table)),
+        );
         let side = |name: &str, columns: &[String]| {
             let table = tables.get(name)?;
-            let positions = columns.iter().map(|it| Some(table.column_named(it)?.0));
+            let positions = columns
+                .iter()
+                .map(|column| Some(table.column_named(column)?.0));
             Some((table.id, positions.collect::<Option<Vec<_>>>()?))
         };
-        let link = |it: &Cascade| {
-            let (parent, parent_positions) = side(&it.parent, &it.parent_columns)?;
-            let (child, positions) = side(&it.child, &it.columns)?;
-            let (on_delete, on_update) = (it.on_delete, it.on_update);
+        let link = |cascade: &Cascade| {
+            let (parent, parent_positions) = side(&cascade.parent, &cascade.parent_columns)?;
+            let (child, positions) = side(&cascade.child, &cascade.columns)?;
+            let (on_delete, on_update) = (cascade.on_delete, cascade.on_update);
             let table = schema.table(child)?;
             let is_text = |at: &usize| {
                 matches!(
@@ -148,7 +155,7 @@ impl Applier<'_> {
             if is_keyless(&rules.table) {
                 self.by_content.extend(
                     rows.iter()
-                        .map(|it| ((id, content(&rules.table, it)), Vec::new())),
+                        .map(|row| ((id, content(&rules.table, row)), Vec::new())),
                 );
                 let mut scan = Scan(self.executor.scan(&rules.table).await?.stream);
                 while let Some(rows) = scan.next().await? {
@@ -156,12 +163,12 @@ impl Applier<'_> {
                         .for_each(|row| self.note_content(&rules.table, row));
                 }
             } else {
-                let keys = rows.iter().map(|it| rules.key_of(it)).collect();
+                let keys = rows.iter().map(|row| rules.key_of(row)).collect();
                 let stored = self.executor.rows_with_keys(&rules, keys).await?;
                 self.by_key.extend(
                     stored
                         .into_iter()
-                        .map(|it| ((id, encode_key(&rules.key_of(&it))), it)),
+                        .map(|row| ((id, encode_key(&rules.key_of(&row))), row)),
                 );
             }
         }
@@ -215,15 +222,16 @@ impl Applier<'_> {
     async fn old_row(&mut self, rules: &Rules, old: &PartialRow) -> Result<Row> {
         let table = &rules.table;
         let found = if lacks_key(table, old) {
-            let known =
-                Vec::from_iter((0..old.values.len()).filter(|it| !old.unknown.contains(it)));
-            let values = Row::from_iter(known.iter().map(|it| old.values[*it].clone()));
+            let known = Vec::from_iter(
+                (0..old.values.len()).filter(|position| !old.unknown.contains(position)),
+            );
+            let values = Row::from_iter(known.iter().map(|position| old.values[*position].clone()));
             let mut rows = self.executor.rows_equal(table, &known, &values).await?;
             if rows.len() == 1 { rows.pop() } else { None }
         } else if is_keyless(table) {
             self.by_content
                 .get(&(table.id, content(table, &old.values)))
-                .and_then(|it| it.last().cloned())
+                .and_then(|rows| rows.last().cloned())
         } else {
             let key = rules.key_of(&old.values);
             match self.executor.written_row(rules, &key)? {
@@ -248,14 +256,14 @@ impl Applier<'_> {
         if is_keyless(&rules.table) {
             *self.last_key += i64::from(old.is_none());
             row.push(
-                old.and_then(|it| it.last().cloned())
+                old.and_then(|rows| rows.last().cloned())
                     .unwrap_or(Value::Int(*self.last_key)),
             );
         }
         for position in &unknown {
             if let Some((value, before)) = row
                 .get_mut(*position)
-                .zip(old.and_then(|it| it.get(*position)))
+                .zip(old.and_then(|row| row.get(*position)))
             {
                 value.clone_from(before);
             }
@@ -276,7 +284,7 @@ impl Applier<'_> {
         if is_keyless(table) {
             if let Some(old) = old {
                 if let Some(rows) = self.by_content.get_mut(&(table.id, content(table, old)))
-                    && let Some(at) = rows.iter().rposition(|it| it.last() == old.last())
+                    && let Some(at) = rows.iter().rposition(|row| row.last() == old.last())
                 {
                     rows.remove(at);
                 }
@@ -312,9 +320,14 @@ impl Applier<'_> {
         }
         self.write(rules, Some(old), new.clone()).await?;
         let links = self.links;
-        for link in links.iter().filter(|it| it.parent == id) {
-            let key =
-                |row: &Row| Row::from_iter(link.parent_positions.iter().map(|it| row[*it].clone()));
+        for link in links.iter().filter(|link| link.parent == id) {
+            let key = |row: &Row| {
+                Row::from_iter(
+                    link.parent_positions
+                        .iter()
+                        .map(|position| row[*position].clone()),
+                )
+            };
             let (before, after) = (key(old), new.as_ref().map(key));
             let replacement = match (
                 after,
@@ -382,7 +395,7 @@ fn lacks_key(table: &Table, row: &PartialRow) -> bool {
         table
             .columns
             .get(*at)
-            .is_some_and(|it| it.generated.is_none())
+            .is_some_and(|column| column.generated.is_none())
             && (is_keyless(table) || table.key_positions().contains(at))
     })
 }

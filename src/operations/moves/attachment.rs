@@ -33,7 +33,7 @@ const RELEASE_POLL: Duration = Duration::from_millis(50);
 /// Fails with 0A000 if a report rules out the import.
 pub(crate) fn check_refusals(report: &Report) -> Result<()> {
     refuse_any("the database cannot be imported", report.refusals.iter())
-        .map_err(|it| Error::new(SqlState::FEATURE_NOT_SUPPORTED, it.reason()).into())
+        .map_err(|error| Error::new(SqlState::FEATURE_NOT_SUPPORTED, error.reason()).into())
 }
 
 impl Migration {
@@ -49,7 +49,7 @@ impl Migration {
             if schema
                 .source
                 .as_ref()
-                .is_some_and(|it| it.share.is_whole() && it.phase == Phase::Serving)
+                .is_some_and(|source| source.share.is_whole() && source.phase == Phase::Serving)
             {
                 self.settle().await?;
             }
@@ -83,7 +83,7 @@ impl Migration {
                 report.stream_obstacles.iter(),
             )?,
         }
-        if !automatic.is_some_and(|it| it.copies_nothing) {
+        if !automatic.is_some_and(|options| options.copies_nothing) {
             self.check_room(&definitions)?;
         }
         let source = Source {
@@ -114,7 +114,7 @@ impl Migration {
 
     /// Fails with 54000 if the leader's disk cannot take the tables.
     pub(crate) fn check_room(&self, definitions: &Definitions) -> Result<()> {
-        let needed = room_needed(definitions.tables.iter().map(|it| &it.bytes));
+        let needed = room_needed(definitions.tables.iter().map(|table| &table.bytes));
         match self.site.cluster.log.node.disk_bytes() {
             Some([free, _]) if free < needed => {
                 let message = format!(
@@ -164,7 +164,7 @@ impl Migration {
                 .share
                 .arrival
                 .as_ref()
-                .is_some_and(|it| it.is_joining)
+                .is_some_and(|arrival| arrival.is_joining)
             && !self.await_sync().await?
         {
             if self.replica_state(&source)? == Some(ReplicaState::CatchingUp) {
@@ -198,8 +198,8 @@ impl Migration {
     pub(crate) async fn give_back(&self, database: uuid::Uuid) -> Result<Option<String>> {
         let cluster = &self.site.cluster;
         let definition = cluster.definition()?;
-        let handle =
-            known_replica(&definition, database).and_then(|it| cluster.replicas.handle(it.id));
+        let handle = known_replica(&definition, database)
+            .and_then(|replica| cluster.replicas.handle(replica.id));
         self.manager
             .joins
             .remove_endpoint(&definition, database)
@@ -208,7 +208,7 @@ impl Migration {
             loop {
                 match handle
                     .as_ref()
-                    .map_or(Some(false), |it| it.status().released)
+                    .map_or(Some(false), |handle| handle.status().released)
                 {
                     Some(is_released) => return is_released,
                     None => cluster.runtime.sleep(RELEASE_POLL).await,
@@ -252,7 +252,10 @@ impl Migration {
             .connect_to_replica(&definition, database)?;
         let refusal = if definition.schema.source.is_some() {
             Some("the data cluster has a source: remove that first")
-        } else if definition.in_sync().all(|it| it.endpoint != database) {
+        } else if definition
+            .in_sync()
+            .all(|replica| replica.endpoint != database)
+        {
             Some("the database is not in sync")
         } else if definition.in_sync().count() < 2 {
             Some("the database is the only replica in sync: DROP DATABASE leaves the tables to it")
@@ -260,13 +263,13 @@ impl Migration {
             .site
             .cluster
             .log
-            .with_signals(|it| !it.prepared.all().is_empty())
+            .with_signals(|signals| !signals.prepared.all().is_empty())
         {
             Some("there are prepared transactions")
         } else {
             None
         };
-        refusal.map_or(Ok(()), |it| Err(Failure::refused(it)))?;
+        refusal.map_or(Ok(()), |refusal| Err(Failure::refused(refusal)))?;
         let described = agent
             .describe()
             .await
@@ -301,8 +304,8 @@ impl Migration {
         let source = self.site.source()?;
         let definition = self.site.cluster.definition()?;
         let handle = known_replica(&definition, source.database)
-            .filter(|it| it.state == ReplicaState::InSync);
-        let handle = handle.and_then(|it| self.site.cluster.replicas.handle(it.id));
+            .filter(|replica| replica.state == ReplicaState::InSync);
+        let handle = handle.and_then(|replica| self.site.cluster.replicas.handle(replica.id));
         let position = match handle {
             Some(handle) => {
                 let told = Agent(handle.endpoint.clone())
@@ -313,7 +316,7 @@ impl Migration {
             }
             None => None,
         };
-        if position.is_none_or(|it| it.applied < definition.last_write) {
+        if position.is_none_or(|position| position.applied < definition.last_write) {
             self.set_source(None).await?;
             return Err(Error::unavailable(
                 "the database has not applied all writes; nothing has changed",

@@ -85,7 +85,7 @@ pub(crate) async fn advance_to_source(
         };
         let allocator = &work.statements.transaction.cluster.allocator;
         let old = before.sequence_named(sequence.namespace, &sequence.name);
-        let value = match old.and_then(|it| allocator.get(it.id)) {
+        let value = match old.and_then(|old| allocator.get(old.id)) {
             Some(own) if !Counter::is_ahead(sequence, found, own) => {
                 if before.sequences.contains_key(&id) {
                     continue;
@@ -114,7 +114,7 @@ pub(crate) fn continue_hidden_keys(work: &mut ImportTransaction) {
 }
 
 fn continue_hidden_keys_of(work: &ImportTransaction, schema: &Schema) {
-    for sequence in schema.sequences.values().filter(|it| it.hidden) {
+    for sequence in schema.sequences.values().filter(|sequence| sequence.hidden) {
         let last_value = work
             .progress
             .last_key
@@ -138,15 +138,15 @@ pub(crate) async fn raise_past_rows(work: &mut ImportTransaction) -> Result<()> 
     for sequence in schema
         .sequences
         .values()
-        .filter(|it| !it.hidden && it.increment > 0)
+        .filter(|sequence| !sequence.hidden && sequence.increment > 0)
     {
         let Some((owner, column)) = sequence.owner else {
             continue;
         };
         let Some(name) = schema
             .table(owner)
-            .and_then(|it| it.column(column))
-            .map(|it| &it.name)
+            .and_then(|table| table.column(column))
+            .map(|column| &column.name)
         else {
             continue;
         };
@@ -154,8 +154,8 @@ pub(crate) async fn raise_past_rows(work: &mut ImportTransaction) -> Result<()> 
         for table in schema
             .partition_tree(owner)
             .iter()
-            .filter(|it| !schema.is_partitioned(**it))
-            .filter_map(|it| schema.table(*it))
+            .filter(|id| !schema.is_partitioned(**id))
+            .filter_map(|id| schema.table(*id))
         {
             let Some((at, _)) = table.column_named(name) else {
                 continue;
@@ -172,8 +172,9 @@ pub(crate) async fn raise_past_rows(work: &mut ImportTransaction) -> Result<()> 
                 highest = highest.max(values.max());
             }
         }
-        if let Some(highest) = highest.filter(|it| {
-            *it >= position(&work.statements.transaction.cluster, sequence.id).max(sequence.min)
+        if let Some(highest) = highest.filter(|highest| {
+            *highest
+                >= position(&work.statements.transaction.cluster, sequence.id).max(sequence.min)
         }) {
             set(
                 work,
@@ -198,15 +199,18 @@ pub(crate) fn for_source(cluster: &DataCluster, schema: &Schema) -> Vec<(Counter
 
 /// The highest hidden key that any table has used.
 pub(crate) fn last_hidden_key(cluster: &DataCluster, schema: &Schema) -> i64 {
-    let hidden = schema.sequences.values().filter(|it| it.hidden);
-    hidden.map(|it| position(cluster, it.id)).max().unwrap_or(0)
+    let hidden = schema.sequences.values().filter(|sequence| sequence.hidden);
+    hidden
+        .map(|sequence| position(cluster, sequence.id))
+        .max()
+        .unwrap_or(0)
 }
 
 fn position(cluster: &DataCluster, sequence: ObjectId) -> i64 {
     cluster
         .allocator
         .get(sequence)
-        .map_or(0, |it| it.last_value)
+        .map_or(0, |value| value.last_value)
 }
 
 fn set(work: &ImportTransaction, sequence: ObjectId, value: SequenceValue) {

@@ -29,7 +29,7 @@ impl Migration {
             .examine(self.site.scope(&chosen, schema.clone())?)
             .await?;
         let has_stream = definitions.report.stream_obstacles.is_empty();
-        self.site.update(|it| it.number += 1).await?;
+        self.site.update(|source| source.number += 1).await?;
         let number = self.site.source()?.number;
         if has_stream {
             agent
@@ -69,13 +69,13 @@ impl Migration {
             schema
                 .tables
                 .values()
-                .filter(|it| !schema.views.contains_key(&it.id)),
+                .filter(|table| !schema.views.contains_key(&table.id)),
         );
         // An empty list means all tables of the source, so a list must not become empty.
         if chosen.is_empty() || tables.is_empty() {
             return Ok(chosen);
         }
-        let mut names = Vec::from_iter(tables.iter().map(|it| it.flat_name().into_owned()));
+        let mut names = Vec::from_iter(tables.iter().map(|table| table.flat_name().into_owned()));
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         for (table, name) in tables.iter().zip(&names) {
             if !chosen.contains(name) {
@@ -87,7 +87,7 @@ impl Migration {
         }
         let handle = self.handle()?;
         let has_schemas = handle.endpoint.engine() == EngineKind::Postgres;
-        for name in chosen.iter().filter(|it| !names.contains(it)) {
+        for name in chosen.iter().filter(|name| !names.contains(name)) {
             removed.push((name.clone(), ObjectName::flat(name)));
             // Any dot of a flat name can end the name of a schema.
             if has_schemas {
@@ -100,7 +100,7 @@ impl Migration {
                 }
             }
         }
-        let asked = Vec::from_iter(added.iter().chain(&removed).map(|it| it.1.clone()));
+        let asked = Vec::from_iter(added.iter().chain(&removed).map(|entry| entry.1.clone()));
         let Some(found) = handle.endpoint.inventory(asked).await else {
             return Ok(names);
         };
@@ -109,11 +109,11 @@ impl Migration {
                 return Err(Failure::refused(Conflict::Taken(object).to_string()));
             }
             if discards && found.mark(&object).is_none() {
-                names.retain(|it| *it != name);
+                names.retain(|other| *other != name);
             }
         }
-        removed.retain(|it| discards && found.owns(&it.1));
-        names.extend(removed.into_iter().map(|it| it.0));
+        removed.retain(|entry| discards && found.owns(&entry.1));
+        names.extend(removed.into_iter().map(|entry| entry.0));
         Ok(if names.is_empty() { chosen } else { names })
     }
 
@@ -126,10 +126,13 @@ impl Migration {
         } else if cluster
             .definition()?
             .in_sync()
-            .all(|it| it.endpoint == source.database)
+            .all(|replica| replica.endpoint == source.database)
         {
             "the source is the only replica in sync. Add another, or give it back with CALL pyql.remove or DROP DATABASE"
-        } else if cluster.log.with_signals(|it| !it.prepared.all().is_empty()) {
+        } else if cluster
+            .log
+            .with_signals(|signals| !signals.prepared.all().is_empty())
+        {
             "there are prepared transactions"
         } else {
             return Ok(());
@@ -144,7 +147,7 @@ impl Migration {
             .site
             .cluster
             .log
-            .with_signals(|it| !it.prepared.all().is_empty())
+            .with_signals(|signals| !signals.prepared.all().is_empty())
         {
             return Err(Failure::refused("there are prepared transactions"));
         }
@@ -178,7 +181,10 @@ impl Migration {
     pub(crate) async fn end_cutback(&mut self, decided: Option<Option<Position>>) -> Result<()> {
         let (source, schema) = (self.site.source()?, self.site.schema()?);
         if self.replica_state(&source)? != Some(ReplicaState::Followed) {
-            return self.site.update(|it| it.phase = Phase::Serving).await;
+            return self
+                .site
+                .update(|source| source.phase = Phase::Serving)
+                .await;
         }
         let position = match decided {
             Some(position) => position,
@@ -233,7 +239,7 @@ impl Migration {
             .endpoint
             .position()
             .await
-            .is_ok_and(|it| it.schema != schema.version)
+            .is_ok_and(|position| position.schema != schema.version)
         {
             self.site
                 .cluster

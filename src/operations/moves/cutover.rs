@@ -64,7 +64,8 @@ fn check_unattended(work: &ImportTransaction) -> Result<()> {
 /// Whether no table was added, copied again or given more columns.
 fn has_same_tables(before: &Schema, after: &Schema) -> bool {
     row_tables(after).into_iter().all(|id| {
-        let [old, new] = [before, after].map(|it| it.table(id).map(|it| it.columns.len()));
+        let [old, new] =
+            [before, after].map(|schema| schema.table(id).map(|table| table.columns.len()));
         old == new
     })
 }
@@ -85,7 +86,9 @@ impl Migration {
         self.approach(&agent, source.number).await?;
         let began = self.now();
         self.site
-            .update(|it| (it.phase, it.number) = (Phase::CuttingOver, it.number + 1))
+            .update(|source| {
+                (source.phase, source.number) = (Phase::CuttingOver, source.number + 1)
+            })
             .await?;
         let closed = Box::pin(self.close_source(&agent)).await;
         self.end_cutover().await?;
@@ -120,7 +123,9 @@ impl Migration {
             }
             Result::Ok(())
         };
-        let compared = try_join(comparing, following).await.and_then(|it| it.0);
+        let compared = try_join(comparing, following)
+            .await
+            .and_then(|results| results.0);
         if compared.is_err() {
             snapshot.close().await;
         }
@@ -132,7 +137,7 @@ impl Migration {
         }
         let compared = compared?;
         self.site
-            .update(|it| it.verification = Some(compared.record()))
+            .update(|source| source.verification = Some(compared.record()))
             .await?;
         Ok(compared)
     }
@@ -147,7 +152,7 @@ impl Migration {
         load::send_keyless(&self.site, agent, load::keyless_tables(&schema).collect()).await?;
         self.follower
             .iter_mut()
-            .for_each(|it| it.keyless = Some(Vec::new()));
+            .for_each(|follower| follower.keyless = Some(Vec::new()));
         for attempt in 0..APPROACHES_MAX {
             let began = self.now();
             self.catch_up().await?;
@@ -163,7 +168,7 @@ impl Migration {
         let changes = self
             .follower
             .as_mut()
-            .and_then(|it| it.keyless.as_mut())
+            .and_then(|follower| follower.keyless.as_mut())
             .map(std::mem::take);
         let changes = changes
             .ok_or_else(|| SourceError::Failed("the change stream was interrupted".to_owned()))?;
@@ -185,7 +190,7 @@ impl Migration {
         let known = self
             .known
             .clone()
-            .filter(|it| it.fingerprint == polled.fingerprint);
+            .filter(|definitions| definitions.fingerprint == polled.fingerprint);
         let known = known.ok_or_else(|| {
             SourceError::Outdated(
                 Vec::new(),
@@ -218,7 +223,7 @@ impl Migration {
             &self.site,
             agent,
             load::keyless_tables(&schema)
-                .filter(|it| again.contains(it))
+                .filter(|table| again.contains(table))
                 .collect(),
         )
         .await?;
@@ -233,7 +238,12 @@ impl Migration {
         if !options.copies_nothing {
             load::send_keyless(&self.site, &agent, load::keyless_tables(&schema).collect()).await?;
         }
-        if self.known.as_ref().map(|it| it.fingerprint) != Some(agent.poll().await?.fingerprint) {
+        if self
+            .known
+            .as_ref()
+            .map(|definitions| definitions.fingerprint)
+            != Some(agent.poll().await?.fingerprint)
+        {
             return Err(SourceError::Outdated(
                 Vec::new(),
                 "the source's definitions have changed during the import".to_owned(),
@@ -298,9 +308,13 @@ impl Migration {
         self.show_activity(None);
         let source = self.site.source()?;
         if self.replica_state(&source)? == Some(ReplicaState::Followed) {
-            self.follower.iter_mut().for_each(|it| it.keyless = None);
+            self.follower
+                .iter_mut()
+                .for_each(|follower| follower.keyless = None);
             self.site
-                .update(|it| (it.phase, it.number) = (Phase::Following, it.number + 1))
+                .update(|source| {
+                    (source.phase, source.number) = (Phase::Following, source.number + 1)
+                })
                 .await?;
             return self.settle().await;
         }

@@ -39,7 +39,7 @@ pub(crate) fn row_tables(schema: &Schema) -> BTreeSet<TableId> {
 pub(crate) fn remembered(definitions: &Definitions) -> BTreeMap<String, ImportedObject> {
     definitions
         .all()
-        .map(|it| (it.object.clone(), imported(it)))
+        .map(|definition| (definition.object.clone(), imported(definition)))
         .collect()
 }
 
@@ -74,7 +74,7 @@ async fn grow(work: &mut ImportTransaction, definition: &Definition) -> Result<(
                     .values()
                     .filter(|table| definition.identity() == Object::Table(&table.flat_name()));
                 return Err(SourceError::Outdated(
-                    tables.map(|it| it.id).collect(),
+                    tables.map(|table| table.id).collect(),
                     failure.reason(),
                 )
                 .into());
@@ -97,43 +97,51 @@ pub(crate) async fn drop_outdated(
     mut stale: BTreeSet<TableId>,
 ) -> Result<()> {
     let before = work.schema();
-    let present = BTreeMap::from_iter(definitions.all().map(|it| (&it.object, it)));
+    let present = BTreeMap::from_iter(
+        definitions
+            .all()
+            .map(|definition| (&definition.object, definition)),
+    );
     for (object, old) in &work.source.clone().imported {
-        if present.get(object).is_none_or(|it| !is_kept(work, old, it)) {
+        if present
+            .get(object)
+            .is_none_or(|definition| !is_kept(work, old, definition))
+        {
             drop_object(work, &old.drop).await?;
             work.source_mut().imported.remove(object);
         }
     }
     let after = work.schema();
     let is_altered = |id: &TableId| {
-        before.table(*id).map(|it| &it.columns) != after.table(*id).map(|it| &it.columns)
+        before.table(*id).map(|table| &table.columns)
+            != after.table(*id).map(|table| &table.columns)
     };
     stale.extend(row_tables(&before).into_iter().filter(is_altered));
     // The changes of a parent that is new were not followed either.
-    let names = BTreeSet::from_iter(before.tables.values().map(|it| it.flat_name()));
+    let names = BTreeSet::from_iter(before.tables.values().map(|table| table.flat_name()));
     let orphans = definitions
         .cascades
         .iter()
-        .filter(|it| !names.contains(&*it.parent));
-    let orphans = BTreeSet::from_iter(orphans.map(|it| &*it.child));
+        .filter(|cascade| !names.contains(&*cascade.parent));
+    let orphans = BTreeSet::from_iter(orphans.map(|cascade| &*cascade.child));
     stale.extend(
         before
             .tables
             .values()
-            .filter(|it| orphans.contains(&*it.flat_name()))
-            .map(|it| it.id),
+            .filter(|table| orphans.contains(&*table.flat_name()))
+            .map(|table| table.id),
     );
     let links = Link::all(&before, &definitions.cascades);
     while let Some(link) = links
         .iter()
-        .find(|it| stale.contains(&it.parent) && !stale.contains(&it.child))
+        .find(|link| stale.contains(&link.parent) && !stale.contains(&link.child))
     {
         stale.insert(link.child);
     }
     for table in stale
         .iter()
-        .filter(|it| stores_rows(&after, **it))
-        .filter_map(|it| after.table(*it))
+        .filter(|id| stores_rows(&after, **id))
+        .filter_map(|id| after.table(*id))
     {
         drop_object(work, &format!("DROP TABLE {} CASCADE", table.qualified())).await?;
     }
@@ -148,7 +156,8 @@ pub(crate) async fn adopt_locale(
     definitions: &Definitions,
 ) -> Result<()> {
     let wanted = definitions.locale.clone().or(site.declared_locale()?);
-    let order = |locale: Option<&collation::Definition>| locale.and_then(|it| it.collator.clone());
+    let order =
+        |locale: Option<&collation::Definition>| locale.and_then(|locale| locale.collator.clone());
     if order(wanted.as_deref()) != order(work.schema().locale.as_deref()) {
         drop_all(work).await?;
         let change = SchemaChange::Objects(ObjectChange::Locale(wanted));
@@ -186,7 +195,11 @@ pub(crate) fn altered_citext(
     definitions: &Definitions,
 ) -> Vec<String> {
     let mut found = Vec::new();
-    for table in schema.tables.values().filter(|it| it.id.0 >= first_oid) {
+    for table in schema
+        .tables
+        .values()
+        .filter(|table| table.id.0 >= first_oid)
+    {
         for (_, column) in table.visible() {
             let ty = column.ty.element();
             if ty.is_citext() && ty.is_ascii_citext() != definitions.has_ascii_citext {
@@ -258,11 +271,14 @@ pub(crate) async fn create(
     definitions: &[Definition],
     report: &mut Report,
 ) -> Result<ImportTransaction> {
-    let is_in_place = work.source.automatic.is_some_and(|it| it.copies_nothing);
+    let is_in_place = work
+        .source
+        .automatic
+        .is_some_and(|options| options.copies_nothing);
     let mut created = 0;
     for definition in definitions
         .iter()
-        .filter(|it| !is_in_place || it.importance != Importance::Auxiliary)
+        .filter(|definition| !is_in_place || definition.importance != Importance::Auxiliary)
     {
         let is_known = work.source.imported.contains_key(&definition.object);
         if is_known && !definition.is_property && exists(&work, definition)? {
@@ -301,13 +317,13 @@ pub(crate) fn expect_tables(
     report: &Report,
 ) -> Result<()> {
     let mut tables = definitions.tables.iter();
-    let Some(lost) = tables.find(|it| !work.source.imported.contains_key(&it.object)) else {
+    let Some(lost) = tables.find(|table| !work.source.imported.contains_key(&table.object)) else {
         return Ok(());
     };
     let mut lines = report.notes.iter().chain(&report.set_aside);
     Err(Failure::refused(
         lines
-            .find(|it| it.starts_with(&lost.object))
+            .find(|line| line.starts_with(&lost.object))
             .unwrap_or(&lost.object),
     ))
 }

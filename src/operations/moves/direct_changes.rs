@@ -49,8 +49,12 @@ impl Migration {
     /// The source that is the only replica in sync, if there is one.
     pub(crate) fn sole_source(&self) -> Result<Option<uuid::Uuid>> {
         let definition = self.site.cluster.definition()?;
-        let mut sources = definition.schema.sources().map(|it| it.database);
-        Ok(sources.find(|source| definition.in_sync().all(|it| it.endpoint == *source)))
+        let mut sources = definition.schema.sources().map(|source| source.database);
+        Ok(sources.find(|source| {
+            definition
+                .in_sync()
+                .all(|replica| replica.endpoint == *source)
+        }))
     }
 
     /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
@@ -100,7 +104,11 @@ impl Migration {
     /// Has the other replicas copied, after their differing rows are saved.
     fn outdate_other_replicas(&self) -> Result<()> {
         let (own, replicas) = (self.handle()?.id, &self.site.cluster.replicas);
-        for other in replicas.handles().into_iter().filter(|it| it.id != own) {
+        for other in replicas
+            .handles()
+            .into_iter()
+            .filter(|handle| handle.id != own)
+        {
             other.update(|status| {
                 (status.must_copy, status.save_differences) = (true, true);
                 status.row_check = RowCheck::Due;
@@ -134,14 +142,14 @@ impl Migration {
             .may_refuse_inherited
             .fetch_or(named.is_some(), Ordering::Relaxed);
         self.outdate_other_replicas()?;
-        let is_stale = |it: &&Arc<Table>| {
-            suspension.altered.contains(&it.id)
-                || names.iter().any(|name| it.flat_name() == name.as_str())
+        let is_stale = |table: &&Arc<Table>| {
+            suspension.altered.contains(&table.id)
+                || names.iter().any(|name| table.flat_name() == name.as_str())
         };
         let stale = BTreeSet::from_iter(
             tables(&schema)
                 .filter(is_stale)
-                .map(|it| root(&schema, it.id)),
+                .map(|table| root(&schema, table.id)),
         );
         let mut definitions = None;
         if !stale.is_empty() || named.is_some() {
@@ -184,7 +192,7 @@ impl Migration {
             phase: Phase::Importing,
             ..Source::clone(&serving)
         });
-        let mark = [importing, serving].map(|it| SchemaChange::Source(Some(it)));
+        let mark = [importing, serving].map(|source| SchemaChange::Source(Some(source)));
         work.statements.change(Vec::from(mark)).await?;
         let mut next_key = reimport.suspension.next_key;
         if let Some(definitions) = &reimport.definitions {
@@ -234,22 +242,23 @@ impl Migration {
         mut definitions: Definitions,
     ) -> Result<ImportTransaction> {
         for list in [&mut definitions.before_rows, &mut definitions.after_rows] {
-            list.retain(|it| it.importance != Importance::Auxiliary);
-            list.iter_mut().for_each(|it| it.growth = None);
+            list.retain(|definition| definition.importance != Importance::Auxiliary);
+            list.iter_mut()
+                .for_each(|definition| definition.growth = None);
         }
         // A view that cannot be copied would be computed from tables that seem empty.
         let views = &definitions.materialized;
         definitions.populated.retain(|name| {
             views
                 .iter()
-                .any(|it| it.is_readable && it.qualified == *name)
+                .any(|view| view.is_readable && view.qualified == *name)
         });
         work.statements.skips_checks = true;
         work.source_mut().imported = define::remembered(&definitions);
         let (agent, mut report) = (self.agent()?, definitions.report.clone());
         let before = work.schema();
         for id in &reimport.stale {
-            if let Some(name) = work.schema().table(*id).map(|it| it.qualified()) {
+            if let Some(name) = work.schema().table(*id).map(|table| table.qualified()) {
                 let sql = format!("DROP TABLE {name} CASCADE");
                 check_dependents(&work, agent.0.engine(), &sql)?;
                 work.statements.define(&sql).await?;
@@ -281,18 +290,18 @@ fn tables(schema: &Schema) -> impl Iterator<Item = &Arc<Table>> {
     schema
         .tables
         .values()
-        .filter(|it| !schema.views.contains_key(&it.id))
+        .filter(|table| !schema.views.contains_key(&table.id))
 }
 
 fn root(schema: &Schema, table: TableId) -> TableId {
     schema
         .partition_parent(table)
-        .map_or(table, |it| root(schema, it.0))
+        .map_or(table, |parent| root(schema, parent.0))
 }
 
 fn root_names(schema: &Schema) -> BTreeSet<String> {
-    let roots = tables(schema).filter(|it| root(schema, it.id) == it.id);
-    roots.map(|it| it.flat_name().into_owned()).collect()
+    let roots = tables(schema).filter(|table| root(schema, table.id) == table.id);
+    roots.map(|table| table.flat_name().into_owned()).collect()
 }
 
 /// Fails if the owner has named a managed table.
@@ -300,10 +309,10 @@ fn check_adopted(schema: &Schema, adopted: &Schema, names: &[String]) -> Result<
     let mut managed = schema
         .tables
         .values()
-        .filter(|it| adopted.table(it.id).is_none())
-        .map(|it| it.flat_name().into_owned());
+        .filter(|table| adopted.table(table.id).is_none())
+        .map(|table| table.flat_name().into_owned());
     managed
-        .find(|it| names.contains(it))
+        .find(|name| names.contains(name))
         .map_or(Ok(()), |name| {
             Err(Failure::refused(format!(
                 "table {name} does not come from the source that is in sync"
@@ -320,9 +329,12 @@ fn check_dependents(work: &ImportTransaction, engine: EngineKind, drop: &str) ->
             && schema.is_of_own_definition(change);
         schema
             .subject_of(change)
-            .filter(|it| is_own_view || schema.adopter(*it) != Some(work.source.database))
+            .filter(|oid| is_own_view || schema.adopter(*oid) != Some(work.source.database))
     });
-    let found = schema.adoptable().into_iter().find(|it| Some(it.0) == lost);
+    let found = schema
+        .adoptable()
+        .into_iter()
+        .find(|object| Some(object.0) == lost);
     found.map_or(Ok(()), |(_, name)| {
         Err(Failure::refused(format!(
             "{name} depends on a table that was altered in the source. Drop that view or foreign key, CALL pyql.reimport(), and create it again"
@@ -336,16 +348,16 @@ fn check_losses(before: &Schema, after: &Schema, named: Option<&[String]>) -> Re
     let is_known = |name: &&String| {
         tables(before)
             .chain(tables(after))
-            .any(|it| it.flat_name() == name.as_str())
+            .any(|table| table.flat_name() == name.as_str())
     };
-    if let Some(name) = names.iter().find(|it| !is_known(it)) {
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
         return Err(Failure::refused(format!(
             "table {name} cannot be imported: see pyql.source_notes"
         )));
     }
     if let Some(name) = root_names(before)
         .difference(&kept)
-        .find(|it| !names.contains(it))
+        .find(|name| !names.contains(name))
     {
         return Err(Failure::refused(format!(
             "table {name} was changed in the source, and cannot be imported: see pyql.source_notes. \
@@ -363,7 +375,7 @@ fn check_losses(before: &Schema, after: &Schema, named: Option<&[String]>) -> Re
         let name = table.flat_name();
         if let Some(lost) = old
             .iter()
-            .find(|it| new.iter().all(|other| other.name != it.name))
+            .find(|column| new.iter().all(|other| other.name != column.name))
         {
             return Err(Failure::refused(format!(
                 "the source was altered, and lacks policy {} of table {name}. Create the policy there, and CALL pyql.reimport()",
@@ -385,8 +397,8 @@ fn former_privileges(before: &Schema, after: &Schema) -> Vec<SchemaChange> {
         .tables
         .keys()
         .chain(before.views.keys())
-        .map(|it| it.0);
-    let oids = BTreeSet::from_iter(tables.chain(before.sequences.keys().map(|it| it.0)));
+        .map(|id| id.0);
+    let oids = BTreeSet::from_iter(tables.chain(before.sequences.keys().map(|id| id.0)));
     let change = |oid: u32| {
         let relation = before.relation_with(oid)?;
         let new = after

@@ -47,7 +47,7 @@ impl Follower {
             .filter(|id| stores_rows(&schema, **id) && !work.progress.unloaded.contains(id));
         let tables = BTreeSet::from_iter(loaded.copied());
         let mut links = Link::all(&schema, &definitions.cascades);
-        links.retain(|it| tables.contains(&it.child));
+        links.retain(|link| tables.contains(&link.child));
         let landmark = work.progress.landmark;
         let mut follower = Follower {
             agent: agent.clone(),
@@ -73,13 +73,18 @@ impl Follower {
 
     /// Records that the log has all that was read.
     pub(crate) fn mark_logged(&mut self) {
-        self.logged = self.landmark.map_or(self.reached.offset, |it| it.offset);
+        self.logged = self
+            .landmark
+            .map_or(self.reached.offset, |landmark| landmark.offset);
     }
 
     /// Fails if the stream has brought a transaction that a snapshot at this position lacks. A server can
     /// send a transaction just before it becomes visible.
     pub(crate) fn check_snapshot(&self, position: &Position) -> Result<()> {
-        if self.landmark.is_some_and(|it| it.offset >= position.offset) {
+        if self
+            .landmark
+            .is_some_and(|landmark| landmark.offset >= position.offset)
+        {
             let reason = "the snapshot is older than the change stream";
             return Err(SourceError::Outdated(Vec::new(), reason.to_owned()).into());
         }
@@ -146,7 +151,7 @@ impl Follower {
             stream: self.stream,
             number: self.pages,
             logged: self.logged,
-            until: until.map(|it| it.offset),
+            until: until.map(|landmark| landmark.offset),
         };
         self.pages += 1;
         let page = self.agent.changes(request).await?;

@@ -24,7 +24,10 @@ use crate::{carry, counters, load};
 
 /// Whether a source's write fence is closed during its import, so that no stream is needed.
 pub(crate) fn is_fenced(source: &Source) -> bool {
-    !source.has_stream || source.automatic.is_some_and(|it| it.copies_nothing)
+    !source.has_stream
+        || source
+            .automatic
+            .is_some_and(|options| options.copies_nothing)
 }
 
 impl Migration {
@@ -66,7 +69,7 @@ impl Migration {
             admit(&work, &mut definitions)?;
         }
         let mut work = self.define_tables(work, &definitions, &mut report).await?;
-        let is_same = earlier.is_some_and(|it| it.fingerprint == definitions.fingerprint)
+        let is_same = earlier.is_some_and(|earlier| earlier.fingerprint == definitions.fingerprint)
             && work.progress.unloaded.is_empty();
         if !is_same {
             follower = None;
@@ -134,7 +137,7 @@ impl Migration {
                 .source
                 .verification
                 .as_ref()
-                .is_some_and(|it| it.unequal().next().is_some())
+                .is_some_and(|verification| verification.unequal().next().is_some())
         {
             work.source_mut().verification = None;
         }
@@ -206,7 +209,11 @@ impl Migration {
             has_position: false,
         };
         let snapshot = agent.snapshot(request).await?;
-        if work.source.automatic.is_some_and(|it| it.copies_nothing) {
+        if work
+            .source
+            .automatic
+            .is_some_and(|options| options.copies_nothing)
+        {
             work.progress.last_key = agent
                 .number_keyless(number, work.schema())
                 .await?

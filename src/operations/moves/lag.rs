@@ -49,7 +49,7 @@ impl Lag {
         let count = self
             .pending
             .iter()
-            .take_while(|it| it.offset <= offset)
+            .take_while(|probe| probe.offset <= offset)
             .count();
         let Some(last) = self.pending.drain(..count).next_back() else {
             return Ok(());
@@ -74,12 +74,12 @@ impl Lag {
         let last = self
             .arrived
             .map(|(asked, took)| if is_stuck { now.since(asked) } else { took });
-        let mut awaited = self.pending.front().map(|it| it.asked);
+        let mut awaited = self.pending.front().map(|probe| probe.asked);
         if last.is_some() {
             awaited = awaited.or(self.due);
         }
-        last.max(awaited.map(|it| now.since(it)))
-            .map(|it| it.as_secs_f64())
+        last.max(awaited.map(|asked| now.since(asked)))
+            .map(|lag| lag.as_secs_f64())
     }
 }
 

@@ -32,14 +32,18 @@ pub(crate) async fn load(
         work.progress
             .unloaded
             .iter()
-            .filter_map(|it| schema.table(*it)),
+            .filter_map(|id| schema.table(*id)),
     );
-    let names = BTreeSet::from_iter(tables.iter().map(|it| (it.namespace.name(), &*it.name)));
+    let names = BTreeSet::from_iter(
+        tables
+            .iter()
+            .map(|table| (table.namespace.name(), &*table.name)),
+    );
     let wanted = definitions
         .tables
         .iter()
-        .filter(|it| names.contains(&(&*it.namespace, &*it.name)));
-    let estimate = wanted.fold(0, |sum: u64, it| sum.saturating_add(it.rows));
+        .filter(|table| names.contains(&(&*table.namespace, &*table.name)));
+    let estimate = wanted.fold(0, |sum: u64, table| sum.saturating_add(table.rows));
     let mut done = 0;
     let cluster = work.statements.transaction.cluster.clone();
     let mut pipeline = work
@@ -66,7 +70,10 @@ pub(crate) async fn load(
         work.progress.unloaded.remove(&table.id);
         // Small tables share a checkpoint.
         let is_last = finished + 1 == tables.len() as u64;
-        if let Some(pipeline) = pipeline.as_mut().filter(|it| is_last || it.has_submitted()) {
+        if let Some(pipeline) = pipeline
+            .as_mut()
+            .filter(|pipeline| is_last || pipeline.has_submitted())
+        {
             pipeline.drain().await?;
             work = work.checkpoint().await?;
         }
@@ -101,8 +108,8 @@ pub(crate) fn keyless_tables(schema: &Schema) -> impl Iterator<Item = TableId> {
     let tables = schema
         .tables
         .values()
-        .filter(|it| is_keyless(it) && !schema.is_partitioned(it.id));
-    tables.map(|it| it.id)
+        .filter(|table| is_keyless(table) && !schema.is_partitioned(table.id));
+    tables.map(|table| table.id)
 }
 
 /// Replaces the source's copies of the rows of tables without a key.
@@ -115,7 +122,7 @@ pub(crate) async fn send_keyless(
     let mut statements = Statements::begin(site)?;
     let schema = statements.schema.clone();
     let mut changes = Vec::new();
-    for table in tables.iter().filter_map(|it| schema.table(*it)) {
+    for table in tables.iter().filter_map(|table| schema.table(*table)) {
         changes.push(KeylessChange::Clear(table.id));
         let mut scan = statements.scan(table).await?;
         while let Some(rows) = scan.next().await? {

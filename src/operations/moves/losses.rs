@@ -20,11 +20,11 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     let (of_mysql, objects): (Vec<_>, Vec<_>) = schema
         .objects
         .values()
-        .partition(|it| it.collation().is_some_and(Definition::is_of_mysql));
-    let weakened = of_mysql.iter().map(|it| {
+        .partition(|object| object.collation().is_some_and(Definition::is_of_mysql));
+    let weakened = of_mysql.iter().map(|collation| {
         format!(
             "collation {} is left out: its columns keep their types, and citext ignores only case",
-            it.name
+            collation.name
         )
     });
     if engine == EngineKind::Postgres {
@@ -32,27 +32,27 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     }
     let partitioned = schema
         .visible_tables()
-        .filter(|it| schema.is_partitioned(it.id));
+        .filter(|table| schema.is_partitioned(table.id));
     refuse_any(
         "only PostgreSQL can take partitioned tables. Move their rows to plain tables first",
-        Vec::from_iter(partitioned.map(|it| it.flat_name().into_owned())).iter(),
+        Vec::from_iter(partitioned.map(|table| table.flat_name().into_owned())).iter(),
     )?;
     let views = schema
         .views
         .keys()
         .filter_map(|id| schema.heading(*id))
-        .map(|it| format!("{} {}", schema.kind_of(it.id.0), it.flat_name()));
+        .map(|view| format!("{} {}", schema.kind_of(view.id.0), view.flat_name()));
     let routines = schema
         .routines
         .values()
-        .map(|it| format!("routine {}", it.name));
+        .map(|routine| format!("routine {}", routine.name));
     let parts = schema.visible_tables().flat_map(|table| {
         let lost = lost_parts(schema, table, engine).into_iter();
-        lost.map(|it| format!("{it} of table {}", table.flat_name()))
+        lost.map(|part| format!("{part} of table {}", table.flat_name()))
     });
     let objects = objects
         .iter()
-        .map(|it| format!("{} {}", it.kind().word(), it.name));
+        .map(|object| format!("{} {}", object.kind().word(), object.name));
     let lost = Vec::from_iter(
         views
             .chain(routines)
@@ -64,7 +64,7 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     if !sets_aside {
         refuse_any(consent, lost.iter())?;
     }
-    let notices = lost.iter().map(|it| format!("{it} is left out"));
+    let notices = lost.iter().map(|object| format!("{object} is left out"));
     let more =
         "the agent's log names the types that were changed, and what else the database has refused";
     Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
@@ -76,16 +76,20 @@ pub(crate) fn of_sessions(catalog: &Catalog, cluster: ClusterId, schema: &Schema
     for defaults in catalog
         .defaults
         .iter()
-        .filter(|it| it.of.cluster == Some(cluster))
+        .filter(|defaults| defaults.of.cluster == Some(cluster))
     {
         let user = defaults.of.user.and_then(|id| catalog.users.get(&id));
-        let of = user.map_or("the database".to_owned(), |it| format!("role {}", it.name));
+        let of = user.map_or("the database".to_owned(), |user| {
+            format!("role {}", user.name)
+        });
         notices.extend(defaults.settings.iter().map(|(name, _)| {
             format!("setting {name} of {of} is left out: set it in the new database, as pg_db_role_setting shows it")
         }));
     }
     let mut privileges = schema.privileges.values();
-    if privileges.any(|it| it.owner.is_some() || it.grants.is_some() || !it.columns.is_empty()) {
+    if privileges.any(|privileges| {
+        privileges.owner.is_some() || privileges.grants.is_some() || !privileges.columns.is_empty()
+    }) {
         notices.push(
             "roles, owners and grants are left out: pg_dump --schema-only shows them".to_owned(),
         );
@@ -94,19 +98,22 @@ pub(crate) fn of_sessions(catalog: &Catalog, cluster: ClusterId, schema: &Schema
 }
 
 fn changes_in_postgres(schema: &Schema) -> Vec<String> {
-    let generating = schema
-        .visible_tables()
-        .filter(|it| it.columns.iter().any(|it| it.generated.is_some()));
-    let mut notices = Vec::from_iter(generating.map(|it| {
+    let generating = schema.visible_tables().filter(|table| {
+        table
+            .columns
+            .iter()
+            .any(|column| column.generated.is_some())
+    });
+    let mut notices = Vec::from_iter(generating.map(|table| {
         format!(
             "a trigger computes the generated columns of table {}",
-            it.flat_name()
+            table.flat_name()
         )
     }));
     if schema
         .locale
         .as_ref()
-        .is_some_and(|it| it.collator.is_some())
+        .is_some_and(|locale| locale.collator.is_some())
     {
         notices.push("columns keep the order of the data cluster's locale; other texts, as in views and functions, get that of the database".to_owned());
     } else {
@@ -118,7 +125,7 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
             notices.push(format!("materialized view {name} is computed anew"));
         }
         let policies = &schema.privileges_of(table.id.0).policies;
-        if policies.iter().any(|it| it.roles != [Role::Public]) {
+        if policies.iter().any(|policy| policy.roles != [Role::Public]) {
             notices.push(format!(
                 "the policies of table {name} are left out, since they name roles"
             ));
@@ -130,14 +137,21 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
 
 /// Names what has the order of a language, unless by a collation of MySQL.
 fn collated(schema: &Schema) -> Vec<String> {
-    let has_order = |it: &Definition| it.collator.is_some() && !it.is_of_mysql();
-    let of_cluster = schema.locale.as_deref().filter(|it| has_order(it));
+    let has_order =
+        |definition: &Definition| definition.collator.is_some() && !definition.is_of_mysql();
+    let of_cluster = schema.locale.as_deref().filter(|locale| has_order(locale));
     let mut found = Vec::from_iter(of_cluster.map(|_| "the locale of the data cluster".to_owned()));
     for table in schema.visible_tables() {
-        let of_columns = table.columns.iter().map(|it| &it.collation);
-        let all = of_columns.chain(table.indexes.iter().flat_map(|it| &it.options.collations));
-        let mut definitions = all.filter_map(|it| schema.collation_definition((*it)?));
-        if definitions.any(|it| has_order(&it)) {
+        let of_columns = table.columns.iter().map(|column| &column.collation);
+        let all = of_columns.chain(
+            table
+                .indexes
+                .iter()
+                .flat_map(|index| &index.options.collations),
+        );
+        let mut definitions =
+            all.filter_map(|collation| schema.collation_definition((*collation)?));
+        if definitions.any(|definition| has_order(&definition)) {
             found.push(format!("a collation in table {}", table.flat_name()));
         }
     }
@@ -146,25 +160,30 @@ fn collated(schema: &Schema) -> Vec<String> {
 
 fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {
     let triggers = schema.triggers.get(&table.id).into_iter().flatten();
-    let mut lost = Vec::from_iter(triggers.map(|it| format!("trigger {}", it.name)));
+    let mut lost = Vec::from_iter(triggers.map(|trigger| format!("trigger {}", trigger.name)));
     let policies = schema
         .privileges
         .get(&table.id.0)
         .into_iter()
-        .flat_map(|it| &it.policies);
-    lost.extend(policies.map(|it| format!("policy {}", it.name)));
-    let generated = table.visible().filter(|(_, it)| it.generated.is_some());
-    lost.extend(generated.map(|(_, it)| format!("the expression of column {}", it.name)));
+        .flat_map(|privileges| &privileges.policies);
+    lost.extend(policies.map(|policy| format!("policy {}", policy.name)));
+    let generated = table
+        .visible()
+        .filter(|(_, column)| column.generated.is_some());
+    lost.extend(generated.map(|(_, column)| format!("the expression of column {}", column.name)));
     if engine == EngineKind::Sqlite {
-        let checks = table.checks.iter().filter(|it| !is_generated(&it.name));
-        lost.extend(checks.map(|it| format!("constraint {}", it.name)));
+        let checks = table
+            .checks
+            .iter()
+            .filter(|check| !is_generated(&check.name));
+        lost.extend(checks.map(|check| format!("constraint {}", check.name)));
         for (position, column) in table.visible() {
             let is_kept = match stored::numbering_sequence(column, schema) {
                 Some(_) => table.key_positions() == [position],
                 None => column
                     .default
                     .as_ref()
-                    .is_none_or(|it| stored::is_literal(it, schema)),
+                    .is_none_or(|default| stored::is_literal(default, schema)),
             };
             lost.extend((!is_kept).then(|| format!("the default of column {}", column.name)));
         }

@@ -107,7 +107,10 @@ impl Migration {
     /// The state of the replica in a source; `None` if it was removed.
     pub(crate) fn replica_state(&self, source: &Source) -> Result<Option<ReplicaState>> {
         let definition = self.site.cluster.definition()?;
-        Ok(pyql_manager::joining::known_replica(&definition, source.database).map(|it| it.state))
+        Ok(
+            pyql_manager::joining::known_replica(&definition, source.database)
+                .map(|replica| replica.state),
+        )
     }
 
     /// Waits for a source that is catching up. Returns whether it is in sync.
@@ -137,9 +140,11 @@ impl Migration {
             ("set aside", &report.set_aside),
             ("note", &report.notes),
         ];
-        let notes = kinds
-            .into_iter()
-            .flat_map(|(kind, notes)| notes.iter().map(move |it| (kind.to_owned(), it.clone())));
+        let notes = kinds.into_iter().flat_map(|(kind, notes)| {
+            notes
+                .iter()
+                .map(move |note| (kind.to_owned(), note.clone()))
+        });
         self.manager.source.status.lock().notes = notes.take(NOTES_MAX).collect();
         self.report = report;
     }
@@ -157,8 +162,8 @@ impl Migration {
         let saw_definitions = self
             .follower
             .as_mut()
-            .is_some_and(|it| std::mem::take(&mut it.saw_definitions));
-        if saw_definitions || is_failing || due.is_none_or(|it| it <= self.now()) {
+            .is_some_and(|follower| std::mem::take(&mut follower.saw_definitions));
+        if saw_definitions || is_failing || due.is_none_or(|due| due <= self.now()) {
             self.poll().await?;
         }
         if self.known.is_some() {
@@ -172,7 +177,7 @@ impl Migration {
         let polled = agent.poll().await?;
         self.manager.source.status.lock().retained_bytes = polled.retained_bytes;
         self.known
-            .take_if(|it| it.fingerprint != polled.fingerprint);
+            .take_if(|definitions| definitions.fingerprint != polled.fingerprint);
         if polled.is_capture_impaired {
             agent
                 .switch(
@@ -245,7 +250,7 @@ impl Migration {
             }
         };
         let page = follower.next(until).await?;
-        let is_due = until.is_none() && self.next_log.is_none_or(|it| it <= self.now());
+        let is_due = until.is_none() && self.next_log.is_none_or(|due| due <= self.now());
         if page.is_some() || is_due {
             let mut work = ImportTransaction::begin(&self.site).await?;
             if work.logged_offset() != follower.logged {
@@ -273,7 +278,7 @@ impl Migration {
 
     /// Updates the lag. Fails if the stream has left out a heartbeat.
     fn measure(&self, follower: &Follower) -> Result<()> {
-        let heartbeat = follower.landmark.map_or(0, |it| it.heartbeat);
+        let heartbeat = follower.landmark.map_or(0, |landmark| landmark.heartbeat);
         let mut lag = self.lag.lock();
         Ok(lag.reach(follower.reached.offset, heartbeat, self.now())?)
     }
@@ -301,30 +306,30 @@ impl Migration {
         let dropped = async {
             let mut work = ImportTransaction::begin(&self.site).await?;
             let schema = work.schema();
-            let has_it = |it: &Table| {
-                it.foreign_keys.iter().any(|key| key.name == *name)
-                    || it.indexes.iter().any(|index| index.name == *name)
+            let has_it = |table: &Table| {
+                table.foreign_keys.iter().any(|key| key.name == *name)
+                    || table.indexes.iter().any(|index| index.name == *name)
             };
             let found = schema
                 .tables
                 .values()
-                .find(|it| it.name == *table && has_it(it));
+                .find(|candidate| candidate.name == *table && has_it(candidate));
             let found = if schema.is_closed() { found } else { None };
             let sql = match found {
-                Some(it) if it.foreign_keys.iter().any(|key| key.name == *name) => format!(
+                Some(table) if table.foreign_keys.iter().any(|key| key.name == *name) => format!(
                     "ALTER TABLE {} DROP CONSTRAINT {}",
-                    it.qualified(),
+                    table.qualified(),
                     quote(name)
                 ),
-                Some(it) => {
-                    let index = format!("DROP INDEX {} CASCADE", it.namespace.qualify(name));
+                Some(table) => {
+                    let index = format!("DROP INDEX {} CASCADE", table.namespace.qualify(name));
                     let is_plain = work.statements.plan(&index).is_ok();
                     if is_plain {
                         index
                     } else {
                         format!(
                             "ALTER TABLE {} DROP CONSTRAINT {} CASCADE",
-                            it.qualified(),
+                            table.qualified(),
                             quote(name)
                         )
                     }

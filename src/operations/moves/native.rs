@@ -72,7 +72,8 @@ impl Migration {
                 .joins
                 .connect_to_replica(&definition, replica.endpoint)?;
             let found = agent.describe().await;
-            let found = found.map_err(|it| refused(&format!("replica {}: {it}", replica.id)))?;
+            let found =
+                found.map_err(|error| refused(&format!("replica {}: {error}", replica.id)))?;
             let expected = shared.get_or_insert_with(|| found.profile.clone().unwrap_or_default());
             if let Some(reason) = mismatch(&found, expected) {
                 return Err(refused(&format!("replica {} has {reason}", replica.id)));
@@ -82,7 +83,7 @@ impl Migration {
         let has_language = schema
             .locale
             .as_ref()
-            .is_some_and(|it| it.collator.is_some());
+            .is_some_and(|locale| locale.collator.is_some());
         if has_language == profile.orders_by_bytes() {
             return Err(refused(&format!(
                 "the database does not have the locale of its replicas, {profile}"
@@ -95,7 +96,7 @@ impl Migration {
         for table in native.tables.values() {
             for index in &table.indexes {
                 check_unique_index(index, table, &native, &pyql_binder::Stored)
-                    .map_err(|it| refused(it.message()))?;
+                    .map_err(|error| refused(error.message()))?;
             }
         }
         Ok(profile)
@@ -105,7 +106,7 @@ impl Migration {
 /// Whether no replica of another kind exists or is wanted.
 pub(crate) fn has_only_postgres(cluster: &ClusterState) -> bool {
     let mut replicas = cluster.replicas.values();
-    cluster.no_embedded && replicas.all(|it| it.engine == EngineKind::Postgres)
+    cluster.no_embedded && replicas.all(|replica| replica.engine == EngineKind::Postgres)
 }
 
 fn change_to(mode: NativeMode) -> Vec<SchemaChange> {

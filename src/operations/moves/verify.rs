@@ -79,14 +79,14 @@ pub(crate) fn unstreamed(schema: &Schema, definitions: &Definitions) -> BTreeSet
         definitions
             .tables
             .iter()
-            .filter(|it| !it.is_streamed)
-            .map(|it| (&*it.namespace, &*it.name)),
+            .filter(|table| !table.is_streamed)
+            .map(|table| (&*table.namespace, &*table.name)),
     );
     let tables = schema
         .tables
         .values()
-        .filter(|it| names.contains(&(it.namespace.name(), &*it.name)));
-    &BTreeSet::from_iter(tables.map(|it| it.id)) & &row_tables(schema)
+        .filter(|table| names.contains(&(table.namespace.name(), &*table.name)));
+    &BTreeSet::from_iter(tables.map(|table| table.id)) & &row_tables(schema)
 }
 
 impl Migration {
@@ -148,11 +148,11 @@ impl Migration {
         let adopted = statements.schema.adopted_by(own.database);
         let tables = &row_tables(&adopted) - &left_out;
         let has_translations = agent.0.engine() != EngineKind::Postgres;
-        let views = adopted.view_headings().filter(|it| {
+        let views = adopted.view_headings().filter(|view| {
             has_translations
                 && own
                     .imported
-                    .contains_key(&Object::View(&it.name).to_string())
+                    .contains_key(&Object::View(&view.name).to_string())
         });
         Ok(Comparison {
             source,
@@ -178,7 +178,7 @@ impl Comparison {
         let mut tables = Vec::new();
         for table in std::mem::take(&mut self.tables)
             .iter()
-            .filter_map(|it| schema.table(*it))
+            .filter_map(|id| schema.table(*id))
         {
             tables.push(self.compare(table).await?);
         }
@@ -214,7 +214,7 @@ impl Comparison {
         let unequal = ours
             .keys()
             .chain(theirs.keys())
-            .filter(|it| ours.get(it) != theirs.get(it));
+            .filter(|bucket| ours.get(bucket) != theirs.get(bucket));
         let unequal: BTreeSet<u32> = unequal.copied().take(BUCKETS_LISTED_MAX).collect();
         let mut differences = Vec::new();
         if !unequal.is_empty() {
@@ -245,27 +245,28 @@ async fn read(
     let width = table.visible().count();
     let mut scan = cluster.scan(table).await?;
     while let Some(mut rows) = scan.next().await? {
-        rows.iter_mut().for_each(|it| it.truncate(width));
+        rows.iter_mut().for_each(|row| row.truncate(width));
         take(&rows);
     }
     Ok(())
 }
 
 fn total(buckets: &BTreeMap<u32, Digest>) -> Digest {
-    buckets.values().fold(Digest::default(), |sum, it| Digest {
-        rows: sum.rows.wrapping_add(it.rows),
-        hash: sum.hash.wrapping_add(it.hash),
-    })
+    buckets
+        .values()
+        .fold(Digest::default(), |sum, digest| Digest {
+            rows: sum.rows.wrapping_add(digest.rows),
+            hash: sum.hash.wrapping_add(digest.hash),
+        })
 }
 
 /// Describes the result in a sentence, as an error if tables differ.
 fn verdict(verification: &Verification) -> Result<String> {
-    let unequal = Vec::from_iter(verification.unequal().map(|it| &*it.name));
+    let unequal = Vec::from_iter(verification.unequal().map(|table| &*table.name));
     if unequal.is_empty() {
-        let rows = verification
-            .tables
-            .iter()
-            .fold(0, |sum: u64, it| sum.saturating_add(it.in_cluster.rows));
+        let rows = verification.tables.iter().fold(0, |sum: u64, table| {
+            sum.saturating_add(table.in_cluster.rows)
+        });
         return Ok(format!(
             "{} tables with {rows} rows are equal",
             verification.tables.len()

@@ -65,8 +65,8 @@ impl ViewResults {
         let unequal = self
             .compared
             .iter()
-            .filter(|it| it.in_source != it.in_cluster);
-        let unequal = Vec::from_iter(unequal.map(|it| &*it.name)).join(", ");
+            .filter(|view| view.in_source != view.in_cluster);
+        let unequal = Vec::from_iter(unequal.map(|view| &*view.name)).join(", ");
         let differ = format!(
             "the tables are equal, but these views return other rows than in the source: {unequal}"
         );
@@ -142,14 +142,14 @@ fn described(heading: &Arc<Table>, schema: &Schema) -> Result<ComparedView> {
         if !seen.insert(id) {
             continue;
         }
-        open.extend(view.uses.keys().map(|it| TableId(*it)));
+        open.extend(view.uses.keys().map(|oid| TableId(*oid)));
         for fragment in view.query.fragments() {
             if let Fragment::Text(part) = fragment {
                 text += part;
             }
         }
     }
-    let has = |words: &[&str]| words.iter().any(|it| text.contains(it));
+    let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
     if has(&["statement_timestamp()", "random()", "gen_random_uuid()"]) {
         return Err(Failure::refused(
             "it uses the current time or random values",

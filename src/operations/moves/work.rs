@@ -49,7 +49,7 @@ impl MoveContext {
         Ok(MoveContext {
             inherited: cluster
                 .definition()
-                .map(|it| it.last_write)
+                .map(|definition| definition.last_write)
                 .unwrap_or_default(),
             cluster,
             group: services.group.clone(),
@@ -68,7 +68,10 @@ impl MoveContext {
             self.cluster.definition()?.id,
             self.cluster.log.node.catalog(),
         );
-        Ok(catalog.clusters.get(&id).and_then(|it| it.locale.clone()))
+        Ok(catalog
+            .clusters
+            .get(&id)
+            .and_then(|cluster| cluster.locale.clone()))
     }
 
     /// What to ask an agent for.
@@ -78,12 +81,13 @@ impl MoveContext {
             .schema
             .source
             .as_ref()
-            .and_then(|it| it.automatic);
+            .and_then(|source| source.automatic);
         Ok(Scope {
             chosen: chosen.to_vec(),
             known,
             taken: Vec::new(),
-            lacks_embedded: definition.no_embedded || automatic.is_some_and(|it| it.copies_nothing),
+            lacks_embedded: definition.no_embedded
+                || automatic.is_some_and(|options| options.copies_nothing),
         })
     }
 
@@ -94,7 +98,7 @@ impl MoveContext {
     fn source_of(&self, schema: &Schema) -> Result<Arc<Source>> {
         let found = schema
             .sources()
-            .find(|it| self.database.is_none_or(|own| own == it.database));
+            .find(|source| self.database.is_none_or(|own| own == source.database));
         found
             .cloned()
             .ok_or_else(|| Failure::refused("the data cluster has no source"))
@@ -114,16 +118,16 @@ impl MoveContext {
         }
         // The other objects may have been dropped since.
         let change = schema.source_change(source.database, Some(&source));
-        if matches!(&change, SchemaChange::Source(Some(it)) if it.share.is_whole()) {
+        if matches!(&change, SchemaChange::Source(Some(source)) if source.share.is_whole()) {
             statements.change(vec![change]).await?;
             return statements.commit().await;
         }
         let other = schema
             .adoptable()
             .into_iter()
-            .find(|it| schema.adopter(it.0) != Some(source.database));
-        let cause = other.map_or("another source or import exists".to_owned(), |it| {
-            format!("{} does not", it.1)
+            .find(|object| schema.adopter(object.0) != Some(source.database));
+        let cause = other.map_or("another source or import exists".to_owned(), |object| {
+            format!("{} does not", object.1)
         });
         Err(Failure::refused(format!(
             "{step} is only possible while all objects come from one database, and {cause}. CALL pyql.remove(endpoint) gives a source back"
@@ -305,14 +309,17 @@ pub(crate) struct Progress {
 impl Progress {
     fn row(&self) -> Row {
         let position = self.position.as_ref();
-        let unloaded = self.unloaded.iter().map(|it| it.0.to_string());
-        let landmark = self
-            .landmark
-            .map(|it| format!("{}/{}/{}", it.offset, it.stamp, it.heartbeat));
+        let unloaded = self.unloaded.iter().map(|id| id.0.to_string());
+        let landmark = self.landmark.map(|landmark| {
+            format!(
+                "{}/{}/{}",
+                landmark.offset, landmark.stamp, landmark.heartbeat
+            )
+        });
         vec![
             Value::Int(0),
-            position.map_or(Value::Null, |it| Value::text(&*it.origin)),
-            Value::Int(position.map_or(0, |it| it.offset.cast_signed())),
+            position.map_or(Value::Null, |position| Value::text(&*position.origin)),
+            Value::Int(position.map_or(0, |position| position.offset.cast_signed())),
             Value::Int(self.last_key),
             Value::Bool(self.has_followed),
             Value::text(Vec::from_iter(unloaded.chain(landmark)).join(" ")),
@@ -344,14 +351,16 @@ impl Progress {
             has_followed: *has_followed,
             unloaded: unloaded
                 .split(' ')
-                .filter_map(|it| it.parse().ok().map(TableId))
+                .filter_map(|word| word.parse().ok().map(TableId))
                 .collect(),
         })
     }
 }
 
 fn parse_landmark(word: &str) -> Option<Landmark> {
-    let mut numbers = word.split('/').map_while(|it| it.parse::<u64>().ok());
+    let mut numbers = word
+        .split('/')
+        .map_while(|digits| digits.parse::<u64>().ok());
     Some(Landmark {
         offset: numbers.next()?,
         stamp: numbers.next()?,
@@ -421,12 +430,12 @@ impl ImportTransaction {
 
     /// The offset from which a stream would read, by the progress that the log has.
     pub(crate) fn logged_offset(&self) -> u64 {
-        let logged = self.stored.as_ref().and_then(|it| Progress::of(it).ok());
+        let logged = self.stored.as_ref().and_then(|row| Progress::of(row).ok());
         let Progress {
             position, landmark, ..
         } = logged.unwrap_or_default();
         position.map_or(0, |position| {
-            landmark.map_or(position.offset, |it| it.offset)
+            landmark.map_or(position.offset, |landmark| landmark.offset)
         })
     }
 
@@ -453,7 +462,8 @@ impl ImportTransaction {
 
     pub(crate) async fn store_source(&mut self) -> Result<()> {
         if !Arc::ptr_eq(&self.source, &self.logged) && self.source != self.logged {
-            let [from, to] = [&self.logged, &self.source].map(|it| (it.phase, it.number));
+            let [from, to] =
+                [&self.logged, &self.source].map(|source| (source.phase, source.number));
             check_transition(from, to)?;
             let change = self
                 .schema()

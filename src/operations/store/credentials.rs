@@ -84,7 +84,7 @@ fn from_profile() -> Option<AwsCredential> {
 fn profile_value(text: &str, profile: &str, key: &str) -> Option<String> {
     let mut section = "";
     for line in text.lines().map(str::trim) {
-        if let Some((name, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             section = name.strip_prefix("profile ").unwrap_or(name).trim();
         } else if let Some((name, value)) = line.split_once('=')
             && section == profile
@@ -102,12 +102,12 @@ fn from_role(region: &str) -> Result<AwsCredentialProvider> {
         || is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
         || is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI");
     let disabled = variable("AWS_EC2_METADATA_DISABLED");
-    if !has_role && disabled.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+    if !has_role && disabled.is_some_and(|disabled| disabled.eq_ignore_ascii_case("true")) {
         return Err(missing());
     }
     let mut http = Http::new("a source of credentials".to_owned(), LIMITS)?;
     http.authorization =
-        variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").and_then(|it| it.parse().ok());
+        variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").and_then(|token| token.parse().ok());
     // The library offers its sources only as part of a client for a bucket.
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name("unused")
@@ -127,7 +127,7 @@ fn from_role(region: &str) -> Result<AwsCredentialProvider> {
         builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint);
     }
     let mode = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE");
-    if mode.is_some_and(|it| it.eq_ignore_ascii_case("ipv6")) {
+    if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6")) {
         builder = builder.with_metadata_endpoint("http://[fd00:ec2::254]");
     }
     for (name, key) in ROLE_VARIABLES {

@@ -31,7 +31,7 @@ impl Directory {
         let disk = self.runtime.disk();
         if disk
             .length(path)
-            .is_ok_and(|it| it > self.file_bytes_max as u64)
+            .is_ok_and(|length| length > self.file_bytes_max as u64)
         {
             return Err(too_long(path.display()));
         }
@@ -43,7 +43,7 @@ impl Directory {
 
     pub(crate) fn write(&self, folder: &Path, file: &str, bytes: &[u8]) -> Result<()> {
         let disk = self.runtime.disk();
-        let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !disk.exists(it);
+        let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !disk.exists(folder);
         let missing = Vec::from_iter(folder.ancestors().take_while(is_missing));
         for folder in missing.into_iter().rev() {
             let made = disk.create_directory(folder);
@@ -56,7 +56,7 @@ impl Directory {
     }
 
     pub(crate) fn delete(&self, folder: &Path, files: &[String]) -> Result<()> {
-        for path in files.iter().map(|it| folder.join(it)) {
+        for path in files.iter().map(|file| folder.join(file)) {
             let removed = self.runtime.disk().remove(&path);
             removed.map_err(|error| failed(&path, &error))?;
         }
@@ -72,9 +72,9 @@ pub(crate) fn list(path: &Path, listed: Listed) -> Result<Vec<String>> {
         entries => entries.and_then(Iterator::collect::<std::io::Result<Vec<_>>>),
     };
     let entries = entries.map_err(|error| failed(path, &error))?.into_iter();
-    let wanted = entries.filter(|it| it.path().is_dir() == (listed == Listed::Folders));
+    let wanted = entries.filter(|entry| entry.path().is_dir() == (listed == Listed::Folders));
     Ok(wanted
-        .filter_map(|it| it.file_name().into_string().ok())
+        .filter_map(|entry| entry.file_name().into_string().ok())
         .collect())
 }
 

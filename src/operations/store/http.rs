@@ -71,7 +71,7 @@ impl Http {
             }
         });
         head.headers
-            .extend(authorization.map(|it| (AUTHORIZATION, it)));
+            .extend(authorization.map(|authorization| (AUTHORIZATION, authorization)));
         let request = self.client.request(head.method, head.uri.to_string());
         let sent = request.headers(head.headers).body(Body::wrap(body)).send();
         let response = sent
@@ -137,7 +137,7 @@ impl HttpService for Http {
 /// Returns the error of [`Http`] that has caused an error of the library.
 pub(crate) fn cause(error: &object_store::Error) -> Option<Error> {
     let first: &(dyn std::error::Error + 'static) = error;
-    std::iter::successors(Some(first), |&it| it.source())
-        .find_map(|it| it.downcast_ref::<Error>())
+    std::iter::successors(Some(first), |&error| error.source())
+        .find_map(|error| error.downcast_ref::<Error>())
         .cloned()
 }

@@ -74,9 +74,12 @@ impl Store {
     /// Fails if the store is a directory that does not exist.
     pub fn existing(self) -> Result<Store> {
         match &self.0 {
-            Backend::Directory(it) if !it.runtime.disk().exists(&it.root) => Err(invalid_argument(
-                format!("the directory {} does not exist", it.root.display()),
-            )),
+            Backend::Directory(store) if !store.runtime.disk().exists(&store.root) => {
+                Err(invalid_argument(format!(
+                    "the directory {} does not exist",
+                    store.root.display()
+                )))
+            }
             _ => Ok(self),
         }
     }
@@ -93,51 +96,55 @@ impl Store {
 
     async fn list(&self, folder: &str, prefix: &str, listed: Listed) -> Result<Vec<String>> {
         match &self.0 {
-            Backend::Directory(it) => {
-                let mut names = it
-                    .at(folder, move |_, it| directory::list(it, listed))
+            Backend::Directory(store) => {
+                let mut names = store
+                    .at(folder, move |_, path| directory::list(path, listed))
                     .await?;
-                names.retain(|it| it.starts_with(prefix));
+                names.retain(|name| name.starts_with(prefix));
                 Ok(names)
             }
-            Backend::S3(it) => it.list(folder, prefix, listed).await,
+            Backend::S3(bucket) => bucket.list(folder, prefix, listed).await,
         }
     }
 
     /// Reads a file; `None` if it does not exist.
     pub async fn read(&self, folder: &str, file: &str) -> Result<Option<Vec<u8>>> {
         match &self.0 {
-            Backend::Directory(it) => {
+            Backend::Directory(store) => {
                 let file = file.to_owned();
-                it.at(folder, move |it, path| it.read(&path.join(file)))
+                store
+                    .at(folder, move |store, path| store.read(&path.join(file)))
                     .await
             }
-            Backend::S3(it) => it.read(folder, file).await,
+            Backend::S3(bucket) => bucket.read(folder, file).await,
         }
     }
 
     /// Creates or replaces a file, atomically and durably. Missing folders are created.
     pub async fn write(&self, folder: &str, file: &str, bytes: Vec<u8>) -> Result<()> {
         match &self.0 {
-            Backend::Directory(it) => {
+            Backend::Directory(store) => {
                 let file = file.to_owned();
-                it.at(folder, move |it, path| it.write(path, &file, &bytes))
+                store
+                    .at(folder, move |store, path| store.write(path, &file, &bytes))
                     .await
             }
-            Backend::S3(it) => it.write(folder, file, bytes).await,
+            Backend::S3(bucket) => bucket.write(folder, file, bytes).await,
         }
     }
 
     /// Deletes files in this order, and then their folder if it is empty.
     pub async fn delete(&self, folder: &str, files: &[String]) -> Result<()> {
         match &self.0 {
-            Backend::Directory(it) => {
+            Backend::Directory(store) => {
                 let files = files.to_vec();
-                it.at(folder, move |it, path| it.delete(path, &files)).await
+                store
+                    .at(folder, move |store, path| store.delete(path, &files))
+                    .await
             }
-            Backend::S3(it) => {
+            Backend::S3(bucket) => {
                 for file in files {
-                    it.delete(folder, file).await?;
+                    bucket.delete(folder, file).await?;
                 }
                 Ok(())
             }

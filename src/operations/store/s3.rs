@@ -60,7 +60,8 @@ impl S3 {
     /// Opens a bucket. `location` is `BUCKET` or `BUCKET/PREFIX`.
     pub(crate) fn open(location: &str, server: &S3Server, file_bytes_max: usize) -> Result<S3> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
         if bucket.is_empty() || !bucket.chars().all(is_plain) {
             return Err(invalid_argument(
                 "expected s3://BUCKET/PREFIX, without credentials",
@@ -122,8 +123,8 @@ impl S3 {
         // These are sent in headers, so they cannot have a line break.
         let is_valid = |text: &str| HeaderValue::from_str(text).is_ok();
         let keys = client.credentials().get_credential().await;
-        let has_keys =
-            keys.is_ok_and(|it| is_valid(&it.key_id) && it.token.as_deref().is_none_or(is_valid));
+        let has_keys = keys
+            .is_ok_and(|keys| is_valid(&keys.key_id) && keys.token.as_deref().is_none_or(is_valid));
         let client = has_keys.then_some(client);
         self.client.lock().clone_from(&client);
         client.ok_or_else(credentials::missing)
@@ -163,14 +164,14 @@ impl S3 {
                     .result
                     .objects
                     .into_iter()
-                    .map(|it| it.location)
+                    .map(|object| object.location)
                     .collect(),
             };
             let inside = paths
                 .iter()
-                .filter_map(|it| it.as_ref().strip_prefix(&folder));
-            names.extend(inside.filter(|it| !it.is_empty()).map(str::to_owned));
-            page_token = page.page_token.filter(|it| !it.is_empty());
+                .filter_map(|path| path.as_ref().strip_prefix(&folder));
+            names.extend(inside.filter(|name| !name.is_empty()).map(str::to_owned));
+            page_token = page.page_token.filter(|token| !token.is_empty());
             if page_token.is_none() {
                 return Ok(names);
             }

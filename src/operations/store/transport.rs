@@ -24,7 +24,7 @@ pub async fn read_body(server: &str, mut answer: Response, bytes_max: usize) -> 
 pub fn request_failed(server: &str, error: reqwest::Error) -> Error {
     let error = error.without_url();
     let first: &dyn std::error::Error = &error;
-    let cause = std::iter::successors(Some(first), |it| it.source()).last();
+    let cause = std::iter::successors(Some(first), |error| error.source()).last();
     Error::unavailable(format!("{server}: {}", cause.unwrap_or(first)))
 }
 

@@ -96,7 +96,7 @@ async fn open_channel(
     if request
         .headers()
         .get(UPGRADE)
-        .is_none_or(|it| it != PROTOCOL)
+        .is_none_or(|protocol| protocol != PROTOCOL)
     {
         return (StatusCode::UPGRADE_REQUIRED, headers).into_response();
     }
@@ -148,8 +148,13 @@ async fn call(
 /// Passes a call to the database that it names, and otherwise to the first.
 async fn receive(first: &ServedDatabase, bytes: &[u8]) -> Option<Vec<u8>> {
     let call = AgentReplica::decode(bytes)?;
-    let other = call.database.filter(|it| *it != first.identity.uuid);
-    let other = other.and_then(|uuid| first.all().into_iter().find(|it| it.identity.uuid == uuid));
+    let other = call.database.filter(|uuid| *uuid != first.identity.uuid);
+    let other = other.and_then(|uuid| {
+        first
+            .all()
+            .into_iter()
+            .find(|served| served.identity.uuid == uuid)
+    });
     let served = other.as_deref().unwrap_or(first);
     let answer = served.replica.receive_decoded(call, bytes.len()).await;
     served.unpair_if_released().await;
@@ -231,7 +236,9 @@ pub(super) async fn join(
         .replica
         .end_join(&joining.cluster, asked.is_ok())
         .await;
-    if asked.as_ref().is_err_and(|it| !it.kind().is_retryable())
+    if asked
+        .as_ref()
+        .is_err_and(|error| !error.kind().is_retryable())
         && let Err(error) = served.replica.undo_identity().await
     {
         tracing::warn!(%error, "the endpoint id stays in the database");
@@ -253,6 +260,6 @@ fn notes(answer: &[u8]) -> Vec<String> {
     let answer: serde_json::Value = serde_json::from_slice(answer).unwrap_or_default();
     let notes = answer["notes"].as_array().into_iter().flatten();
     notes
-        .filter_map(|it| Some(it.as_str()?.to_owned()))
+        .filter_map(|note| Some(note.as_str()?.to_owned()))
         .collect()
 }

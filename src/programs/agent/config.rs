@@ -144,15 +144,19 @@ impl DatabaseLocation {
             |database: Option<&str>, user: Option<&str>, password: Option<&str>| DatabaseLogin {
                 database: database.or(user).unwrap_or_default().to_owned(),
                 user: user.map(str::to_owned),
-                password: password.filter(|it| !it.is_empty()).map(str::to_owned),
+                password: password
+                    .filter(|password| !password.is_empty())
+                    .map(str::to_owned),
             };
         Ok(match self {
             DatabaseLocation::Sqlite(path) => {
-                login(path.file_stem().and_then(|it| it.to_str()), None, None)
+                login(path.file_stem().and_then(|stem| stem.to_str()), None, None)
             }
             DatabaseLocation::Postgres(url) => {
                 let server = postgres::Config::parse(url)?.driver;
-                let password = server.get_password().and_then(|it| str::from_utf8(it).ok());
+                let password = server
+                    .get_password()
+                    .and_then(|bytes| str::from_utf8(bytes).ok());
                 login(server.get_dbname(), server.get_user(), password)
             }
             DatabaseLocation::Mysql(url) => {

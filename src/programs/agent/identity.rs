@@ -50,17 +50,21 @@ impl Identities {
         let stored: Vec<Identity> = serde_json::from_slice(&stored).unwrap_or_default();
         let find = |wanted: &DatabaseConfig| {
             let location = wanted.location.path();
-            let here = Vec::from_iter(stored.iter().filter(|it| it.location == location));
+            let here = Vec::from_iter(
+                stored
+                    .iter()
+                    .filter(|identity| identity.location == location),
+            );
             let served = config
                 .databases
                 .iter()
-                .filter(|it| it.location == wanted.location);
+                .filter(|database| database.location == wanted.location);
             // The data cluster may have been renamed.
             let is_alone = here.len() == 1
                 && served.count() == 1
                 && !(wanted.is_released && wanted.cluster.is_some());
             here.into_iter()
-                .find(|it| is_alone || it.cluster == wanted.cluster)
+                .find(|identity| is_alone || identity.cluster == wanted.cluster)
                 .cloned()
         };
         Identities {
@@ -82,10 +86,10 @@ impl Identities {
         let is_paired = runtime.disk().exists(&self.data.join(PAIRING_FILE));
         let joined = self.joined.lock()[position]
             .as_ref()
-            .map(|it| (it.shard, it.uuid));
+            .map(|identity| (identity.shard, identity.uuid));
         let first = first_uuid(&self.data, &location, runtime);
-        let first = first.filter(|it| position == 0 && !self.has_joined(*it));
-        let known = joined.or(first.map(|it| (Shard::FIRST, it)));
+        let first = first.filter(|uuid| position == 0 && !self.has_joined(*uuid));
+        let known = joined.or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.identify(for_first(former, uuid)).await?;
         let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
@@ -97,10 +101,10 @@ impl Identities {
         let stored = shard_tables::identity(connection, former)
             .await
             .map_err(unread)?;
-        let is_back = known.is_some() && is_paired && stored.is_none_or(|it| it == uuid);
+        let is_back = known.is_some() && is_paired && stored.is_none_or(|stored| stored == uuid);
         let named = held
             .iter()
-            .find(|it| wanted.cluster.as_ref() == Some(&it.data_cluster));
+            .find(|holding| wanted.cluster.as_ref() == Some(&holding.data_cluster));
         let shard = match named {
             _ if is_mirror => Shard::FIRST,
             Some(named) => named.shard,
@@ -137,7 +141,7 @@ impl Identities {
             .lock()
             .iter()
             .flatten()
-            .any(|it| it.uuid == endpoint)
+            .any(|identity| identity.uuid == endpoint)
     }
 
     /// Remembers that the database at a position has joined.
@@ -225,10 +229,12 @@ fn unread(error: StorageError) -> Error {
 
 /// Returns the first shard, unless the agent would then act for the wrong data cluster.
 fn without_list(wanted: &DatabaseConfig, held: &[Holding]) -> Result<Shard> {
-    let claimed = Vec::from_iter(held.iter().filter(|it| it.is_claimed));
-    let is_shared = claimed.iter().any(|it| it.shard != Shard::FIRST);
-    let names_another =
-        wanted.cluster.is_some() && claimed.iter().any(|it| !it.data_cluster.is_empty());
+    let claimed = Vec::from_iter(held.iter().filter(|holding| holding.is_claimed));
+    let is_shared = claimed.iter().any(|holding| holding.shard != Shard::FIRST);
+    let names_another = wanted.cluster.is_some()
+        && claimed
+            .iter()
+            .any(|holding| !holding.data_cluster.is_empty());
     let hint = if wanted.is_released && (is_shared || names_another) {
         "Name the data cluster whose tables you release with --cluster."
     } else if is_shared && wanted.cluster.is_some() {
@@ -236,7 +242,7 @@ fn without_list(wanted: &DatabaseConfig, held: &[Holding]) -> Result<Shard> {
     } else {
         return Ok(Shard::FIRST);
     };
-    let holders = Vec::from_iter(claimed.iter().map(|it| it.holder())).join(" and ");
+    let holders = Vec::from_iter(claimed.iter().map(|holding| holding.holder())).join(" and ");
     let message = format!("the database gives tables to {holders}");
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
 }
@@ -248,12 +254,15 @@ async fn for_list(
     wanted: &DatabaseConfig,
     held: &[Holding],
 ) -> Result<Shard> {
-    if let Some(holder) = held.iter().find(|it| it.any_of(&wanted.tables).is_some()) {
+    if let Some(holder) = held
+        .iter()
+        .find(|holding| holding.any_of(&wanted.tables).is_some())
+    {
         return Ok(holder.shard);
     }
-    let free = Shard::each(|it| it)
+    let free = Shard::each(|shard| shard)
         .into_iter()
-        .find(|shard| held.iter().all(|it| it.shard != *shard));
+        .find(|shard| held.iter().all(|holding| holding.shard != *shard));
     let Some(free) = free else {
         let message = format!(
             "a database can give tables to at most {} data clusters",

@@ -138,7 +138,7 @@ impl RunningAgent {
             let name = served[0].name.clone();
             let routers = served
                 .iter()
-                .map(|it| (it.name.clone(), router(it.clone())))
+                .map(|database| (database.name.clone(), router(database.clone())))
                 .collect();
             let answering = Arc::new(Routes(routers, access));
             let shutdown = tasks.token().clone();
@@ -227,7 +227,7 @@ impl RunningAgent {
     pub async fn stop(&self) {
         self.tasks.shutdown(DRAIN_MAX).await;
         // A call may wait for a database that does not respond.
-        let closing = Vec::from_iter(self.served.iter().map(|it| it.replica.close()));
+        let closing = Vec::from_iter(self.served.iter().map(|database| database.replica.close()));
         let _ = tokio::time::timeout(DRAIN_MAX, join_all(closing)).await;
     }
 }
@@ -259,7 +259,7 @@ async fn open_all(
             }
         };
         let uuid = identity.uuid;
-        if served.iter().any(|it| it.identity.uuid == uuid) {
+        if served.iter().any(|database| database.identity.uuid == uuid) {
             let hint = "To share a database, give each --cluster its own --tables, with no table in two lists.";
             return Err(wrong(format!(
                 "database {name} is given twice, or is a copy of another --db"
@@ -326,7 +326,8 @@ fn database_in(path: &str) -> Option<Vec<u8>> {
 impl RequestHandler for Routes {
     async fn answer(&self, request: Request<Incoming>) -> Response {
         let named = database_in(request.uri().path());
-        let position = named.and_then(|name| self.0.iter().position(|it| it.0.as_bytes() == name));
+        let position =
+            named.and_then(|name| self.0.iter().position(|entry| entry.0.as_bytes() == name));
         route(self.0[position.unwrap_or(0)].1.clone(), request).await
     }
 

@@ -81,7 +81,7 @@ impl FromRequestParts<Arc<ServedDatabase>> for NodeCaller {
         }
         if let Some(Ok(key)) = parts.headers.get(PAIRING_KEY).map(|key| key.to_str()) {
             let rotations = parts.headers.get(KEY_ROTATIONS);
-            let rotations = rotations.and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+            let rotations = rotations.and_then(|header| header.to_str().ok()?.parse::<u64>().ok());
             let pairing = &served.access.pairing;
             pairing.pair(&node.0, key, rotations.unwrap_or(0)).await;
         }

@@ -48,7 +48,8 @@ struct Accepted {
 
 impl Accepted {
     fn token(own: &Key, token: String) -> Result<Accepted> {
-        let acceptor = AcceptedClient::with_token(&token).and_then(|it| own.acceptor(Some(it)));
+        let acceptor =
+            AcceptedClient::with_token(&token).and_then(|client| own.acceptor(Some(client)));
         Ok(Accepted {
             credential: token,
             rotations: 0,
@@ -111,7 +112,8 @@ impl Pairing {
             )
             .hint("Remove it, and let the agent join again.")
         };
-        let paired = read(&file)?.map(|it| Accepted::from_file(&own, &it).ok_or_else(damaged));
+        let paired =
+            read(&file)?.map(|content| Accepted::from_file(&own, &content).ok_or_else(damaged));
         Ok(Pairing {
             unpaired: ArcSwap::from_pointee(Accepted::token(&own, current)?),
             paired: ArcSwapOption::from_pointee(paired.transpose()?),
@@ -129,7 +131,11 @@ impl Pairing {
     /// Fails with 28P01 if a join token names a key that the nodes have retired. Whoever has that key
     /// could pose as a node, and would receive the agent's token.
     pub(super) fn check_login(&self, login: &JoinCredentials) -> Result<()> {
-        let rotations = self.paired.load().as_deref().map_or(0, |it| it.rotations);
+        let rotations = self
+            .paired
+            .load()
+            .as_deref()
+            .map_or(0, |accepted| accepted.rotations);
         if matches!(login, JoinCredentials::Token(token) if rotations_before(token) < rotations) {
             let message = format!(
                 "the join token is from before a key rotation; to join another cluster, delete the file {PAIRING_FILE}"
@@ -159,7 +165,7 @@ impl Pairing {
             .paired
             .load()
             .as_deref()
-            .is_some_and(|it| it.credential == key || it.rotations > rotations)
+            .is_some_and(|accepted| accepted.credential == key || accepted.rotations > rotations)
         {
             return;
         }

@@ -49,7 +49,7 @@ pub fn review(examined: &mut Examination) {
         let kept = Vec::from_iter(
             triggers
                 .iter()
-                .filter(|it| !removed.contains(&it.id))
+                .filter(|trigger| !removed.contains(&trigger.id))
                 .cloned(),
         );
         Arc::make_mut(&mut examined.schema)
@@ -102,12 +102,16 @@ impl Bodies<'_> {
         let before = (verdict.failure.is_some(), verdict.doubt.is_some());
         for overloads in &verdict.calls {
             let known = overloads.iter().filter_map(|id| self.routines.get(id));
-            let failures = Vec::from_iter(known.clone().filter_map(|it| it.failure.as_ref()));
+            let failures =
+                Vec::from_iter(known.clone().filter_map(|verdict| verdict.failure.as_ref()));
             let first = failures.first().copied();
             if failures.len() == overloads.len() {
                 verdict.failure = verdict.failure.take().or(first.cloned());
             }
-            let doubt = known.filter_map(|it| it.doubt.as_ref()).chain(first).next();
+            let doubt = known
+                .filter_map(|verdict| verdict.doubt.as_ref())
+                .chain(first)
+                .next();
             verdict.doubt = verdict.doubt.take().or(doubt.cloned());
         }
         before != (verdict.failure.is_some(), verdict.doubt.is_some())
@@ -147,14 +151,20 @@ impl Bodies<'_> {
             let name = format!("{} of table {}", trigger.name, table.flat_name());
             let (object, state) = (format!("trigger {name}"), format!("trigger state {name}"));
             // A partition's copy of a trigger has no definition.
-            let own = definitions.after_rows.iter().find(|it| it.object == object);
+            let own = definitions
+                .after_rows
+                .iter()
+                .find(|row| row.object == object);
             let (Some(own), Some(routine)) = (own, self.schema.routines.get(&trigger.routine))
             else {
                 continue;
             };
             let importance = own.importance;
             let mut verdict = self.verdict(routine, Some((table, trigger)));
-            let of_condition = trigger.condition.iter().flat_map(|it| it.calls());
+            let of_condition = trigger
+                .condition
+                .iter()
+                .flat_map(|condition| condition.calls());
             verdict.calls.extend(of_condition.map(|id| vec![id]));
             self.inherit(&mut verdict);
             if let Some(reason) = verdict.failure {
@@ -165,7 +175,7 @@ impl Bodies<'_> {
                     .leave_out(&object, importance, &reason, "");
                 definitions
                     .after_rows
-                    .retain(|it| it.object != object && it.object != state);
+                    .retain(|definition| definition.object != object && definition.object != state);
             } else if let Some(doubt) = verdict.doubt
                 && importance == Importance::Rule
             {
@@ -182,7 +192,7 @@ impl Bodies<'_> {
         trigger: Option<(&Arc<Table>, &Arc<Trigger>)>,
     ) -> Verdict {
         let within = |reason: &str| format!("{reason}, in {} {}", routine.word(), routine.name);
-        let context = self.context(routine, trigger.map(|it| &**it.0));
+        let context = self.context(routine, trigger.map(|trigger| &**trigger.0));
         let checked =
             check_settings(routine).and_then(|()| pyql_plpgsql::check(routine, trigger, context));
         let mut checked = match checked {
@@ -203,9 +213,9 @@ impl Bodies<'_> {
         let body = routine.body.to_ascii_lowercase();
         let is_shared = ["tg_table", "tg_rel", "tg_argv", "tg_name"]
             .iter()
-            .any(|it| body.contains(it));
-        checked.errors.retain(|it| {
-            !is_shared || !it.is_caused_by(ErrorCause::NoField) || lacks_system_column(it)
+            .any(|variable| body.contains(variable));
+        checked.errors.retain(|error| {
+            !is_shared || !error.is_caused_by(ErrorCause::NoField) || lacks_system_column(error)
         });
         let has_types = !is_shared && !checked.is_polymorphic;
         let is_ours = |error: &&Error| match error.state() {
@@ -222,14 +232,14 @@ impl Bodies<'_> {
                 .as_ref()
                 .is_some_and(|name| self.names.objects.contains(name)),
         };
-        let doubt = checked.errors.first().map(|it| it.message());
+        let doubt = checked.errors.first().map(|error| error.message());
         let doubt = doubt.or(checked.is_dynamic.then_some("EXECUTE runs computed SQL"));
         Verdict {
             failure: checked
                 .errors
                 .iter()
                 .find(is_ours)
-                .map(|it| within(it.message())),
+                .map(|error| within(error.message())),
             doubt: doubt.map(within),
             calls: self.callees(&checked.uses.calls),
         }
@@ -254,16 +264,18 @@ impl Bodies<'_> {
             .options
             .settings
             .iter()
-            .find(|it| it.0 == "search_path");
-        let mut path = own.map_or(&self.names.search_path, |it| &it.1).clone();
+            .find(|setting| setting.0 == "search_path");
+        let mut path = own
+            .map_or(&self.names.search_path, |setting| &setting.1)
+            .clone();
         let near = table
-            .map(|it| it.namespace)
+            .map(|table| table.namespace)
             .into_iter()
             .chain([routine.namespace]);
         let others = near
             .chain(self.schema.namespaces())
-            .filter(|it| !it.is_system());
-        path.extend(others.map(|it| it.name().to_owned()));
+            .filter(|namespace| !namespace.is_system());
+        path.extend(others.map(|namespace| namespace.name().to_owned()));
         let mut context = constant_context(self.schema);
         context.system = self.system.clone();
         Arc::make_mut(&mut context.settings).search_path = path;
@@ -274,7 +286,9 @@ impl Bodies<'_> {
 /// Fails if a session would refuse a SET clause of the routine.
 fn check_settings(routine: &Routine) -> Result<()> {
     let settings = routine.options.settings.iter();
-    for (name, values) in settings.filter(|it| !["search_path", "role"].contains(&it.0.as_str())) {
+    for (name, values) in
+        settings.filter(|setting| !["search_path", "role"].contains(&setting.0.as_str()))
+    {
         pyql_session::checked_default(name, &values.join(", "))?;
     }
     Ok(())

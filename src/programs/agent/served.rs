@@ -103,7 +103,9 @@ impl ServedDatabase {
 
     /// Ends the pairing if this database was released, and the nodes need no other.
     pub(super) async fn unpair_if_released(&self) {
-        if self.replica.take_release() && self.all().iter().all(|it| !it.replica.is_replica()) {
+        if self.replica.take_release()
+            && self.all().iter().all(|served| !served.replica.is_replica())
+        {
             self.access.pairing.end().await;
         }
     }

@@ -35,7 +35,7 @@ async fn tables(
     let schema = schema(&served).await?;
     let tables = schema
         .visible_tables()
-        .filter(|it| it.namespace == Namespace::Public);
+        .filter(|table| table.namespace == Namespace::Public);
     let described: Vec<Value> = tables
         .map(|table| json!({ &table.name: pyql_json::describe(&schema, table) }))
         .collect();
@@ -52,7 +52,7 @@ async fn status(
     let schema = schema(&served).await?;
     let names: Vec<&String> = schema
         .visible_tables()
-        .filter(|it| it.namespace == Namespace::Public)
+        .filter(|table| table.namespace == Namespace::Public)
         .map(|table| &table.name)
         .collect();
     let message = format!("database {database} is attached");

@@ -63,7 +63,7 @@ impl Transactions {
         let mut waiting = self.waiting.lock();
         let is_of_table = waiting
             .get(&transaction)
-            .is_some_and(|it| it.table == table);
+            .is_some_and(|waiter| waiter.table == table);
         let taken = is_of_table.then(|| waiting.remove(&transaction)).flatten();
         drop(waiting);
         self.ended.notify_waiters();
@@ -91,7 +91,9 @@ impl Transactions {
             return false;
         };
         let mut others = waiting.values();
-        others.any(|it| it.table == own.table && it.time < own.time && it.since.elapsed() < EXPIRY)
+        others.any(|other| {
+            other.table == own.table && other.time < own.time && other.since.elapsed() < EXPIRY
+        })
     }
 
     /// Forgets all writes.

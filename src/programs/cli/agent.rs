@@ -194,7 +194,7 @@ impl Cluster {
         let count = locations.len().max(self.cluster.len());
         if [locations.len(), self.cluster.len(), self.tables.len()]
             .iter()
-            .any(|it| *it > 1 && *it != count)
+            .any(|length| *length > 1 && *length != count)
         {
             let message = "give --db, --cluster and --tables either once or equally often";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -209,7 +209,7 @@ impl Cluster {
                 } else {
                     None
                 },
-                tables: match joining.as_ref().map(|it| &it.tables) {
+                tables: match joining.as_ref().map(|joining| &joining.tables) {
                     Some(TablesToImport::Some(names)) => names.clone(),
                     _ => Vec::new(),
                 },
@@ -244,9 +244,12 @@ impl Cluster {
         let tables = match (self.action, listed.as_str()) {
             (Action::Join, "ALL" | "") | (Action::Test, _) => TablesToImport::None,
             (Action::Init | Action::Follow, "ALL") => TablesToImport::All,
-            (Action::Join | Action::Init | Action::Follow, names) => {
-                TablesToImport::Some(names.split(',').map(|it| it.trim().to_owned()).collect())
-            }
+            (Action::Join | Action::Init | Action::Follow, names) => TablesToImport::Some(
+                names
+                    .split(',')
+                    .map(|name| name.trim().to_owned())
+                    .collect(),
+            ),
         };
         Ok(Some(JoinConfig {
             service: service.join(","),
@@ -336,7 +339,9 @@ impl Agent {
 fn divide_list(joins: &mut [JoinConfig], found: &[Vec<String>]) {
     for (joining, own) in joins.iter_mut().zip(found) {
         if let TablesToImport::Some(names) = &mut joining.tables {
-            names.retain(|name| own.contains(name) || found.iter().all(|it| !it.contains(name)));
+            names.retain(|name| {
+                own.contains(name) || found.iter().all(|tables| !tables.contains(name))
+            });
         }
     }
 }
@@ -385,7 +390,7 @@ async fn join(
     if let Some(notes) = notes {
         let notes = notes
             .iter()
-            .map(|it| format!("Note: {}\n", it.replace(char::is_control, " ")));
+            .map(|note| format!("Note: {}\n", note.replace(char::is_control, " ")));
         print(&format!(
             "{}It joined data cluster {cluster} at {service}.\n",
             String::from_iter(notes)
@@ -476,7 +481,7 @@ mod tests {
         assert!(
             sqlite
                 == Ok(["a", "b"]
-                    .map(|it| DatabaseLocation::Sqlite(it.into()))
+                    .map(|path| DatabaseLocation::Sqlite(path.into()))
                     .to_vec())
         );
         let login = [

@@ -225,7 +225,10 @@ fn explained(error: &Error) -> String {
         }
     }
     // Errors quote names that other users have chosen, which must not control the terminal.
-    text.replace(|it: char| it.is_control() && it != '\n', " ")
+    text.replace(
+        |character: char| character.is_control() && character != '\n',
+        " ",
+    )
 }
 
 #[cfg(test)]
@@ -236,12 +239,13 @@ mod tests {
     fn check_examples(command: &clap::Command) {
         let text = command.get_after_help().map(ToString::to_string);
         let text = text.unwrap_or_default().replace("\\\n", " ");
-        let examples = text.lines().filter(|it| it.starts_with("  pyql "));
+        let examples = text.lines().filter(|line| line.starts_with("  pyql "));
         assert!(examples.clone().count() > 0, "{command} has no examples");
         for example in examples {
             let words = example.split_whitespace();
-            let parsed = Arguments::try_parse_from(words.take_while(|it| !["|", ">"].contains(it)));
-            let error = parsed.err().filter(|it| it.use_stderr());
+            let parsed =
+                Arguments::try_parse_from(words.take_while(|word| !["|", ">"].contains(word)));
+            let error = parsed.err().filter(|error| error.use_stderr());
             assert!(error.is_none(), "{example}: {error:?}");
         }
         command.get_subcommands().for_each(check_examples);
@@ -263,14 +267,16 @@ mod tests {
                 .try_get_matches_from(line.split(' '))
                 .unwrap();
             let flags = matches.subcommand_matches("move").unwrap();
-            let values =
-                ["url", "cluster", "user"].map(|it| flags.get_one::<String>(it).unwrap().as_str());
+            let values = ["url", "cluster", "user"]
+                .map(|name| flags.get_one::<String>(name).unwrap().as_str());
             assert_eq!(values, ["a:1", "shop", "ann"]);
         }
         for command in Arguments::command().get_subcommands() {
             if command.has_subcommands() && !command.is_args_conflicts_with_subcommands_set() {
                 assert!(
-                    command.get_arguments().all(|it| it.is_global_set()),
+                    command
+                        .get_arguments()
+                        .all(|argument| argument.is_global_set()),
                     "{command}"
                 );
             }
@@ -296,7 +302,7 @@ mod tests {
             });
             found.push(Vec::from_iter(["pyql"].into_iter().chain(words)));
         }
-        found.retain(|it| it.len() > 1);
+        found.retain(|words| words.len() > 1);
         found
     }
 
@@ -309,15 +315,19 @@ mod tests {
         let (program, mut count) = (Arguments::command(), 0);
         while let Some(path) = paths.pop() {
             if path.is_dir() {
-                paths.extend(path.read_dir().unwrap().map(|it| it.unwrap().path()));
+                paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
             } else if path
                 .extension()
-                .is_some_and(|it| it == "rs" || it == "yaml")
+                .is_some_and(|extension| extension == "rs" || extension == "yaml")
             {
                 let text = std::fs::read_to_string(&path).unwrap();
-                let lines = text.lines().filter(|it| !it.trim_start().starts_with("//"));
-                for words in lines.flat_map(|it| advised(it, &program)) {
-                    let kind = Arguments::try_parse_from(&words).err().map(|it| it.kind());
+                let lines = text
+                    .lines()
+                    .filter(|line| !line.trim_start().starts_with("//"));
+                for words in lines.flat_map(|line| advised(line, &program)) {
+                    let kind = Arguments::try_parse_from(&words)
+                        .err()
+                        .map(|error| error.kind());
                     let is_wrong = matches!(
                         kind,
                         Some(ArgumentConflict | InvalidSubcommand | UnknownArgument)

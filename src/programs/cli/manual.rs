@@ -77,6 +77,8 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
         writeln!(text, ".fi")?;
     }
     std::fs::write(directory.join(page.get_filename()), text)?;
-    let mut below = command.get_subcommands().filter(|it| !it.is_hide_set());
-    below.try_for_each(|it| write_pages(it, directory))
+    let mut below = command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set());
+    below.try_for_each(|subcommand| write_pages(subcommand, directory))
 }

@@ -138,7 +138,7 @@ impl Step {
 
 fn source_count(state: &Json) -> usize {
     list(&state["databases"])
-        .filter(|it| it["is_source"] == true)
+        .filter(|database| database["is_source"] == true)
         .count()
 }
 
@@ -163,7 +163,9 @@ impl Move {
         if let Some(step) = &self.step {
             // If this fails, the step itself gives the better error.
             let before = nodes.ask(&path, Some(&login)).await;
-            let before = before.and_then(|it| parsed(&it.1)).unwrap_or_default();
+            let before = before
+                .and_then(|answer| parsed(&answer.1))
+                .unwrap_or_default();
             if let Some(plan) = step.overwrites(&cluster, &before) {
                 say(&plan);
             }
@@ -171,8 +173,8 @@ impl Move {
                 .post(&format!("{path}/step"), &login, &json!(step))
                 .await;
             taken = answer
-                .and_then(|it| parsed(&it))
-                .map(|it| print(&lines("", &it["notes"])));
+                .and_then(|body| parsed(&body))
+                .map(|answer| print(&lines("", &answer["notes"])));
         }
         let is_verified = matches!(self.step, Some(Step::Verify));
         if taken.is_ok() || is_verified {
@@ -194,7 +196,7 @@ impl Move {
                 notes,
                 format!("Next: {}\n", next(&state)),
             ];
-            print(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join("\n"));
+            print(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n"));
         }
         taken
     }
@@ -216,7 +218,7 @@ fn list(value: &Json) -> impl Iterator<Item = &Json> {
 fn lines(indent: &str, texts: &Json) -> String {
     let texts = list(texts).filter_map(Json::as_str);
     texts
-        .map(|it| format!("{indent}{}\n", it.replace(char::is_control, " ")))
+        .map(|text| format!("{indent}{}\n", text.replace(char::is_control, " ")))
         .collect()
 }
 
@@ -241,19 +243,22 @@ fn standing(cluster: &str, state: &Json) -> String {
             "Lag",
             source["lag_seconds"]
                 .as_f64()
-                .map(|it| format!("{it:.1} s")),
+                .map(|seconds| format!("{seconds:.1} s")),
         ),
         (
             "Retained",
             source["retained_bytes"]
                 .as_u64()
-                .map(|it| format!("{} MiB", it.div_ceil(1 << 20))),
+                .map(|bytes| format!("{} MiB", bytes.div_ceil(1 << 20))),
         ),
         ("Verified", verified),
         ("Error", Some(cell(source, "error"))),
     ];
     let facts = facts.into_iter().filter_map(|(name, fact)| {
-        Some(format!("  {name}: {}\n", fact.filter(|it| !it.is_empty())?))
+        Some(format!(
+            "  {name}: {}\n",
+            fact.filter(|fact| !fact.is_empty())?
+        ))
     });
     format!(
         "{cluster} is {}.\n{}",
@@ -263,16 +268,16 @@ fn standing(cluster: &str, state: &Json) -> String {
 }
 
 fn databases(state: &Json) -> String {
-    let rows = list(&state["databases"]).map(|it| {
-        let has_own = source_count(state) > 1 && it["error"].is_string();
+    let rows = list(&state["databases"]).map(|database| {
+        let has_own = source_count(state) > 1 && database["error"].is_string();
         let note = if has_own { "error" } else { "reason" };
-        ["endpoint", "engine", "address", "state", note].map(|name| cell(it, name))
+        ["endpoint", "engine", "address", "state", note].map(|name| cell(database, name))
     });
     table(["ENDPOINT", "ENGINE", "ADDRESS", "STATE", "NOTE"], rows)
 }
 
 fn verification(state: &Json) -> String {
-    let rows = list(&state["verification"]).map(|it| {
+    let rows = list(&state["verification"]).map(|table| {
         let [name, in_source, in_cluster, checksum, differences] = [
             "table",
             "source_rows",
@@ -280,13 +285,13 @@ fn verification(state: &Json) -> String {
             "checksum",
             "differences",
         ]
-        .map(|name| cell(it, name));
+        .map(|name| cell(table, name));
         [
             name,
             in_source,
             in_cluster,
             checksum,
-            if it["is_equal"] == true {
+            if table["is_equal"] == true {
                 "equal".to_owned()
             } else {
                 format!("differs {differences}")
@@ -306,11 +311,11 @@ fn verification(state: &Json) -> String {
 }
 
 fn notes(source: &Json) -> String {
-    let notes = list(&source["notes"]).map(|it| {
+    let notes = list(&source["notes"]).map(|note| {
         json!(format!(
             "{}: {}",
-            it[0].as_str().unwrap_or_default(),
-            it[1].as_str().unwrap_or_default()
+            note[0].as_str().unwrap_or_default(),
+            note[1].as_str().unwrap_or_default()
         ))
     });
     lines("  ", &Json::from_iter(notes))
@@ -318,8 +323,8 @@ fn notes(source: &Json) -> String {
 
 fn next(state: &Json) -> &'static str {
     let source = &state["source"];
-    let is_in_sync =
-        list(&state["databases"]).any(|it| it["is_source"] == true && it["state"] == "in_sync");
+    let is_in_sync = list(&state["databases"])
+        .any(|database| database["is_source"] == true && database["state"] == "in_sync");
     match (source["phase"].as_str(), source["verified"][1].as_u64()) {
         (None, _) if list(&state["databases"]).next().is_some() => {
             "nothing, or `hand-over ENDPOINT` to go on without pyql."

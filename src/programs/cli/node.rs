@@ -185,12 +185,12 @@ impl Node {
         let hangups = Hangups::catch()?;
         let mut config = self.listen.config(self.data)?;
         config.replicas = u32::from(!self.no_embedded);
-        config.zone = self.zone.filter(|it| !it.is_empty());
+        config.zone = self.zone.filter(|zone| !zone.is_empty());
         config.labels = parse_labels(
             self.labels
                 .iter()
                 .map(String::as_str)
-                .filter(|it| !it.is_empty()),
+                .filter(|label| !label.is_empty()),
         )?;
         config.replace_after = self.replace_after;
         config.scaling = ScalingConfig {
@@ -254,7 +254,7 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         }
         // After a slow start, the node may have been cut off before this began to wait.
         let known = node.groups.system.log.leader();
-        if let Some(leader) = known.filter(|it| *it != node.id()) {
+        if let Some(leader) = known.filter(|leader| *leader != node.id()) {
             break NodeRole::Follows(leader);
         }
     };

@@ -19,7 +19,7 @@ pub(super) fn variable(name: &str) -> Option<String> {
 
 /// Reads `PYQL_PORT`, which Kubernetes sets to a URL if there is a Service named pyql.
 pub(super) fn port() -> Option<String> {
-    variable("PYQL_PORT").filter(|it| !it.contains("://"))
+    variable("PYQL_PORT").filter(|port| !port.contains("://"))
 }
 
 /// Adds the defaults to the command `node`. The flags, their own variables and the configuration
@@ -49,7 +49,7 @@ fn default(flag: &str) -> Option<(&'static str, String)> {
         ("init", _) if action == "init" => Some(("PYQL_CLUSTER_ACTION", "true".to_owned())),
         ("join", _) if action == "join" => named("PYQL_CLUSTER_SVC"),
         ("http", Some(port)) => {
-            let address = public(&port).map_or(format!("127.0.0.1:{port}"), |it| it.1);
+            let address = public(&port).map_or(format!("127.0.0.1:{port}"), |parts| parts.1);
             Some(("PYQL_PORT", address))
         }
         ("http", None) => public("8080"),
@@ -63,5 +63,7 @@ fn default(flag: &str) -> Option<(&'static str, String)> {
 /// The IPv4 address of the host's name.
 fn own_address() -> Option<String> {
     let mut found = (variable("HOSTNAME")?, 0).to_socket_addrs().ok()?;
-    found.find(|it| it.is_ipv4()).map(|it| it.ip().to_string())
+    found
+        .find(|address| address.is_ipv4())
+        .map(|address| address.ip().to_string())
 }

@@ -17,7 +17,8 @@ const MEMORY_BYTES_MIN: usize = 16 << 20;
 /// are powers of 1024.
 pub(super) fn bytes(given: &str) -> Result<usize, String> {
     let expected = || "expected a size such as 512MB, 2GB or 2Gi".to_owned();
-    let unit = given.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let unit =
+        given.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
     let number: f64 = given[..given.len() - unit.len()]
         .parse()
         .map_err(|_| expected())?;
@@ -37,14 +38,14 @@ pub(super) fn bytes(given: &str) -> Result<usize, String> {
 
 /// Parses the value of a quota: a whole number, or a size with a unit.
 pub(super) fn count_or_bytes(given: &str) -> Result<u64, String> {
-    let size = || bytes(given).ok().map(|it| it as u64);
+    let size = || bytes(given).ok().map(|bytes| bytes as u64);
     let value = given.parse::<u64>().ok().or_else(size);
     value.ok_or_else(|| "expected a whole number, or a size such as 10GB".to_owned())
 }
 
 /// Parses the memory limit of a process.
 pub(super) fn memory(given: &str) -> Result<usize, String> {
-    let enough = Some(bytes(given)?).filter(|it| *it >= MEMORY_BYTES_MIN);
+    let enough = Some(bytes(given)?).filter(|bytes| *bytes >= MEMORY_BYTES_MIN);
     enough.ok_or_else(|| format!("a node needs at least {}MB", MEMORY_BYTES_MIN >> 20))
 }
 
@@ -76,7 +77,7 @@ pub(super) fn duration(given: &str) -> Result<Duration, String> {
     // A bare number would be seconds, which is rarely what is meant.
     let has_unit = given.parse::<f64>().is_err();
     let duration = micros
-        .filter(|it| *it > 0 && has_unit)
+        .filter(|micros| *micros > 0 && has_unit)
         .map(Duration::from_micros);
     duration.ok_or_else(|| "expected a duration such as 30min, 6h or 2d".to_owned())
 }
@@ -84,7 +85,7 @@ pub(super) fn duration(given: &str) -> Result<Duration, String> {
 /// Parses a timestamp to microseconds since 1970. Without a time zone it is in UTC.
 pub(super) fn moment(given: &str) -> Result<i64, String> {
     // Words such as `today` would need a clock.
-    let is_date = given.starts_with(|it: char| it.is_ascii_digit());
+    let is_date = given.starts_with(|character: char| character.is_ascii_digit());
     let micros = match text::input(given, &Type::TIMESTAMPTZ, Io::stored()) {
         Ok(Value::Timestamptz(time)) if is_date => time.checked_sub(UNIX_EPOCH),
         _ => None,
@@ -143,7 +144,7 @@ mod tests {
         assert!(
             ["0s", "-1h", "12", "soon"]
                 .iter()
-                .all(|it| duration(it).is_err())
+                .all(|text| duration(text).is_err())
         );
         assert_eq!(moment("1970-01-01 01:00:01+01"), Ok(1_000_000));
         assert_eq!(moment("1970-01-01T00:00:02"), Ok(2_000_000));

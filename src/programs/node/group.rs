@@ -176,10 +176,13 @@ impl GroupMembership {
     /// records that permanently, since the replicas that show it might be moved away.
     pub(super) fn refuse_log(&self, runtime: &Runtime, error: Error) -> Error {
         let is_other = |peers: &Peers, id| id != self.node && !peers.is_removed(id);
-        let has_others = self
-            .peers
-            .as_ref()
-            .is_some_and(|peers| peers.roster().nodes.iter().any(|it| is_other(peers, it.id)));
+        let has_others = self.peers.as_ref().is_some_and(|peers| {
+            peers
+                .roster()
+                .nodes
+                .iter()
+                .any(|node| is_other(peers, node.id))
+        });
         if error.state() != SqlState::DATA_CORRUPTED || !has_others {
             return error;
         }
@@ -263,7 +266,7 @@ pub(super) fn advertised(group: &GroupConfig, address: SocketAddr) -> Result<Str
             if host
                 .rsplit(']')
                 .next()
-                .is_some_and(|it| it.contains([':', '/'])) =>
+                .is_some_and(|rest| rest.contains([':', '/'])) =>
         {
             let message = format!("--advertise takes only a host, not {host}");
             let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);

@@ -70,7 +70,7 @@ pub(super) async fn claiming_pods(runtime: &Runtime, set: &str) -> Result<Vec<u6
 /// The IP address of a pod, if it has one and may be read.
 pub(super) async fn pod_ip(runtime: &Runtime, pod: &str) -> Result<Option<IpAddr>> {
     let found = get(runtime, "api/v1", None, &format!("pods/{pod}")).await?;
-    Ok(found.and_then(|it| it["status"]["podIP"].as_str()?.parse().ok()))
+    Ok(found.and_then(|pod| pod["status"]["podIP"].as_str()?.parse().ok()))
 }
 
 /// The zone of the machine on which a pod runs; `None` if it has none.

@@ -134,7 +134,9 @@ impl Node {
             let lock = open_directory(&config.data, runtime)?;
             directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
             let client_limits = ClientLimits::start(config, runtime)?;
-            let open = |it: &ArchiveConfig| ArchiveStore::open(&it.location, &it.key, runtime);
+            let open = |archive: &ArchiveConfig| {
+                ArchiveStore::open(&archive.location, &archive.key, runtime)
+            };
             let archive = config.archive.as_ref().map(open).transpose()?;
             let (pg_listener, pg) = listen(config.pg).await?;
             let (http_listener, http) = listen(config.http).await?;
@@ -143,7 +145,9 @@ impl Node {
                 None => None,
             };
             let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
-            let peer = peer_listener.as_ref().map(|(it, address)| (it, *address));
+            let peer = peer_listener
+                .as_ref()
+                .map(|(listener, address)| (listener, *address));
             let membership = Arc::new(
                 GroupMembership::find(config, runtime, (&http_listener, http), peer).await?,
             );
@@ -158,8 +162,8 @@ impl Node {
             parts.host.limit_memory(&parts.space.limits);
             memory::limit_page_caches(&parts.space.limits);
             let own = membership.clone();
-            let groups = Groups::start(parts.clone(), &tasks, move |it| {
-                Box::pin(register(it, own.clone()))
+            let groups = Groups::start(parts.clone(), &tasks, move |services| {
+                Box::pin(register(services, own.clone()))
             });
             pyql_moves::start(&groups.node_services, &tasks);
             let leaders = Leaders::start(&groups);
@@ -268,7 +272,7 @@ impl Node {
             let member = self.membership.clone();
             let known = async move {
                 let watching =
-                    OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&groups)));
+                    OptionFuture::from(member.pod.as_ref().map(|pod| pod.watch_others(&groups)));
                 let both = join(member.keep_known(groups.parts()), watching);
                 groups.parts().stopped.run_until_cancelled(both).await;
             };
@@ -287,7 +291,7 @@ impl Node {
                 let next_replica = parts.logs.node.catalog().next_replica;
                 let states = parts.logs.all().into_iter().filter_map(|log| log.cluster());
                 let existing: BTreeSet<u64> = states
-                    .flat_map(|it| Vec::from_iter(it.replicas.keys().map(|id| id.0)))
+                    .flat_map(|state| Vec::from_iter(state.replicas.keys().map(|id| id.0)))
                     .collect();
                 // A replica may have been created since the catalog was read.
                 let exists = |id: u64| id >= next_replica || existing.contains(&id);
@@ -357,8 +361,15 @@ impl Node {
         // Meanwhile it serves the clients of other nodes as before.
         self.clients.shutdown(DRAIN_MAX).await;
         let mut leading = self.groups.node_services.all_leading();
-        leading.retain(|it| it.group.log.is_retired() && (leaves || it.group.log.is_dispensable()));
-        join_all(leading.iter().map(|it| it.group.transfer_leadership())).await;
+        leading.retain(|services| {
+            services.group.log.is_retired() && (leaves || services.group.log.is_dispensable())
+        });
+        join_all(
+            leading
+                .iter()
+                .map(|services| services.group.transfer_leadership()),
+        )
+        .await;
         if leaves {
             self.membership.leave(&self.groups).await;
         }

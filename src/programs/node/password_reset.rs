@@ -70,10 +70,12 @@ pub async fn reset_password(
     while runtime.now().since(began) < PICKUP_MAX + CHANGE_MAX {
         runtime.sleep(POLL_PERIOD).await;
         if let Some(response) =
-            stored::<Response>(&response_file, runtime)?.filter(|it| it.id == id)
+            stored::<Response>(&response_file, runtime)?.filter(|response| response.id == id)
         {
             let _ = disk.remove(&response_file);
-            return response.error.map_or(Ok(()), |it| Err(refused(it)));
+            return response
+                .error
+                .map_or(Ok(()), |message| Err(refused(message)));
         }
         if runtime.now().since(began) > PICKUP_MAX && disk.exists(&request_file) {
             disk.remove(&request_file)
@@ -102,7 +104,7 @@ fn check_directory(data: &Path, runtime: &Runtime) -> Result<()> {
         let hint = format!("Run this command as that user: sudo -u '#{owner}' …");
         return Err(refused(format!("{shown} belongs to another user")).hint(hint));
     }
-    if GroupFile::read(runtime, data)?.is_some_and(|it| it.is_removed()) {
+    if GroupFile::read(runtime, data)?.is_some_and(|file| file.is_removed()) {
         let message = format!("the node of {shown} was removed from its cluster");
         return Err(refused(message).hint("Use the data directory of a current node."));
     }
@@ -120,15 +122,16 @@ pub(super) async fn serve(groups: &Groups, data: &Path) {
         let (disk, path) = (runtime.disk(), file.clone());
         let take = move || {
             disk.read(&path)
-                .and_then(|it| disk.remove(&path).map(|()| it))
+                .and_then(|bytes| disk.remove(&path).map(|()| bytes))
         };
         let taken = runtime.blocking(take).await.ok();
-        let Some(request) = taken.and_then(|it| serde_json::from_slice::<Request>(&it).ok()) else {
+        let Some(request) = taken.and_then(|bytes| serde_json::from_slice::<Request>(&bytes).ok())
+        else {
             continue;
         };
         let changed = runtime.timeout(CHANGE_MAX, change(groups, &request)).await;
         let error = changed.unwrap_or_else(|_| Err(unconfirmed())).err();
-        let error = error.map(|it| it.message().to_owned());
+        let error = error.map(|error| error.message().to_owned());
         tracing::warn!(target: audit::TARGET, user = request.user, error, "password reset through the data directory");
         let response = Response {
             id: request.id,
@@ -146,10 +149,13 @@ async fn change(groups: &Groups, request: &Request) -> Result<()> {
     let catalog = node.catalog();
     let Some(user) = catalog
         .user_named(&request.user)
-        .filter(|it| account::is_admin(it))
+        .filter(|user| account::is_admin(user))
     else {
-        let admins = catalog.users.values().filter(|it| account::is_admin(it));
-        let names = Vec::from_iter(admins.map(|it| it.name.as_str())).join(", ");
+        let admins = catalog
+            .users
+            .values()
+            .filter(|user| account::is_admin(user));
+        let names = Vec::from_iter(admins.map(|admin| admin.name.as_str())).join(", ");
         return Err(refused(format!(
             "\"{}\" is not an admin; the admins are: {names}",
             request.user

@@ -187,11 +187,11 @@ impl Pod {
             .all()
             .iter()
             .chain([&logs.system])
-            .any(|it| needs_it(it))
+            .any(|log| needs_it(log))
             && self.runtime.now() < deadline
             && wanted_pods(&self.runtime, &self.set)
                 .await
-                .is_ok_and(|it| it > self.ordinal)
+                .is_ok_and(|count| count > self.ordinal)
         {
             tracing::warn!("this pod does not stop yet: the others would be no majority");
             self.runtime.sleep(PAUSE).await;

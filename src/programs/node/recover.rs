@@ -92,12 +92,12 @@ pub async fn last_write(
         let member = catalog
             .clusters
             .get(&cluster)
-            .and_then(|it| catalog.member_on(it, group_file.id));
-        let Some(member) = member.filter(|it| logs.has(it.number)) else {
+            .and_then(|cluster| catalog.member_on(cluster, group_file.id));
+        let Some(member) = member.filter(|member| logs.has(member.number)) else {
             return Ok(None);
         };
         let state = logs.load(member.number).await?.state();
-        Ok(state.cluster.as_ref().map(|it| it.last_write))
+        Ok(state.cluster.as_ref().map(|cluster| cluster.last_write))
     }
     .await;
     logs.close().await;
@@ -130,7 +130,7 @@ impl Survivor<'_> {
                 continue;
             }
             let member = catalog.member_on(cluster, survivor);
-            let log = match member.filter(|it| self.logs.has(it.number)) {
+            let log = match member.filter(|member| self.logs.has(member.number)) {
                 Some(member) => Some(self.logs.load(member.number).await),
                 None => None,
             };
@@ -139,12 +139,12 @@ impl Survivor<'_> {
                 continue;
             };
             // A new member may have received nothing yet.
-            let Some(log) = log.filter(|it| !it.voters().is_empty()) else {
+            let Some(log) = log.filter(|log| !log.voters().is_empty()) else {
                 clusters.push((cluster.name.clone(), RecoverySource::Elsewhere));
                 continue;
             };
             let own = log.state().cluster.clone();
-            next_replica = next_replica.max(own.as_ref().map_or(0, |it| it.next_replica));
+            next_replica = next_replica.max(own.as_ref().map_or(0, |state| state.next_replica));
             let remains = Remains {
                 member: log.member(),
                 state: own.as_deref(),
@@ -165,7 +165,10 @@ impl Survivor<'_> {
             survivor,
             epoch,
             end: (state.term, state.applied),
-            removed: others.into_values().map(|it| (it.id, it.address)).collect(),
+            removed: others
+                .into_values()
+                .map(|node| (node.id, node.address))
+                .collect(),
             kept,
             clusters,
         };
@@ -186,7 +189,8 @@ impl Survivor<'_> {
     async fn write(&self, catalog: &Catalog, groups: Vec<(Command, StoppedLog)>) -> Result<()> {
         // The file may name nodes that the log does not know.
         let mut file = self.group_file.clone();
-        file.nodes.retain(|it| catalog.nodes.contains_key(&it.id));
+        file.nodes
+            .retain(|node| catalog.nodes.contains_key(&node.id));
         file.write(self.runtime, self.data)?;
         self.logs.forget_others().await?;
         for (command, log) in groups {
@@ -204,7 +208,7 @@ impl Survivor<'_> {
         peers.learn(&self.group_file.nodes);
         peers.learn(&catalog.reachable());
         let mut kept = BTreeSet::new();
-        for node in catalog.nodes.keys().filter(|it| **it != survivor) {
+        for node in catalog.nodes.keys().filter(|id| **id != survivor) {
             if peers.connect(*node).await.is_ok() {
                 kept.insert(*node);
             }
@@ -212,7 +216,7 @@ impl Survivor<'_> {
         let voters = system.voters();
         let count = voters
             .iter()
-            .filter(|it| **it == survivor || kept.contains(it))
+            .filter(|voter| **voter == survivor || kept.contains(voter))
             .count();
         if count >= majority_of(voters.len()) {
             let message = format!(
@@ -242,7 +246,8 @@ fn source_among(
     survivor: NodeId,
     kept: &BTreeSet<NodeId>,
 ) -> Option<RecoverySource> {
-    kept.iter().find_map(|it| catalog.member_on(cluster, *it))?;
+    kept.iter()
+        .find_map(|node| catalog.member_on(cluster, *node))?;
     let remains = |node| node == survivor || kept.contains(&node);
     Some(if cluster.group.assignment.has_majority(remains) {
         RecoverySource::Majority

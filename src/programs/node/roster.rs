@@ -40,7 +40,7 @@ impl GroupMembership {
     /// Learns the nodes of a catalog, and which were removed.
     pub(super) fn learn(&self, catalog: &Catalog) {
         if let Some(peers) = &self.peers {
-            peers.refuse(catalog.removed.iter().map(|it| it.id));
+            peers.refuse(catalog.removed.iter().map(|removed| removed.id));
             peers.learn(&catalog.removed);
             peers.learn(&catalog.reachable());
         }
@@ -52,11 +52,11 @@ impl GroupMembership {
         let exchanging = async {
             loop {
                 let mut others = peers.roster().nodes;
-                others.retain(|it| it.id != self.node && !peers.is_removed(it.id));
+                others.retain(|node| node.id != self.node && !peers.is_removed(node.id));
                 join_all(
                     others
                         .into_iter()
-                        .map(|it| self.exchange(parts, peers, it.id)),
+                        .map(|node| self.exchange(parts, peers, node.id)),
                 )
                 .await;
                 let due = parts.runtime.now() + SETTLED_EXCHANGE_EVERY;
@@ -183,8 +183,10 @@ impl GroupMembership {
         }
         // Other nodes that leave may give up at the same moment.
         let voters = logs.system.voters();
-        let remaining = voters.iter().filter(|it| {
-            **it != self.node && !catalog.is_leaving(**it) && !logs.node.neighbours.is_quiet(**it)
+        let remaining = voters.iter().filter(|voter| {
+            **voter != self.node
+                && !catalog.is_leaving(**voter)
+                && !logs.node.neighbours.is_quiet(**voter)
         });
         let is_needed =
             voters.contains(&self.node) && remaining.count() < majority_of(voters.len());

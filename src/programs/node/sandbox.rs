@@ -58,7 +58,7 @@ pub fn prepare(services: &Arc<GroupServices>) -> BoxFuture<'_, Result<()>> {
         let services = tokio::select! {
             first = services.node_services.first_term(cluster) => first?,
             // The other databases are served without this one.
-            _ = logs.node.damaged.wait_for(|it| it.cluster == cluster) => return Ok(()),
+            _ = logs.node.damaged.wait_for(|damage| damage.cluster == cluster) => return Ok(()),
         };
         let mut session = Session::open(services, demo, CLUSTER, &[])?;
         // This is one transaction: if the sandbox is killed here, it has no sample

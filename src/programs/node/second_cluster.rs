@@ -39,7 +39,7 @@ pub(super) fn is_possible(group: &GroupConfig) -> bool {
 pub(super) fn expects_another_node(error: &io::Error) -> bool {
     let cause = error
         .get_ref()
-        .and_then(|it| it.downcast_ref::<rustls::Error>());
+        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
         cause,
         Some(rustls::Error::AlertReceived(AlertDescription::AccessDenied))

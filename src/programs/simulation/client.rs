@@ -56,7 +56,7 @@ pub(super) fn sql<'a>(session: &'a mut Session, text: &'a str) -> BoxFuture<'a, 
     let list = |value: Value| match value {
         Value::Text(text) => text
             .split_whitespace()
-            .map(|it| it.parse().unwrap())
+            .map(|word| word.parse().unwrap())
             .collect(),
         other => panic!("{other:?} is no list"),
     };
@@ -191,7 +191,7 @@ impl World {
         let lists = self.read_at(node, false).await?;
         self.note(format!(
             "read at {node}: {:?}",
-            lists.iter().map(|it| it.last()).collect::<Vec<_>>()
+            lists.iter().map(|list| list.last()).collect::<Vec<_>>()
         ));
         let reads = (0..KEYS).map(|key| Operation {
             key,

@@ -70,7 +70,7 @@ async fn failing_disks(world: Arc<World>) -> Verdict {
         lost += world
             .nodes()
             .into_iter()
-            .map(|it| world.lose_power(it))
+            .map(|node| world.lose_power(node))
             .sum::<usize>();
         world.judge().await?;
     }

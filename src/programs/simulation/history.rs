@@ -39,7 +39,7 @@ pub(super) fn check(history: &[Operation], key: usize, list: &[u64]) -> Verdict 
                 length_after(&operation.effect, known[operation.after], list).map_err(flaw)?;
             length = length.max(seen);
             written += usize::from(
-                matches!(operation.effect, Effect::Appended(it) | Effect::Unknown(it) if list.contains(&it)),
+                matches!(operation.effect, Effect::Appended(appended) | Effect::Unknown(appended) if list.contains(&appended)),
             );
         }
         known.push(length);
@@ -61,9 +61,10 @@ fn length_after(effect: &Effect, before: usize, list: &[u64]) -> Result<usize, &
         Effect::Appended(item) | Effect::Unknown(item) if list[..before].contains(item) => {
             Err("out of order")
         }
-        Effect::Appended(item) => {
-            Ok(1 + list.iter().position(|it| it == item).ok_or("lost write")?)
-        }
+        Effect::Appended(item) => Ok(1 + list
+            .iter()
+            .position(|other| other == item)
+            .ok_or("lost write")?),
         Effect::Refused(_) | Effect::Unknown(_) => Ok(0),
     }
 }
@@ -103,6 +104,6 @@ fn each_flaw_of_a_history_is_found() {
                 effect,
             });
         let found = check(&history.collect::<Vec<_>>(), 0, &list).err();
-        assert_eq!(found.as_ref().and_then(|it| it.split(':').next()), flaw);
+        assert_eq!(found.as_ref().and_then(|flaw| flaw.split(':').next()), flaw);
     }
 }

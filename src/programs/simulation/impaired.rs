@@ -67,7 +67,7 @@ fn terms(world: &World) -> Vec<Term> {
     logs.all()
         .iter()
         .chain([&logs.system])
-        .map(|it| it.term())
+        .map(|log| log.term())
         .collect()
 }
 
@@ -114,7 +114,7 @@ async fn resumes(world: &Arc<World>, count: u64, unready: &[u64], fault: impl Fn
     let other = world.sibling("other", [2, 3, 1]).await?;
     let shards = [world, &other];
     let mut serving = world.nodes();
-    serving.retain(|it| !unready.contains(it));
+    serving.retain(|node| !unready.contains(node));
     fault();
     run_for(&shards, RESUMED_MS, true).await;
     let before = terms(world);
@@ -141,7 +141,7 @@ async fn resumes(world: &Arc<World>, count: u64, unready: &[u64], fault: impl Fn
 fn all_nodes_serve_with_a_cut_link_to_the_system_leader() {
     check(|world| async move {
         resumes(&world, 3, &[], || {
-            world.cut(|it| it.touches(1) && it.touches(2))
+            world.cut(|message| message.touches(1) && message.touches(2))
         })
         .await
     });
@@ -150,7 +150,8 @@ fn all_nodes_serve_with_a_cut_link_to_the_system_leader() {
 #[test]
 fn all_nodes_serve_if_a_node_without_a_member_cannot_call_a_leader() {
     check(|world| async move {
-        let cut = || world.cut(|it| (it.from, it.to) == (4, 2) && !it.is_answer);
+        let cut =
+            || world.cut(|message| (message.from, message.to) == (4, 2) && !message.is_answer);
         resumes(&world, 4, &[], cut).await
     });
 }
@@ -159,7 +160,7 @@ fn all_nodes_serve_if_a_node_without_a_member_cannot_call_a_leader() {
 fn a_leader_that_cannot_be_called_is_replaced() {
     check(|world| async move {
         resumes(&world, 3, &[1], || {
-            world.cut(|it| it.to == 1 && !it.is_answer)
+            world.cut(|message| message.to == 1 && !message.is_answer)
         })
         .await
     });
@@ -169,7 +170,7 @@ fn a_leader_that_cannot_be_called_is_replaced() {
 fn a_leader_that_loses_large_messages_is_replaced() {
     check(|world| async move {
         resumes(&world, 3, &[1], || {
-            world.cut(|it| it.touches(1) && it.bytes > MTU_BYTES)
+            world.cut(|message| message.touches(1) && message.bytes > MTU_BYTES)
         })
         .await
     });
@@ -189,7 +190,7 @@ fn a_leader_with_a_hanging_disk_is_replaced() {
 fn a_leader_without_a_catalog_lease_is_replaced() {
     check(|world| async move {
         resumes(&world, 3, &[2], || {
-            world.cut(|it| it.is_catalog && it.touches(2))
+            world.cut(|message| message.is_catalog && message.touches(2))
         })
         .await
     });
@@ -223,7 +224,7 @@ fn a_slow_leader_is_replaced_and_the_balancer_does_not_bring_it_back() {
             .unwrap();
         let served = async {
             run_for(&shards, RESUMED_MS, true).await;
-            let known = world.serving(1).and_then(|it| it.log.leader());
+            let known = world.serving(1).and_then(|group| group.log.leader());
             require(
                 known > Some(NodeId(1)),
                 "node 1 does not know its successor",
@@ -269,7 +270,7 @@ fn equally_slow_nodes_keep_their_leader() {
 fn a_node_that_cannot_reach_a_leader_is_not_ready() {
     check(|world| async move {
         world.found_on(3, 1).await?;
-        world.cut(|it| it.touches(1) && it.touches(2));
+        world.cut(|message| message.touches(1) && message.touches(2));
         run_for(&[&world], 5000, true).await;
         is_served(&world, &[1, 3]).await?;
         require(!is_ready(&world, 2).await, "node 2 is ready")?;

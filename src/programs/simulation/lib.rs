@@ -71,7 +71,7 @@ where
         // Clients may not notice a violation, since the other members carry on.
         let violation = summary
             .violation
-            .map(|it| format!("an invariant is violated at {it}"));
+            .map(|violation| format!("an invariant is violated at {violation}"));
         let verdict = verdict.and(violation.map_or(Ok(()), Err));
         let trace = world.trace.lock().clone();
         Run {

@@ -54,7 +54,7 @@ pub(super) struct Network {
 /// Carries the calls of the logs, or those about the catalog.
 pub(super) fn transport(world: &Arc<World>, is_catalog: bool) -> Transport {
     let world = Arc::downgrade(world);
-    Arc::new(move |it| call(&world, it.target.0, (true, is_catalog), it.body))
+    Arc::new(move |request| call(&world, request.target.0, (true, is_catalog), request.body))
 }
 
 /// Carries the calls to replicas.
@@ -158,8 +158,9 @@ async fn travel(world: &World, message: Message) -> Option<()> {
         .network
         .lock()
         .distant
-        .filter(|it| message.touches(it.0));
-    let latency = world.network.lock().latency + distant.map_or(Duration::ZERO, |it| it.1);
+        .filter(|distant| message.touches(distant.0));
+    let latency =
+        world.network.lock().latency + distant.map_or(Duration::ZERO, |distant| distant.1);
     world
         .runtime
         .sleep(latency + Duration::from_micros(500 + world.below(most_micros)))

@@ -113,7 +113,10 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             world.start(at).await;
         }
         Fault::RestartAll => {
-            world.machines().into_iter().for_each(|it| world.crash(it));
+            world
+                .machines()
+                .into_iter()
+                .for_each(|machine| world.crash(machine));
             world.start(at).await;
             world.sleep(world.below(300)).await;
             world.calm().await;
@@ -127,19 +130,23 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
         }
         Fault::Pause => pid.hold(None),
         Fault::Hang(task) => pid.hold(Some(task)),
-        Fault::Isolate => world.cut(move |it| it.touches(at)),
-        Fault::Split(other) => {
-            world.cut(move |it| [at, other].contains(&it.from) != [at, other].contains(&it.to))
+        Fault::Isolate => world.cut(move |message| message.touches(at)),
+        Fault::Split(other) => world.cut(move |message| {
+            [at, other].contains(&message.from) != [at, other].contains(&message.to)
+        }),
+        Fault::Unlink(other) => {
+            world.cut(move |message| message.touches(at) && message.touches(other))
         }
-        Fault::Unlink(other) => world.cut(move |it| it.touches(at) && it.touches(other)),
-        Fault::CannotCall => world.cut(move |it| it.from == at && !it.is_answer),
-        Fault::CannotBeCalled => world.cut(move |it| it.to == at && !it.is_answer),
-        Fault::LoseAnswers => world.cut(move |it| it.to == at && it.is_answer),
+        Fault::CannotCall => world.cut(move |message| message.from == at && !message.is_answer),
+        Fault::CannotBeCalled => world.cut(move |message| message.to == at && !message.is_answer),
+        Fault::LoseAnswers => world.cut(move |message| message.to == at && message.is_answer),
         Fault::LoseReplicaAnswers => {
-            world.cut(move |it| it.touches(at) && it.is_answer && !it.is_log)
+            world.cut(move |message| message.touches(at) && message.is_answer && !message.is_log)
         }
-        Fault::LoseLog => world.cut(move |it| it.touches(at) && it.is_log),
-        Fault::LoseLargeMessages => world.cut(move |it| it.touches(at) && it.bytes > MTU_BYTES),
+        Fault::LoseLog => world.cut(move |message| message.touches(at) && message.is_log),
+        Fault::LoseLargeMessages => {
+            world.cut(move |message| message.touches(at) && message.bytes > MTU_BYTES)
+        }
         Fault::BadNetwork => {
             let mut network = world.network.lock();
             network.lost_percent = world.below(15);
@@ -150,7 +157,7 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
         Fault::FailAllReplicas => world
             .machines()
             .into_iter()
-            .for_each(|it| world.process(it).pid.fail()),
+            .for_each(|machine| world.process(machine).pid.fail()),
         Fault::GoBack => {
             world.go_back(at);
             world.start(at).await;
@@ -158,11 +165,11 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
         Fault::Compact => shard
             .leaders()
             .into_iter()
-            .for_each(|it| compact(shard, it)),
+            .for_each(|leader| compact(shard, leader)),
         Fault::HandOver => shard
             .services(at)
             .into_iter()
-            .for_each(|it| it.group.leaving(false).cancel()),
+            .for_each(|services| services.group.leaving(false).cancel()),
         Fault::Move => move_a_member(shard),
     }
 }
@@ -171,8 +178,8 @@ fn move_a_member(world: &Arc<World>) {
     let (mut with, without): (Vec<_>, Vec<_>) = world
         .nodes()
         .into_iter()
-        .partition(|it| world.serving(*it).is_some());
-    with.retain(|it| !world.process(*it).crashed.is_cancelled());
+        .partition(|node| world.serving(*node).is_some());
+    with.retain(|node| !world.process(*node).crashed.is_cancelled());
     if !with.is_empty() && !without.is_empty() {
         let (world, from, to) = (world.clone(), world.any(&with), world.any(&without));
         world
@@ -257,7 +264,7 @@ async fn revoker(world: Arc<World>, stop: CancellationToken) {
         world.read(world.leader().await).await;
         world.sleep(world.below(1000)).await;
         give(HEIR).await;
-        let reads = join_all(world.nodes().into_iter().map(|it| world.read(it))).await;
+        let reads = join_all(world.nodes().into_iter().map(|node| world.read(node))).await;
         assert!(reads.iter().all(Option::is_none), "a revoked user reads");
         give(USER).await;
     }
@@ -280,8 +287,9 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
             .runtime
             .spawn("client", client(shard.clone(), writes, pause, stop.clone()))
     };
-    let mut clients =
-        Vec::from([true, true, true, false, false].map(|it| start(&world, it, 1..250)));
+    let mut clients = Vec::from(
+        [true, true, true, false, false].map(|is_writer| start(&world, is_writer, 1..250)),
+    );
     // With the long pauses, its data cluster is closed at about the time of the next write.
     let pause = if world.chance(50) { 1..500 } else { 5500..7500 };
     clients.push(start(&other, true, pause));
@@ -328,7 +336,7 @@ fn run_seeds(seeds: Range<u64>) {
     let mut failures = Vec::new();
     for seed in seeds {
         let run = simulate(seed, None, faults_under_load);
-        let count = |what| run.trace.iter().filter(|it| it.contains(what)).count();
+        let count = |what| run.trace.iter().filter(|line| line.contains(what)).count();
         println!(
             "seed {seed}: {} steps in the order {:016x}, {} writes, {} reads: {:?}",
             run.summary.steps,

@@ -88,7 +88,7 @@ impl World {
             tasks: self.tasks.clone(),
             ..World::new(&self.runtime, &self.directory)
         });
-        let creation = create_cluster(sibling.cluster, name, USER, &voters.map(|it| (it, 1)));
+        let creation = create_cluster(sibling.cluster, name, USER, &voters.map(|voter| (voter, 1)));
         self.change(1, creation).await.unwrap().unwrap();
         sibling.fill(voters[0]).await.map(|()| sibling)
     }
@@ -143,7 +143,7 @@ impl World {
                     Vec::from_iter(
                         self.leaders()
                             .into_iter()
-                            .map(|it| (it, self.definition(it).replicas.clone()))
+                            .map(|leader| (leader, self.definition(leader).replicas.clone()))
                     )
                 ));
             }
@@ -159,7 +159,7 @@ impl World {
     pub(super) fn nodes(&self) -> Vec<u64> {
         self.machines()
             .into_iter()
-            .filter(|it| *it != AGENT)
+            .filter(|machine| *machine != AGENT)
             .collect()
     }
 
@@ -225,14 +225,14 @@ impl World {
         let moved = self.process(node).run(moved.boxed()).await.flatten();
         self.note(format!(
             "move from {from} to {to}: {:?}",
-            moved.map(|it| it.map_err(|it| it.state()))
+            moved.map(|result| result.map_err(|error| error.state()))
         ));
     }
 
     pub(super) fn leaders(&self) -> Vec<u64> {
         self.nodes()
             .into_iter()
-            .filter(|it| self.services(*it).is_some())
+            .filter(|node| self.services(*node).is_some())
             .collect()
     }
 
@@ -256,7 +256,7 @@ impl World {
             .processes
             .lock()
             .get(&machine)
-            .map_or(0, |it| it.pid.start + 1);
+            .map_or(0, |process| process.pid.start + 1);
         (
             Pid { machine, start },
             self.directory.join(format!("{machine}.{start}")),
@@ -407,7 +407,7 @@ impl World {
                 .parts()
                 .peers
                 .as_ref()
-                .map(|it| it.own(name.clone()));
+                .map(|peers| peers.own(name.clone()));
             let record = NodeRecord {
                 address: name.clone(),
                 name,
@@ -486,16 +486,17 @@ impl World {
                 + usize::from(self.cluster == CLUSTER && self.machines().contains(&AGENT))
         };
         cluster.replicas.len() == wanted
-            && cluster
-                .replicas
-                .values()
-                .all(|it| it.state == ReplicaState::InSync && it.since <= replicas.stable())
+            && cluster.replicas.values().all(|replica| {
+                replica.state == ReplicaState::InSync && replica.since <= replicas.stable()
+            })
             && cluster.last_write <= replicas.stable()
             && !replicas.health.is_stalled()
             && self.nodes().into_iter().all(|node| {
                 let catalog = self.groups(node).parts().logs.node.catalog();
-                let group = catalog.cluster(self.cluster).map(|it| &it.group);
-                group.is_some_and(|it| !it.is_moving() && it.assignment == cluster.assignment)
+                let group = catalog.cluster(self.cluster).map(|cluster| &cluster.group);
+                group.is_some_and(|group| {
+                    !group.is_moving() && group.assignment == cluster.assignment
+                })
             })
     }
 
@@ -532,12 +533,16 @@ impl World {
             if let Some(loser) = cluster
                 .replicas
                 .values()
-                .find(|it| !it.diverged_at.is_empty())
+                .find(|replica| !replica.diverged_at.is_empty())
             {
                 return Err(format!("replicas have differed: {loser:?}"));
             }
             let mut all_answer = true;
-            let members = cluster.assignment.members.keys().map(|it| it.node.0);
+            let members = cluster
+                .assignment
+                .members
+                .keys()
+                .map(|member| member.node.0);
             if !cluster.no_embedded {
                 for node in members {
                     match self.read(node).await {

@@ -35,7 +35,7 @@ pub(crate) fn retry_if_avoidable(
     keeps_snapshot: bool,
     error: StatementError,
 ) -> StatementError {
-    let is_avoidable = matches!(&error, StatementError::Error(it) if is_damage(it))
+    let is_avoidable = matches!(&error, StatementError::Error(error) if is_damage(error))
         && cluster.replicas.readers().awaits_own_repair();
     match (is_avoidable, keeps_snapshot) {
         (false, _) => error,
@@ -67,7 +67,9 @@ pub(crate) fn resumable(
 ) -> RowStream {
     if matches!(rows, RowStream::Ready(_))
         || request.replica.is_some()
-        || !cluster.definition().is_ok_and(|it| it.replicas.len() > 1)
+        || !cluster
+            .definition()
+            .is_ok_and(|definition| definition.replicas.len() > 1)
     {
         return rows;
     }
@@ -156,7 +158,7 @@ impl Relay {
                 }
             }
             if bytes <= COMPARED_BYTES_MAX {
-                bytes += batch.iter().map(|it| row_bytes(it)).sum::<usize>();
+                bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
             }
             if bytes <= COMPARED_BYTES_MAX {
                 self.sent.add(&batch);

@@ -54,10 +54,10 @@ impl ExplainText {
     /// Replaces the plan by the one that a run has measured, if any.
     fn take_measured(&mut self, call: &PlanCall<'_>) {
         let measured = call.context.calling.measured.as_ref();
-        let measured = measured.and_then(|it| it.lines.lock().take());
+        let measured = measured.and_then(|measured| measured.lines.lock().take());
         if let Some(((_, place), lines)) = self.plan.take().zip(measured) {
             self.lines
-                .splice(place, lines.iter().map(|it| indented(it)));
+                .splice(place, lines.iter().map(|line| indented(line)));
         }
     }
 }
@@ -130,7 +130,7 @@ impl Dispatch<'_> {
                 if definition
                     .replicas
                     .values()
-                    .any(|it| it.location.is_remote())
+                    .any(|replica| replica.location.is_remote())
                 {
                     let how = if rows.is_fetched { "fetched" } else { "whole" };
                     text.lines
@@ -210,7 +210,7 @@ async fn explain_read(
         }
         text.lines.append(&mut passed_over);
         let competing = route.attempts.iter();
-        let competing = competing.filter(|it| it.pushdown_only);
+        let competing = competing.filter(|attempt| attempt.pushdown_only);
         text.lines.extend(competing.map(describe_candidate));
         if !attempt.is_own() {
             text.lines.push(match explained.not_sent {

@@ -24,7 +24,7 @@ pub(super) fn for_replicas(
     if schema.partitioning.is_empty()
         || !tables(query)
             .iter()
-            .any(|it| schema.is_partitioned(*it) || schema.has_inheritors(*it))
+            .any(|id| schema.is_partitioned(*id) || schema.has_inheritors(*id))
     {
         return Ok(query.clone());
     }
@@ -44,7 +44,7 @@ pub(super) fn expanded(
         let outdated = || StatementError::Replan.into_error();
         let table = schema
             .table(whole.id)
-            .filter(|it| it.visible().eq(whole.visible()));
+            .filter(|table| table.visible().eq(whole.visible()));
         let rules = cluster.rules(schema, table.ok_or_else(outdated)?, context)?;
         rules.partitions.clone().ok_or_else(outdated)
     };

@@ -96,17 +96,17 @@ impl PointContext<'_> {
 
         match statement {
             // The partition of the row is not known without reading it.
-            Statement::Update(it) if it.table.includes_partitions() => Ok(None),
-            Statement::Delete(it) if it.table.includes_partitions() => Ok(None),
+            Statement::Update(update) if update.table.includes_partitions() => Ok(None),
+            Statement::Delete(delete) if delete.table.includes_partitions() => Ok(None),
             // Replicas run no routines.
-            Statement::Insert(it) if has_triggers(&it.table) => Ok(None),
-            Statement::Update(it)
-                if has_triggers(&it.table)
-                    || !self.schema.routines.is_empty() && calls(&it.table) =>
+            Statement::Insert(insert) if has_triggers(&insert.table) => Ok(None),
+            Statement::Update(update)
+                if has_triggers(&update.table)
+                    || !self.schema.routines.is_empty() && calls(&update.table) =>
             {
                 Ok(None)
             }
-            Statement::Delete(it) if has_triggers(&it.table) => Ok(None),
+            Statement::Delete(delete) if has_triggers(&delete.table) => Ok(None),
             // If it had to wait for a TRUNCATE … RESTART IDENTITY, its sequence
             // values would be outdated.
             Statement::Insert(insert) => {
@@ -165,7 +165,8 @@ impl PointContext<'_> {
             && insert.checks.is_empty()
             && rows.len() <= POINT_ROWS_MAX
             && rows.iter().flatten().all(is_evaluable)
-            && { insert.returning.iter() }.all(|it| it.expressions.iter().all(is_evaluable));
+            && { insert.returning.iter() }
+                .all(|returning| returning.expressions.iter().all(is_evaluable));
         if !simple {
             return Ok(None);
         }
@@ -219,10 +220,10 @@ impl PointContext<'_> {
 
             // The replicas return only a count, so RETURNING is computed here.
             if let Some(returning) = &insert.returning {
-                let whole = leaf.map(|it| it.widen(&row));
+                let whole = leaf.map(|leaf| leaf.widen(&row));
                 returned.push(self.returned(insert, returning, whole.as_ref().unwrap_or(&row))?);
             }
-            let bytes = row_bytes(&row) + returned.last().map_or(0, |it| row_bytes(it));
+            let bytes = row_bytes(&row) + returned.last().map_or(0, |row| row_bytes(row));
             total.add(bytes, self.context)?;
             growth += self.cluster.sequencer.storage.growth(&rules, None, &row)?;
             complete.push(row);
@@ -396,9 +397,15 @@ fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
     let mut assigned = update.set.iter().map(|(position, _)| *position);
     let is_computed_with =
         |position| rules.generated.involves(position) || rules.is_in_entry_table(position);
-    !assigned.any(|it| concerns_key(rules, it) || is_computed_with(it) || rules.limits_size_at(it))
-        && rules.checks_cost <= COST_MAX
-        && rules.checks.iter().all(|it| is_immutable(&it.expression))
+    !assigned.any(|position| {
+        concerns_key(rules, position)
+            || is_computed_with(position)
+            || rules.limits_size_at(position)
+    }) && rules.checks_cost <= COST_MAX
+        && rules
+            .checks
+            .iter()
+            .all(|check| is_immutable(&check.expression))
 }
 
 fn changes_something(part: &Expression) -> bool {
@@ -447,8 +454,13 @@ pub(crate) async fn run(
         schema: caller.schema.stored().clone(),
         read: None,
         sequence_values: Vec::new(),
-        idempotency_record: relayed
-            .map(|it| Arc::new(IdempotencyRecord::of_statement(it, None, &point.returning))),
+        idempotency_record: relayed.map(|relayed| {
+            Arc::new(IdempotencyRecord::of_statement(
+                relayed,
+                None,
+                &point.returning,
+            ))
+        }),
     };
     let decided = submit(caller.cluster, held, order, &wait_limits.cancel).await?;
     let rows = decided

@@ -114,12 +114,13 @@ impl ClusterReadRequest {
         let node = &cluster.log.node;
         let has_rights = node.lease.is_valid()
             && node.with_catalog(|catalog| {
-                let entry = catalog.cluster(cluster.id).map(|it| &**it);
+                let entry = catalog.cluster(cluster.id).map(|entry| &**entry);
                 self.context.actor.roles.is_current(catalog, entry)
             });
-        let is_checked = |it: &Arc<ClusterState>| has_rights && it.schema.version == self.schema;
+        let is_checked =
+            |state: &Arc<ClusterState>| has_rights && state.schema.version == self.schema;
         let checked = cluster.replicas.definition().filter(is_checked);
-        checked.map_or(Index(0), |it| it.defined_at)
+        checked.map_or(Index(0), |state| state.defined_at)
     }
 
     /// Returns the request for one replica.
@@ -193,7 +194,7 @@ async fn ask_snapshot(
         let mut read = request.for_replica(cluster, held.incarnation, false)?;
         let own = request.as_load(cluster, handle);
         let _busy = own.is_none().then(|| InFlightRead::on(handle));
-        read.until_rows = own.map(|it| it as _);
+        read.until_rows = own.map(|load| load as _);
         let restart = request.context.restart_point();
         let read = handle.endpoint.read(read).await;
         finish(handle, request, read, restart)
@@ -366,7 +367,7 @@ impl<'a> ReplicaSearch<'a> {
                 && !replicas
                     .handles()
                     .iter()
-                    .any(|it| it.damaged.load(Ordering::Relaxed))
+                    .any(|handle| handle.damaged.load(Ordering::Relaxed))
         };
         if !(has_waited
             && matches!(level, ReadLevel::Strong)
@@ -467,7 +468,7 @@ pub(crate) fn look_up_now(
     // This comes first: a replica that is still in sync afterwards has all entries up to it.
     let index = replicas.evaluation_index();
     let handle = replicas.readers().least_busy(&*replicas.definition()?);
-    let handle = handle.filter(|it| !it.damaged.load(Ordering::Relaxed))?;
+    let handle = handle.filter(|handle| !handle.damaged.load(Ordering::Relaxed))?;
     let rows = handle.endpoint.read_now(&ReadNow {
         incarnation: handle.incarnation()?,
         level: ReadLevel::Evaluate(index),
@@ -551,7 +552,12 @@ pub(crate) async fn level_on(
     };
     let definition = cluster.definition()?;
     let handle = cluster.replicas.handle(chosen.of(&definition)?.id);
-    if handle.is_some_and(|it| cluster.replicas.readers().answers_queries(&definition, &it)) {
+    if handle.is_some_and(|handle| {
+        cluster
+            .replicas
+            .readers()
+            .answers_queries(&definition, &handle)
+    }) {
         return Ok(level);
     }
     cluster.log.prove_leadership().await?;
@@ -570,7 +576,7 @@ async fn ask(
     let own = request.as_load(cluster, &attempt.handle);
     let mut read = Read {
         schema,
-        until_rows: own.clone().map(|it| it as _),
+        until_rows: own.clone().map(|load| load as _),
         ..request.for_replica(cluster, incarnation, attempt.pushdown_only)?
     };
     read.delegation.unless_busy = attempt.unless_busy;
@@ -633,7 +639,7 @@ fn finish(
     match &read {
         // A query such as `SELECT 1` has fetched nothing.
         Ok(rows)
-            if rows.is_fetched && tables(&request.query).iter().all(|it| it.is_temporary()) => {}
+            if rows.is_fetched && tables(&request.query).iter().all(|id| id.is_temporary()) => {}
         Ok(rows) if !request.is_evaluation() => handle.reads.count(rows.is_fetched),
         Ok(_) | Err(ReadError::Statement(_)) => {}
         Err(_) => restart(),

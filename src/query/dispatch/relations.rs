@@ -28,7 +28,7 @@ pub fn runs_on_follower(plan: &Plan) -> bool {
                 && !plan
                     .scans()
                     .iter()
-                    .any(|it| System::needs_leader(it.table.id))
+                    .any(|scan| System::needs_leader(scan.table.id))
         }
         _ => plan.is_stable_query(),
     }
@@ -44,7 +44,7 @@ pub(super) fn private_context(call: &PlanCall<'_>) -> Arc<Context> {
         && plan
             .scans()
             .iter()
-            .any(|it| System::needs_leader(it.table.id));
+            .any(|scan| System::needs_leader(scan.table.id));
     if !is_private {
         return call.context.clone();
     }
@@ -111,7 +111,7 @@ impl Dispatch<'_> {
             .sequences
             .keys()
             .rev()
-            .take_while(|it| it.is_temporary());
+            .take_while(|id| id.is_temporary());
         let temporary = temporary.filter_map(|id| Some((*id, call.temporary.allocator.get(*id)?)));
         sequence_values.extend(temporary.chain(call.sequences.iter().flat_map(|own| own.moved())));
         Ok(CatalogView {

@@ -87,7 +87,7 @@ pub(super) struct Routing<'a> {
 
 /// Whether an owner has set weights that decide regardless of load.
 pub(super) fn is_weighted(definition: &ClusterState) -> bool {
-    definition.in_sync().any(|it| it.weight > 1) && definition.replicas.len() > 1
+    definition.in_sync().any(|replica| replica.weight > 1) && definition.replicas.len() > 1
 }
 
 impl Routing<'_> {
@@ -107,10 +107,10 @@ impl Routing<'_> {
             ));
         }
         let mut own = self.in_sync(&definition, QueryMode::Run);
-        own.retain(|it| !self.cluster.replicas.readers().avoids(&it.handle));
-        own.sort_by_cached_key(|it| it.handle.load(it.weight));
+        own.retain(|attempt| !self.cluster.replicas.readers().avoids(&attempt.handle));
+        own.sort_by_cached_key(|attempt| attempt.handle.load(attempt.weight));
         let is_alone = own.len() == definition.replicas.len();
-        let mut route = if own.iter().any(|it| it.weight > 0) {
+        let mut route = if own.iter().any(|attempt| attempt.weight > 0) {
             self.beside_own(&definition, own)
         } else {
             self.elsewhere(&definition, own)
@@ -125,7 +125,7 @@ impl Routing<'_> {
     /// Routes a read on a node that has a replica with a weight. `own` has the least busy first.
     fn beside_own(&self, definition: &ClusterState, mut own: Vec<Attempt>) -> Route {
         let replicas = &self.cluster.replicas;
-        own.retain(|it| it.weight > 0 || replicas.leads());
+        own.retain(|attempt| attempt.weight > 0 || replicas.leads());
         let Some(query) = self.movable else {
             return Route::new(own, "this read stays on the node");
         };
@@ -145,16 +145,16 @@ impl Routing<'_> {
         let Some(time) = times.cost(shape, now) else {
             return Route::new(own, "sending the query would cost more");
         };
-        drawn.retain_mut(|it| {
+        drawn.retain_mut(|attempt| {
             // Only a node has clients of its own.
-            it.unless_busy = !it.is_external();
-            !times.is_refused(shape, it.handle.id, now)
+            attempt.unless_busy = !attempt.is_external();
+            !times.is_refused(shape, attempt.handle.id, now)
         });
         // The node's replicas share its CPUs, so they compete as one.
         drawn.extend(own.first().cloned());
         let mut route = self.by_load(drawn);
         route.attempts.truncate(1);
-        route.attempts.retain(|it| !it.is_own());
+        route.attempts.retain(|attempt| !attempt.is_own());
         route.attempts.append(&mut own);
         route.cost = Some((shape, time));
         route
@@ -179,7 +179,9 @@ impl Routing<'_> {
             self.by_weight(others)
         } else {
             // A busy replica must not push reads to a replica of weight 0.
-            let can_wait_later = last_resort.first().is_some_and(|it| it.weight > 0);
+            let can_wait_later = last_resort
+                .first()
+                .is_some_and(|attempt| attempt.weight > 0);
             for attempt in &mut others {
                 attempt.unless_busy = can_wait_later && attempt.is_external();
             }
@@ -209,14 +211,14 @@ impl Routing<'_> {
     /// The same replica always comes first, so that its fetched rows are used again.
     fn fetching_order(&self, definition: &ClusterState) -> Vec<Attempt> {
         let mut external = self.in_sync(definition, QueryMode::FetchRows);
-        if external.iter().any(|it| it.weight > 0) {
-            external.retain(|it| it.weight > 0);
+        if external.iter().any(|attempt| attempt.weight > 0) {
+            external.retain(|attempt| attempt.weight > 0);
         }
         if external.is_empty() && self.cluster.replicas.readers().awaits_own_repair() {
             external = self.in_sync(definition, QueryMode::OnItsNode);
         }
         let now = self.cluster.runtime.now();
-        external.sort_by_cached_key(|it| it.handle.is_resting(now));
+        external.sort_by_cached_key(|attempt| attempt.handle.is_resting(now));
         external
     }
 
@@ -235,17 +237,18 @@ impl Routing<'_> {
                     && is_current()
             }
             ReplicaLocation::Remote(_) => {
-                let is_spare = |it: &Replica| it.weight == 0 && it.location.is_remote();
+                let is_spare =
+                    |replica: &Replica| replica.weight == 0 && replica.location.is_remote();
                 !self.is_guarded && (replica.weight > 0 || definition.in_sync().all(is_spare))
             }
         };
         let now = self.cluster.runtime.now();
         let able = definition.in_sync().filter(takes_query);
-        able.filter_map(|it| self.attempt(it))
-            .filter(|it| !it.handle.is_resting(now))
-            .map(|it| Attempt {
+        able.filter_map(|replica| self.attempt(replica))
+            .filter(|attempt| !attempt.handle.is_resting(now))
+            .map(|attempt| Attempt {
                 pushdown_only: true,
-                ..it
+                ..attempt
             })
             .collect()
     }
@@ -258,11 +261,11 @@ impl Routing<'_> {
     }
 
     fn by_load(&self, mut attempts: Vec<Attempt>) -> Route {
-        let load = |it: &Attempt| {
-            if it.is_own() {
+        let load = |attempt: &Attempt| {
+            if attempt.is_own() {
                 self.cluster.replicas.metrics.read_load.running()
             } else {
-                it.in_flight()
+                attempt.in_flight()
             }
         };
         if attempts.len() >= 2 {
@@ -278,18 +281,20 @@ impl Routing<'_> {
     /// Moves an attempt to the front, each with a chance in proportion to its weight.
     fn draw_first(&self, attempts: &mut [Attempt]) {
         if !self.is_drawn {
-            attempts.sort_by_key(|it| std::cmp::Reverse(it.weight));
+            attempts.sort_by_key(|attempt| std::cmp::Reverse(attempt.weight));
         } else if attempts.len() > 1 {
-            let weights = attempts.iter().map(|it| u64::from(it.weight));
+            let weights = attempts.iter().map(|attempt| u64::from(attempt.weight));
             let position = drawn(weights, self.cluster.runtime.random_u64());
             attempts.swap(0, position);
         }
     }
 
     pub(super) fn in_sync(&self, definition: &ClusterState, mode: QueryMode) -> Vec<Attempt> {
-        let attempts = definition.in_sync().filter_map(|it| self.attempt(it));
+        let attempts = definition
+            .in_sync()
+            .filter_map(|replica| self.attempt(replica));
         attempts
-            .filter(|it| it.handle.endpoint.queries() == mode)
+            .filter(|attempt| attempt.handle.endpoint.queries() == mode)
             .collect()
     }
 
@@ -327,7 +332,9 @@ impl Route {
 
     /// Whether the node's own replica can repeat a query that has failed elsewhere.
     pub(super) fn has_own(&self) -> bool {
-        self.attempts.iter().any(|it| it.is_own() && it.weight > 0)
+        self.attempts
+            .iter()
+            .any(|attempt| attempt.is_own() && attempt.weight > 0)
     }
 
     /// Learns from the answer of a replica in another process, and decides whether it is used.
@@ -357,7 +364,7 @@ impl Route {
                     refused(shape);
                     return Err(ReadError::NotSent("the size of its result".to_owned()));
                 };
-                let values = rows.first().map_or(0, |it| it.len() * rows.len());
+                let values = rows.first().map_or(0, |row| row.len() * rows.len());
                 if VALUE_COST.mul_f64(values as f64) > time {
                     refused(shape);
                 }
@@ -407,7 +414,7 @@ impl OwnRead {
         rows: &QueryRows,
     ) {
         let times = &cluster.read_times;
-        match (&rows.stream, route.cost.map(|it| it.0)) {
+        match (&rows.stream, route.cost.map(|cost| cost.0)) {
             (RowStream::Flowing(_), shape) => {
                 let shape = shape.unwrap_or_else(|| shape_of(query));
                 self.timed.get_or_init(|| (times.clone(), shape));

@@ -180,7 +180,7 @@ impl Dispatch<'_> {
         }
         // Only the executor can undo what routines have done to the session.
         let written = write(&call, transaction, Some(caller)).await;
-        written.map_err(|it| damage::retry_if_avoidable(&cluster, true, it))
+        written.map_err(|error| damage::retry_if_avoidable(&cluster, true, error))
     }
 
     async fn run_plan(
@@ -225,11 +225,11 @@ impl Dispatch<'_> {
             | Statement::Schema(_) => match transaction {
                 Some(transaction) => {
                     let written = write(call, transaction, None).await;
-                    written.map_err(|it| damage::retry_in(transaction, it))
+                    written.map_err(|error| damage::retry_in(transaction, error))
                 }
                 None => autocommit(cluster, call)
                     .await
-                    .map_err(|it| damage::retry_if_avoidable(cluster, false, it)),
+                    .map_err(|error| damage::retry_if_avoidable(cluster, false, error)),
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
         }
@@ -277,7 +277,7 @@ pub(super) async fn query_rows(
     let found = read::read_from_any(cluster, &request).await;
     let keeps_snapshot = request.snapshot.is_some();
     let (replica, mut rows) =
-        found.map_err(|it| damage::retry_if_avoidable(cluster, keeps_snapshot, it))?;
+        found.map_err(|error| damage::retry_if_avoidable(cluster, keeps_snapshot, error))?;
     if !call.is_for_cursor {
         rows.stream = damage::resumable(cluster, request, rows.stream);
     }
@@ -378,10 +378,12 @@ async fn autocommit(
 fn needs_leader_checks(call: &PlanCall<'_>) -> bool {
     let schema = &call.schema;
     let tables = call.plan.tables.iter().filter_map(|id| schema.table(*id));
-    let mut uniques = tables.flat_map(|it| &it.indexes).filter(|it| it.unique);
+    let mut uniques = tables
+        .flat_map(|table| &table.indexes)
+        .filter(|index| index.unique);
     schema.source.is_some()
         && (schema.is_closed()
-            || uniques.any(|it| it.predicate.is_some() || it.plain_columns().is_none()))
+            || uniques.any(|index| index.predicate.is_some() || index.plain_columns().is_none()))
 }
 
 fn write_and_commit<'a>(
@@ -400,7 +402,7 @@ fn write_and_commit<'a>(
             Ok(ran) => ran,
             Err(refused) => {
                 transaction.rollback();
-                if matches!(&refused, StatementError::Error(it) if it.state().as_str().starts_with("23"))
+                if matches!(&refused, StatementError::Error(error) if error.state().as_str().starts_with("23"))
                 {
                     // A constraint violation reveals rows, so it must be as consistent as a read.
                     cluster.replicas.confirm_evaluation().await?;
@@ -535,7 +537,7 @@ pub async fn complete(
         .write_set()
         .temporary
         .as_ref()
-        .is_some_and(|it| it.is_used());
+        .is_some_and(|temporary| temporary.is_used());
     if has_temporary || !transaction.constraints().checks().is_empty() {
         let schema = transaction.with_temporary(schema.clone());
         let context = context.clone();

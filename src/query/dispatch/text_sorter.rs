@@ -98,8 +98,8 @@ impl ReplicaSorter {
         let mut attempts = request
             .routing(&self.cluster)
             .in_sync(&definition, QueryMode::FetchRows);
-        attempts.sort_by_key(|it| it.weight == 0);
-        attempts.retain(|it| it.handle.endpoint.engine() == EngineKind::Postgres);
+        attempts.sort_by_key(|attempt| attempt.weight == 0);
+        attempts.retain(|attempt| attempt.handle.endpoint.engine() == EngineKind::Postgres);
         let mut refusals = Vec::new();
         for attempt in &attempts {
             let asked = runtime.timeout(ANSWER_MAX.get(), self.ask(attempt, request));

@@ -115,10 +115,10 @@ impl Environment {
     /// current role and the authors of the running code.
     pub(crate) fn acting_users(&self) -> Vec<UserId> {
         let login = self.identity.user().id;
-        let current = self.identity.actor().user.as_ref().map(|it| it.id);
+        let current = self.identity.actor().user.as_ref().map(|user| user.id);
         let others = current.into_iter().chain(self.identity.authors().iter());
         let mut users = vec![login];
-        users.extend(others.filter(|it| *it != login));
+        users.extend(others.filter(|user| *user != login));
         users
     }
 
@@ -278,7 +278,7 @@ impl Environment {
     }
 
     fn time_until(&self, deadline: Option<Instant>) -> Option<Duration> {
-        deadline.map(|it| it.since(self.services.runtime().now()))
+        deadline.map(|deadline| deadline.since(self.services.runtime().now()))
     }
 
     /// Starts `transaction_timeout` unless it runs already. Returns its end.

@@ -21,7 +21,7 @@ impl ImportFilter {
         let has_progress = schema
             .source
             .as_ref()
-            .is_some_and(|it| it.hides_all() || it.progress_table.is_some());
+            .is_some_and(|source| source.hides_all() || source.progress_table.is_some());
         if !has_progress && schema.arriving_source().is_none() {
             return schema.clone();
         }
@@ -52,7 +52,7 @@ pub(crate) fn protect_arrival(schema: &Schema, statement: &Statement) -> Result<
         return Ok(());
     };
     let hidden = schema.with_relations(&|oid| source.share.is_arriving(oid));
-    let needed = Vec::from_iter(hidden.tables.keys().flat_map(|it| hidden.needs_of(*it)));
+    let needed = Vec::from_iter(hidden.tables.keys().flat_map(|id| hidden.needs_of(*id)));
     let may_clash = changes.iter().any(|change| match change {
         Change::PutTypes(_)
         | Change::DropType(_)
@@ -62,15 +62,21 @@ pub(crate) fn protect_arrival(schema: &Schema, statement: &Statement) -> Result<
         | Change::Extension { .. }
         | Change::CreateNamespace(_)
         | Change::DropNamespace(_) => !change.is_temporary(),
-        Change::DropTable(id) => schema.sequences_of(*id).any(|it| needed.contains(&it.id.0)),
+        Change::DropTable(id) => schema
+            .sequences_of(*id)
+            .any(|sequence| needed.contains(&sequence.id.0)),
         Change::DropSequence(id) => needed.contains(&id.0),
         _ => false,
     });
     let takes_name = schema.without_imports().apply(changes).is_ok_and(|after| {
         let mut arriving = schema
             .relations()
-            .filter(|it| source.share.is_arriving(it.oid));
-        arriving.any(|it| after.relation_named(*it.namespace, it.name).is_some())
+            .filter(|relation| source.share.is_arriving(relation.oid));
+        arriving.any(|relation| {
+            after
+                .relation_named(*relation.namespace, relation.name)
+                .is_some()
+        })
     });
     if may_clash || takes_name {
         let message = "the statement may clash with tables that are being imported";

@@ -68,7 +68,10 @@ pub fn join<'a>(
         }
         if imports(cluster, &found, &joining) {
             let copies_nothing = joining.embedded == Some(false)
-                && cluster.replicas.values().all(|it| !it.location.is_remote());
+                && cluster
+                    .replicas
+                    .values()
+                    .all(|replica| !replica.location.is_remote());
             let attachment = Attachment {
                 applicant: applicant.clone(),
                 admin: applicant.by_admin.then_some(user.id),
@@ -118,7 +121,7 @@ async fn examine(
 ) -> Result<DatabaseDescription> {
     let is_expected = applicant
         .database
-        .is_some_and(|it| cluster.schema.is_source(it));
+        .is_some_and(|database| cluster.schema.is_source(database));
     let found = match manager.joins.examine(cluster, applicant).await {
         // It has answered before, so its agent should ask again.
         Err(error) if is_expected && error.state() == SqlState::CONNECTION_FAILURE => {
@@ -128,7 +131,7 @@ async fn examine(
     };
     let earlier = found
         .source_of
-        .or(found.cluster.filter(|it| *it != cluster.id));
+        .or(found.cluster.filter(|id| *id != cluster.id));
     let earlier = match earlier {
         Some(earlier) if known_replica(cluster, found.database).is_none() => earlier,
         _ => return Ok(found),
@@ -149,7 +152,7 @@ fn imports(cluster: &ClusterState, found: &DatabaseDescription, joining: &JoinOp
     schema.tables.is_empty() && schema.source.is_none()
         || schema
             .arriving_source()
-            .is_some_and(|it| it.database == found.database)
+            .is_some_and(|source| source.database == found.database)
         || !new_tables(
             cluster,
             found,
@@ -167,19 +170,19 @@ fn unchanged_list(
     let source = cluster
         .schema
         .source_in(found.database)
-        .filter(|it| !it.chosen.is_empty())?;
+        .filter(|source| !source.chosen.is_empty())?;
     let is_imported = |name: &String| has_table(cluster, name, found.engine);
     let Some(wanted) = &joining.tables else {
         let is_view = |name: &String| {
             cluster
                 .schema
                 .view_headings()
-                .any(|it| it.flat_name() == name.as_str())
+                .any(|view| view.flat_name() == name.as_str())
         };
         let name = found
             .tables
             .iter()
-            .find(|it| !is_imported(it) && !is_view(it))?;
+            .find(|table| !is_imported(table) && !is_view(table))?;
         return Some(format!(
             "table {name} is not imported: a source only brings more tables if --tables names them"
         ));
@@ -187,7 +190,7 @@ fn unchanged_list(
     let name = source
         .chosen
         .iter()
-        .find(|it| !wanted.is_empty() && !wanted.contains(it) && is_imported(it))?;
+        .find(|name| !wanted.is_empty() && !wanted.contains(name) && is_imported(name))?;
     Some(format!(
         "table {name} stays in the data cluster although --tables lacks it: only CALL pyql.remove(endpoint) gives tables back"
     ))

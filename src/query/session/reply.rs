@@ -61,7 +61,7 @@ impl Tag {
         match self {
             Tag::Complete(tag) => {
                 let last = tag.rsplit(' ').next();
-                last.and_then(|it| it.parse().ok()).unwrap_or(sent)
+                last.and_then(|word| word.parse().ok()).unwrap_or(sent)
             }
             Tag::Counted(_) => sent,
             Tag::Written { rows, .. } => *rows,

@@ -49,7 +49,9 @@ fn own_targets(query: &Query) -> Option<&[Expression]> {
 /// Whether a query has no effect but its calls of set_config(). Unless `may_outlast`, these must
 /// be known to last only for the transaction.
 pub(crate) fn only_sets(query: &Query, may_outlast: bool) -> bool {
-    let is_true = |it: &Expression| matches!(it.kind, ExpressionKind::Constant(Value::Bool(true)));
+    let is_true = |expression: &Expression| {
+        matches!(expression.kind, ExpressionKind::Constant(Value::Bool(true)))
+    };
     let fits = |target: &Expression| match own_call(target) {
         Some((SessionFunction::SetConfig, arguments)) => {
             !arguments.iter().any(visit::is_volatile)
@@ -69,7 +71,7 @@ fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
     let [From::Function { call, columns, .. }] = &select.from[..] else {
         return None;
     };
-    own_call(call).filter(|it| matches!(it.0, SessionFunction::Sleep) && columns.len() == 1)?;
+    own_call(call).filter(|call| matches!(call.0, SessionFunction::Sleep) && columns.len() == 1)?;
     let mut select = select.clone();
     for target in &mut select.projection {
         visit::each_part_mut(target, &mut |part| {

@@ -37,8 +37,14 @@ async fn list(
 
 fn listed(http: &Http, cluster: &Cluster) -> Response {
     let catalog = http.services.catalog();
-    let cluster = catalog.cluster(cluster.id).map_or(cluster, |it| it);
-    let name = |id| catalog.principal(id).map(|it| it.name.as_str());
+    let cluster = catalog
+        .cluster(cluster.id)
+        .map_or(cluster, |current| current);
+    let name = |id| {
+        catalog
+            .principal(id)
+            .map(|principal| principal.name.as_str())
+    };
     let mut users = Vec::from_iter(cluster.access.iter().copied().filter_map(name));
     users.sort_unstable();
     ok(&json!({"owner": name(cluster.owner), "users": users}))

@@ -147,25 +147,25 @@ pub(super) async fn collect(http: &Http) -> Checkup {
             if let ReplicaLocation::Remote(agent) = &replica.location {
                 let name = catalog
                     .cluster(cluster.id)
-                    .map(|it| catalog.unambiguous_name(it));
-                agents.extend(name.map(|it| {
+                    .map(|entry| catalog.unambiguous_name(entry));
+                agents.extend(name.map(|name| {
                     examine_agent(
                         http,
                         cluster.id,
                         agent,
                         replica.endpoint,
-                        (it, replica.id.0),
+                        (name, replica.id.0),
                     )
                 }));
             }
         }
     }
     let (nodes, agents, gathered) = join3(nodes, join_all(agents), services.gather()).await;
-    let answers = |id: NodeId| nodes.iter().all(|it| it.id != id.0 || it.answers);
+    let answers = |id: NodeId| nodes.iter().all(|node| node.id != id.0 || node.answers);
     let (mut degraded, mut stopped) = (Vec::new(), Vec::new());
     for cluster in catalog.clusters.values() {
         let assignment = &cluster.group.assignment;
-        if assignment.members.keys().all(|it| answers(it.node)) {
+        if assignment.members.keys().all(|member| answers(member.node)) {
             continue;
         }
         let names = if assignment.has_majority(answers) {
@@ -188,7 +188,11 @@ pub(super) async fn collect(http: &Http) -> Checkup {
 }
 
 fn shortfalls(catalog: &Catalog) -> Vec<Shortfall> {
-    let staying = catalog.nodes.values().filter(|it| !it.is_leaving).count();
+    let staying = catalog
+        .nodes
+        .values()
+        .filter(|node| !node.is_leaving)
+        .count();
     let all = catalog.clusters.values().filter_map(|cluster| {
         let voters = cluster.group.assignment.voters().len();
         let wanted = cluster.placement.voters as usize;
@@ -226,7 +230,7 @@ async fn examine_agent(
         address: agent.address.clone(),
         clock: machine
             .as_ref()
-            .map(|it| own.map(|own| it.time.saturating_sub(own))),
+            .map(|machine| own.map(|own| machine.time.saturating_sub(own))),
         machine,
     }
 }
@@ -243,11 +247,11 @@ async fn examine(http: &Http, node: &Node) -> ExaminedNode {
     };
     let answers = answer.is_some();
     let vitals = answer.flatten();
-    let clock = vitals.as_ref().map(|it| {
+    let clock = vitals.as_ref().map(|vitals| {
         if is_own {
             [0, 0]
         } else {
-            [runtime.unix_micros(), sent].map(|own| it.time.saturating_sub(own))
+            [runtime.unix_micros(), sent].map(|own| vitals.time.saturating_sub(own))
         }
     });
     ExaminedNode {

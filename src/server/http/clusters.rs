@@ -104,7 +104,7 @@ pub(super) async fn create_table(
     let body = body.json_or_error()?;
     let (table, sql) = pyql_json::create_table(&body).map_err(|error| Failure::request(&error))?;
     // An earlier attempt of this request may have created it.
-    let is_resent = caller.attempt.is_some_and(|it| it.lost.is_some());
+    let is_resent = caller.attempt.is_some_and(|attempt| attempt.lost.is_some());
     if !is_resent && pyql_json::table(&cluster.state.schema, &table).is_ok() {
         let text = format!("table {table} exists in cluster {name}");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));

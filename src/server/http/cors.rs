@@ -36,15 +36,19 @@ impl AllowedOrigins {
     pub fn new(origins: &[String]) -> Result<AllowedOrigins> {
         let is_origin = |text: &str| {
             let uri = text.parse::<Uri>().ok();
-            let plain = uri.and_then(|it| Some(format!("{}://{}", it.scheme()?, it.authority()?)));
-            text == "*" || plain.is_some_and(|it| it == text && !it.contains(['@', '*']))
+            let plain =
+                uri.and_then(|uri| Some(format!("{}://{}", uri.scheme()?, uri.authority()?)));
+            text == "*" || plain.is_some_and(|plain| plain == text && !plain.contains(['@', '*']))
         };
-        if let Some(wrong) = origins.iter().find(|it| !is_origin(it)) {
+        if let Some(wrong) = origins.iter().find(|origin| !is_origin(origin)) {
             let message = format!("\"{wrong}\" is not an origin such as https://app.example:8443");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         Ok(AllowedOrigins(
-            origins.iter().map(|it| it.to_ascii_lowercase()).collect(),
+            origins
+                .iter()
+                .map(|origin| origin.to_ascii_lowercase())
+                .collect(),
         ))
     }
 
@@ -54,7 +58,11 @@ impl AllowedOrigins {
             return None;
         }
         let headers = request.headers();
-        let is_allowed = |origin: &&HeaderValue| self.0.iter().any(|it| it == "*" || it == *origin);
+        let is_allowed = |origin: &&HeaderValue| {
+            self.0
+                .iter()
+                .any(|allowed| allowed == "*" || allowed == *origin)
+        };
         Some(Sharing {
             origin: headers.get(ORIGIN).filter(is_allowed).cloned(),
             is_preflight: request.method() == Method::OPTIONS

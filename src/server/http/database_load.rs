@@ -31,12 +31,12 @@ struct Samples {
 impl DatabaseLoad {
     pub(crate) fn sample(&self, time: i64, parts: &NodeParts) {
         let reads = parts.metrics.reads.of_this_node().into_iter();
-        let reads = BTreeMap::from_iter(reads.map(|(id, it)| (id, it.whole + it.fetched)));
+        let reads = BTreeMap::from_iter(reads.map(|(id, reads)| (id, reads.whole + reads.fetched)));
         let rows = BTreeMap::from_iter(parts.all_led().iter().map(|cluster| {
             let tables = cluster.statistics.counts(|_| true).tables;
             let rows = tables
                 .values()
-                .map(|it| it.inserted + it.updated + it.deleted);
+                .map(|table| table.inserted + table.updated + table.deleted);
             (cluster.id, rows.sum::<u64>())
         }));
         let open = Vec::from_iter(parts.logs.all().iter().filter_map(|log| log.cluster()));
@@ -69,7 +69,7 @@ impl DatabaseLoad {
         samples
             .recent
             .iter()
-            .filter(|it| it.0 > time)
+            .filter(|sample| sample.0 > time)
             .cloned()
             .collect()
     }
@@ -77,6 +77,6 @@ impl DatabaseLoad {
 
 /// A counter that was reset has not grown.
 fn growth<K: Ord>(before: &BTreeMap<K, u64>, now: &BTreeMap<K, u64>, key: K) -> u64 {
-    let [before, now] = [before, now].map(|it| it.get(&key).copied().unwrap_or(0));
+    let [before, now] = [before, now].map(|sample| sample.get(&key).copied().unwrap_or(0));
     now.saturating_sub(before)
 }

@@ -75,7 +75,7 @@ impl RowEncoder {
             let named = self
                 .names
                 .as_ref()
-                .and_then(|it| cast::with_names(value, ty, it));
+                .and_then(|names| cast::with_names(value, ty, names));
             self.value(named.as_ref().unwrap_or(value), ty, out);
         }
         out.push('}');
@@ -125,10 +125,10 @@ impl RowEncoder {
                 out,
             ),
             Value::Record(values) if ty.is_composite() => {
-                let fields = ty.fields().into_iter().flat_map(|it| it.iter());
+                let fields = ty.fields().into_iter().flat_map(|field| field.iter());
                 RowEncoder::new(
-                    fields.clone().map(|it| it.0.as_str()),
-                    fields.map(|it| it.1.clone()),
+                    fields.clone().map(|field| field.0.as_str()),
+                    fields.map(|field| field.1.clone()),
                 )
                 .row(values, out);
             }

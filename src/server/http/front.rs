@@ -115,8 +115,11 @@ impl Front {
             };
             let attempt = RelayAttempt::of(request.headers());
             let services = self.leaders.of(group).leading_once_open().await;
-            let fencing_index = services.as_ref().and_then(|it| it.group.fencing_index());
-            let is_meant = attempt.is_none_or(|it| Some(it.fencing_index) == fencing_index);
+            let fencing_index = services
+                .as_ref()
+                .and_then(|services| services.group.fencing_index());
+            let is_meant =
+                attempt.is_none_or(|attempt| Some(attempt.fencing_index) == fencing_index);
             let services = match services {
                 Some(services) if is_meant => services,
                 _ => return relay::refusal(fencing_index),
@@ -248,14 +251,17 @@ impl Front {
         }
         let body = relay::receive(body, Admission::of(&parts.extensions)?).await?;
         let node = &self.parts().logs.node;
-        let (catalog, bytes) = (node.catalog(), body.buffered().map(|it| &it[..]));
+        let (catalog, bytes) = (node.catalog(), body.buffered().map(|bytes| &bytes[..]));
         let cluster = target::cluster(&catalog, &parts, bytes);
         let mut keepers = target::keepers(&catalog, &parts, bytes).into_iter();
-        if let (None, Some(keeper)) = (cluster, keepers.find(|it| !node.neighbours.is_quiet(*it))) {
+        if let (None, Some(keeper)) = (
+            cluster,
+            keepers.find(|keeper| !node.neighbours.is_quiet(*keeper)),
+        ) {
             return self.answer_at(keeper, parts, body.into_body()).await;
         }
         let listed = cluster.and_then(|id| catalog.cluster(id));
-        if listed.is_some_and(|it| it.group.report.closure.is_some()) {
+        if listed.is_some_and(|cluster| cluster.group.report.closure.is_some()) {
             // Only valid credentials may wake a data cluster.
             let http = self.context(self.leaders.groups.system.following().clone());
             if let Err(failure) = authenticate(&http, &parts).await {

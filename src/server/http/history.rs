@@ -39,8 +39,8 @@ pub(crate) async fn next_sample(runtime: &Runtime) -> i64 {
 impl History {
     /// Adds a sample from lines of `/metrics`.
     pub(crate) fn add(&self, time: i64, lines: &[String]) {
-        let parsed = lines.iter().filter_map(|it| {
-            let (series, value) = it.rsplit_once(' ')?;
+        let parsed = lines.iter().filter_map(|line| {
+            let (series, value) = line.rsplit_once(' ')?;
             Some((series.to_owned(), value.parse::<f64>().ok()?))
         });
         let (series, values) = parsed.unzip();

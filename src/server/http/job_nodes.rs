@@ -24,7 +24,7 @@ pub(super) async fn ask_others(parts: &NodeParts, job: Uuid) -> Option<NodeId> {
     let (peers, node) = (parts.peers.as_ref()?, &parts.logs.node);
     let catalog = node.catalog();
     let others = catalog.nodes.keys().copied();
-    let others = others.filter(|it| *it != node.id() && !node.neighbours.is_missing(*it));
+    let others = others.filter(|id| *id != node.id() && !node.neighbours.is_missing(*id));
     let ask = async |other| {
         (
             other,
@@ -36,7 +36,7 @@ pub(super) async fn ask_others(parts: &NodeParts, job: Uuid) -> Option<NodeId> {
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
     let found = async {
         while let Some((other, answer)) = answers.next().await {
-            if answer.is_ok_and(|it| it == FOUND) {
+            if answer.is_ok_and(|answer| answer == FOUND) {
                 return Some(other);
             }
         }

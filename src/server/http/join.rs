@@ -72,8 +72,8 @@ async fn remove_node(
         .catalog()
         .nodes
         .values()
-        .find(|it| it.name == node)
-        .map(|it| it.id);
+        .find(|record| record.name == node)
+        .map(|record| record.id);
     let id = if cluster == SYSTEM_CLUSTER {
         named.or(node.parse().ok().map(NodeId))
     } else {
@@ -278,8 +278,14 @@ async fn join(
     let endpoint = field("name", body.get("name"))?;
     let address = field("path", body.get("path"))?;
     let token = field("token", body.get("token"))?;
-    field("database.name", database.and_then(|it| it.get("name")))?;
-    let uuid = field("database.uuid", database.and_then(|it| it.get("uuid")))?;
+    field(
+        "database.name",
+        database.and_then(|database| database.get("name")),
+    )?;
+    let uuid = field(
+        "database.uuid",
+        database.and_then(|database| database.get("uuid")),
+    )?;
     let wrong = |_| Failure::error(StatusCode::BAD_REQUEST, "database.uuid is not a uuid");
     let joining = JoinOptions {
         imports_empty: false,
@@ -325,9 +331,9 @@ async fn join_new(
     let cluster = &first.manager()?.cluster;
     let joined = joining::join(&first, &caller.user, &*cluster.definition()?, joining).await;
     // If the join can be resumed, the data cluster has hidden tables.
-    let is_unused = cluster
-        .definition()
-        .is_ok_and(|it| it.schema.tables.is_empty() && it.schema.source.is_none());
+    let is_unused = cluster.definition().is_ok_and(|definition| {
+        definition.schema.tables.is_empty() && definition.schema.source.is_none()
+    });
     if joined.is_err() && is_unused && first.group.prove_leadership().await.is_ok() {
         let _ = http.services.admin().drop_cluster(id).await;
     }
@@ -340,7 +346,7 @@ fn check_join(body: &Json) -> Result<(), Error> {
     let is_flag = |name| matches!(body.get(name), None | Some(Json::Null | Json::Bool(_)));
     if let Some(name) = ["replace", "follow", "set_aside"]
         .into_iter()
-        .find(|it| !is_flag(it))
+        .find(|name| !is_flag(name))
     {
         return Err(Error::new(
             SqlState::SYNTAX_ERROR,

@@ -93,8 +93,8 @@ fn new_key(http: &Http, body: &Body, member: &str) -> Result<[u8; 32], Failure> 
     let json = body
         .json()
         .ok()
-        .filter(|it| it.check_members(&[member]).is_ok());
-    let Some(key) = json.as_ref().and_then(|it| it.get(member)?.as_text()) else {
+        .filter(|json| json.check_members(&[member]).is_ok());
+    let Some(key) = json.as_ref().and_then(|json| json.get(member)?.as_text()) else {
         return Err(wrong(format!(
             "invalid location or key: send an object with only the text {member}, or no body for a random key"
         )));
@@ -117,7 +117,11 @@ async fn status(http: Http, _: Admin) -> Response {
         .gather_states(ClusterScope::Open)
         .await;
     let (mut agents, mut checks) = (Vec::new(), Vec::new());
-    for cluster in catalog.clusters.values().filter(|it| !it.joined.is_empty()) {
+    for cluster in catalog
+        .clusters
+        .values()
+        .filter(|cluster| !cluster.joined.is_empty())
+    {
         let Some(state) = states.get(&cluster.id) else {
             agents.push(row(cluster, None, "unknown", "the database has no leader"));
             continue;

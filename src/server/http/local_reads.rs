@@ -61,7 +61,7 @@ impl LocalReads<'_> {
     ) -> Result<Response, Declined> {
         let services = &self.http.services;
         let followed = services.cluster.followed();
-        if !followed.is_some_and(|it| it.replicas.readers().has_current_catalog()) {
+        if !followed.is_some_and(|cluster| cluster.replicas.readers().has_current_catalog()) {
             return Err(Declined::Other);
         }
         let catalog = services.catalog();
@@ -121,7 +121,7 @@ pub(super) fn authenticate(
             _ => Err(Declined::Other),
         },
         Credentials::Password { user, password } => {
-            let user = catalog.user_named(&user).filter(|it| may_log_in(it));
+            let user = catalog.user_named(&user).filter(|user| may_log_in(user));
             let user = user.ok_or(Declined::Other)?.clone();
             let client = audit::client(&parts.extensions);
             let is_known = node.passwords.is_verified(&user, &password);

@@ -75,13 +75,13 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
     let is_led = group.closure().is_none() && group.assignment.has_majority(answers);
     let members = group.assignment.members.iter();
     let members = members.map(|(member, role)| json!({"node": member.node, "role": role.name()}));
-    let decisions = group.scaling.iter().map(|it| {
+    let decisions = group.scaling.iter().map(|decision| {
         json!({
-            "decided": shown_time(it.at),
-            "action": it.action.name(),
-            "node": it.action.node(),
-            "read_replicas": it.read_replicas,
-            "reason": it.reason,
+            "decided": shown_time(decision.at),
+            "action": decision.action.name(),
+            "node": decision.action.node(),
+            "read_replicas": decision.read_replicas,
+            "reason": decision.reason,
         })
     });
     Ok(ok(&json!({
@@ -90,7 +90,7 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
         "max_read_replicas": placement.read_replicas.maximum(),
         "labels": Vec::from_iter(label_texts(&placement.labels)),
         "members": Vec::from_iter(members),
-        "leader": group.report.leader.filter(|it| is_led && answers(*it)),
+        "leader": group.report.leader.filter(|leader| is_led && answers(*leader)),
         "is_moving": group.is_moving(),
         "reason": group.reason,
         "scaling": Vec::from_iter(decisions),

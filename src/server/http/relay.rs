@@ -67,7 +67,7 @@ impl Addressee {
     pub(super) fn of(headers: &HeaderMap) -> Addressee {
         let told = headers
             .get(ADDRESSEE)
-            .and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
+            .and_then(|header| serde_json::from_slice(header.as_bytes()).ok());
         told.unwrap_or_default()
     }
 }
@@ -140,7 +140,7 @@ fn address(parts: &mut Parts, addressee: Addressee) {
     ] {
         // The client may have sent this header itself.
         parts.headers.remove(&name);
-        if let Some(value) = text.ok().and_then(|it| it.parse().ok()) {
+        if let Some(value) = text.ok().and_then(|text| text.parse().ok()) {
             parts.headers.insert(name, value);
         }
     }
@@ -273,7 +273,7 @@ pub(super) async fn receive(body: Incoming, admission: &Admission) -> Result<Rel
 async fn buffer(mut body: Incoming, memory: &mut BodyMemory) -> Option<RelayedBody> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        bytes.extend_from_slice(frame.ok()?.data_ref().map_or(&[], |it| it));
+        bytes.extend_from_slice(frame.ok()?.data_ref().map_or(&[], |data| data));
         if bytes.len() > MAX_BODY_BYTES || !memory.resize(bytes.len()) {
             let begun = stream::iter([Ok(Frame::data(bytes.freeze()))]);
             let all = StreamBody::new(begun.chain(BodyStream::new(body)));
@@ -304,12 +304,12 @@ async fn send_until_answered(
     );
     let mut deadline = None;
     let mut lost_leaders = LostLeaders::default();
-    while deadline.is_none_or(|it| runtime.now() < it) {
+    while deadline.is_none_or(|deadline| runtime.now() < deadline) {
         let leader = finder.find_node().await?;
         let fencing_entry = finder.position().fencing_entry;
         attempt.fencing_index = attempt
             .fencing_index
-            .max(fencing_entry.map_or(Index(0), |it| it.index));
+            .max(fencing_entry.map_or(Index(0), |entry| entry.index));
         // Only a later fencing entry keeps a lost attempt out of the log.
         let is_settled =
             |lost| fencing_entry.is_some_and(|newest| newest.index > lost && newest.node == leader);
@@ -317,7 +317,7 @@ async fn send_until_answered(
             let mut request = Request::from_parts(parts.clone(), whole_body(body.clone()));
             let text = serde_json::to_string(attempt)
                 .ok()
-                .and_then(|it| it.parse().ok());
+                .and_then(|text| text.parse().ok());
             request.headers_mut().insert(
                 ATTEMPT,
                 text.ok_or_else(|| Error::internal("an attempt cannot be encoded"))?,
@@ -367,9 +367,9 @@ async fn send(
             let told = answer
                 .headers()
                 .get(FENCING_INDEX)
-                .and_then(|it| u64::from_str(it.to_str().ok()?).ok());
-            Err(told.map_or(AttemptFailure::Lost, |it| {
-                AttemptFailure::Refused(Index(it))
+                .and_then(|header| u64::from_str(header.to_str().ok()?).ok());
+            Err(told.map_or(AttemptFailure::Lost, |index| {
+                AttemptFailure::Refused(Index(index))
             }))
         }
         Ok(mut answer) => {

@@ -26,8 +26,11 @@ pub(super) fn escaped(name: &str) -> String {
 
 /// Returns the segment after `/db` for a replica. It names the owner if the name is not unique.
 pub(super) fn segment(catalog: &Catalog, cluster: &Cluster, endpoint: Uuid) -> String {
-    let mut others = catalog.clusters.values().filter(|it| it.id != cluster.id);
-    let is_ambiguous = others.any(|it| it.name == cluster.name);
+    let mut others = catalog
+        .clusters
+        .values()
+        .filter(|other| other.id != cluster.id);
+    let is_ambiguous = others.any(|other| other.name == cluster.name);
     let name = match catalog.users.get(&cluster.owner) {
         Some(owner) if is_ambiguous => format!("{}/{}", owner.name, cluster.name),
         _ => cluster.name.clone(),
@@ -57,7 +60,7 @@ fn rewritten(uri: &Uri) -> Option<(Uri, Option<Uuid>)> {
     // Generated clients escape the `@`.
     let database = database.replace("%40", "@");
     let replica = database.rsplit_once('@');
-    let (name, endpoint) = match replica.map(|(name, it)| (name, Uuid::parse_str(it))) {
+    let (name, endpoint) = match replica.map(|(name, id)| (name, Uuid::parse_str(id))) {
         Some((name, Ok(endpoint))) => (name, Some(endpoint)),
         _ if database == SYSTEM_DATABASE => (SYSTEM_CLUSTER, None),
         _ => (database.as_str(), None),

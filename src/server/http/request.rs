@@ -99,7 +99,7 @@ impl ServedCluster {
             .group
             .log
             .cluster()
-            .filter(|it| it.id == entry.id);
+            .filter(|state| state.id == entry.id);
         let changed = || Error::unavailable(format!("cluster {} has just changed", entry.name));
         Ok(ServedCluster {
             state: state.ok_or_else(|| Failure::read(&changed()))?,
@@ -316,7 +316,10 @@ pub(super) async fn check_password(
         .passwords
         .check(http.node.logins.attempt(client, name), known, text)
         .await
-        .and_then(|()| user.filter(|it| may_log_in(it)).ok_or_else(wrong_password));
+        .and_then(|()| {
+            user.filter(|user| may_log_in(user))
+                .ok_or_else(wrong_password)
+        });
     audit::end_login(&http.node.logins, parts, Some(name), checked).await
 }
 
@@ -346,7 +349,11 @@ pub(super) fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc
         let user = user.ok_or(TokenError::Invalid)?;
         let key = token_key(catalog, user).ok_or(TokenError::Invalid)?;
         let cookies = headers.get_all(COOKIE).into_iter();
-        ticket.check(&key, cookies.filter_map(|it| it.to_str().ok()), now())?;
+        ticket.check(
+            &key,
+            cookies.filter_map(|header| header.to_str().ok()),
+            now(),
+        )?;
         Ok(user.clone())
     };
     checked().map_err(|error: TokenError| {
@@ -381,7 +388,7 @@ impl RestCaller {
         RestCaller {
             user,
             id,
-            request_id: request_id.map(|it| it.as_bytes().escape_ascii().to_string()),
+            request_id: request_id.map(|header| header.as_bytes().escape_ascii().to_string()),
             attempt: RelayAttempt::of(&parts.headers),
             client: parts.extensions.get().copied().unwrap_or_default(),
             place: RunSite::Leader,

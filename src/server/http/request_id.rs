@@ -43,7 +43,7 @@ pub(super) fn span(request: &Request, id: &HeaderValue) -> Span {
     let span = tracing::debug_span!(
         target: SPANS,
         "request",
-        otel.name = route().map_or("HTTP".to_owned(), |it| format!("{} {it}", request.method())),
+        otel.name = route().map_or("HTTP".to_owned(), |route| format!("{} {route}", request.method())),
         otel.kind = "server",
         otel.status_code = Empty,
         http.request.method = request.method().as_str(),

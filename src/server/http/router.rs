@@ -63,8 +63,8 @@ mod tests {
         let shown = format!("{:?}", routes());
         let paths = shown
             .split('"')
-            .filter(|it| it.starts_with('/') && it.len() > 1 && !it.contains("__private"));
-        let public = paths.filter(|path| !INTERNAL.iter().any(|it| path.starts_with(it)));
+            .filter(|text| text.starts_with('/') && text.len() > 1 && !text.contains("__private"));
+        let public = paths.filter(|path| !INTERNAL.iter().any(|prefix| path.starts_with(prefix)));
         let description: serde_json::Value = serde_json::from_str(openapi::DESCRIPTION).unwrap();
         // The fixed words after a table share one route with the keys of rows.
         let route = |path: String| match path.strip_prefix("/cluster/{cluster}/table/{table}/") {
@@ -76,7 +76,7 @@ mod tests {
         let described = description["paths"].as_object().unwrap().keys();
         // The URLs of replicas are rewritten before they are routed.
         let described =
-            described.map(|it| route(it.replace("/db/{database}", "/cluster/{cluster}")));
+            described.map(|path| route(path.replace("/db/{database}", "/cluster/{cluster}")));
         assert_eq!(
             BTreeSet::from_iter(described),
             public.map(str::to_owned).collect()

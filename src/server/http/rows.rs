@@ -58,20 +58,20 @@ async fn get_table(
 
 /// Converts query parameters such as `order=-qty,name&limit=10` to the body of a select.
 fn select_of(parameters: Vec<(String, String)>) -> Result<Json, Failure> {
-    let text = |it: &str| Json::Text(it.to_owned());
-    let sort_item = |it: &str| match it.strip_prefix('-') {
+    let text = |text: &str| Json::Text(text.to_owned());
+    let sort_item = |key: &str| match key.strip_prefix('-') {
         Some(name) => Json::Object(vec![(name.to_owned(), text("desc"))]),
-        None => text(it),
+        None => text(key),
     };
     let mut members = vec![("select".to_owned(), text("*"))];
     for (name, value) in parameters {
-        let is_new = members.iter().all(|it| it.0 != name);
+        let is_new = members.iter().all(|member| member.0 != name);
         let value = match name.as_str() {
             "order" if is_new => Json::List(value.split(',').map(sort_item).collect()),
             "limit" | "offset" | "count" if is_new => {
                 let parsed = Json::parse(value.as_bytes())
                     .ok()
-                    .filter(|it| *it != Json::Null);
+                    .filter(|json| *json != Json::Null);
                 parsed.unwrap_or(Json::Text(value))
             }
             _ => {

@@ -65,37 +65,37 @@ async fn show(
     let manager = http.manager()?;
     // The differences name the keys of rows, which an admin without access must not see.
     let sees_rows = cluster.entry.admits(caller.user.id);
-    let table = |it: &VerifiedTable| {
+    let table = |table: &VerifiedTable| {
         json!({
-            "table": it.name,
-            "is_equal": it.in_source == it.in_cluster,
-            "source_rows": it.in_source.rows,
-            "cluster_rows": it.in_cluster.rows,
-            "checksum": format!("{:032x}", it.in_source.hash),
-            "differences": if sees_rows { &it.differences[..] } else { &[] },
+            "table": table.name,
+            "is_equal": table.in_source == table.in_cluster,
+            "source_rows": table.in_source.rows,
+            "cluster_rows": table.in_cluster.rows,
+            "checksum": format!("{:032x}", table.in_source.hash),
+            "differences": if sees_rows { &table.differences[..] } else { &[] },
         })
     };
     let verified = cluster
         .state
         .schema
         .sources()
-        .filter_map(|it| it.verification.as_ref());
-    let joined = manager.replicas().into_iter().filter(|it| {
+        .filter_map(|source| source.verification.as_ref());
+    let joined = manager.replicas().into_iter().filter(|replica| {
         cluster
             .state
             .replicas
             .values()
-            .any(|own| own.endpoint == it.endpoint && own.location.is_remote())
+            .any(|own| own.endpoint == replica.endpoint && own.location.is_remote())
     });
-    let joined = joined.map(|it| {
-        let error = it.source.as_ref().and_then(|it| it.error.as_ref());
-        json!({"endpoint": it.endpoint, "error": error, "engine": it.engine, "address": it.address, "state": it.state, "reason": it.reason, "is_source": it.source.is_some()})
+    let joined = joined.map(|replica| {
+        let error = replica.source.as_ref().and_then(|source| source.error.as_ref());
+        json!({"endpoint": replica.endpoint, "error": error, "engine": replica.engine, "address": replica.address, "state": replica.state, "reason": replica.reason, "is_source": replica.source.is_some()})
     });
     Ok(ok(&json!({
         "source": manager.source_view(),
         "is_shared": cluster.state.schema.is_shared(),
         "databases": Vec::from_iter(joined),
-        "verification": Vec::from_iter(verified.flat_map(|it| &it.tables).map(table)),
+        "verification": Vec::from_iter(verified.flat_map(|verification| &verification.tables).map(table)),
     })))
 }
 

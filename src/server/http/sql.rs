@@ -96,7 +96,11 @@ fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, 
         ));
     }
     let mut names = HashSet::new();
-    if let Some(twice) = plan.columns.iter().find(|it| !names.insert(&it.name)) {
+    if let Some(twice) = plan
+        .columns
+        .iter()
+        .find(|column| !names.insert(&column.name))
+    {
         let message = format!("column \"{}\" appears twice in the result", twice.name);
         return Err(
             Error::new(SqlState::DUPLICATE_COLUMN, message).hint("Name the columns with AS.")
@@ -141,8 +145,8 @@ async fn respond(running: RunningStatement) -> Result<Response> {
     } = running;
     let tag = match reply {
         Reply::Rows { rows, .. } => {
-            let names = plan.columns.iter().map(|it| it.name.as_str());
-            let types = || plan.columns.iter().map(|it| &it.ty);
+            let names = plan.columns.iter().map(|column| column.name.as_str());
+            let types = || plan.columns.iter().map(|column| &column.ty);
             let encoder = RowEncoder::new(names, types().cloned())
                 .with_names(session.env().naming(&mut types())?);
             let end = async {
@@ -160,6 +164,7 @@ async fn respond(running: RunningStatement) -> Result<Response> {
         Tag::Complete(text) => text,
         Tag::Counted(command) | Tag::Written { command, .. } => command,
     };
-    let command = text.trim_end_matches(|it: char| it == ' ' || it.is_ascii_digit());
+    let command =
+        text.trim_end_matches(|character: char| character == ' ' || character.is_ascii_digit());
     Ok(ok(&json!({"command": command, "count": tag.rows(0)})))
 }

@@ -112,8 +112,8 @@ impl Http {
         let admin = self.services.admin().on_behalf_of(vec![user.id]);
         let now = self.services.catalog().users.get(&user.id).cloned();
         // Memberships do not count: no route depends on them, and other users can change them.
-        let rights = |it: &User| (it.kind, it.options.no_login, it.options.no_createdb);
-        let is_same = now.is_some_and(|it| rights(&it) == rights(user));
+        let rights = |user: &User| (user.kind, user.options.no_login, user.options.no_createdb);
+        let is_same = now.is_some_and(|current| rights(&current) == rights(user));
         is_same.then_some(admin).ok_or_else(Failure::unauthorized)
     }
 

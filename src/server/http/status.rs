@@ -52,7 +52,7 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
     for cluster in catalog
         .clusters
         .values()
-        .filter(|it| it.is_visible_to(&user))
+        .filter(|cluster| cluster.is_visible_to(&user))
     {
         let state = services
             .group
@@ -63,11 +63,11 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
         clusters.push(json!({
             "id": cluster.id.to_string(),
             "name": cluster.name,
-            "owner": catalog.users.get(&cluster.owner).map(|it| &it.name),
-            "replicas": state.as_ref().map(|it| it.replicas.len()),
-            "in_sync": state.as_ref().map(|it| it.in_sync().count()),
+            "owner": catalog.users.get(&cluster.owner).map(|owner| &owner.name),
+            "replicas": state.as_ref().map(|state| state.replicas.len()),
+            "in_sync": state.as_ref().map(|state| state.in_sync().count()),
         }));
-        for replica in state.iter().flat_map(|it| it.replicas.values()) {
+        for replica in state.iter().flat_map(|state| state.replicas.values()) {
             replicas.push(json!({
                 "id": replica.id.0,
                 "cluster": cluster.name,
@@ -82,7 +82,7 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
         "node": services.node().0,
         "in_quorum": in_quorum,
         "quorum": [{
-                "leader": if in_quorum { view.leader.map(|it| it.0) } else { None },
+                "leader": if in_quorum { view.leader.map(|leader| leader.0) } else { None },
             "term": view.term,
             "voters": view.voters,
             "reached": view.reached,

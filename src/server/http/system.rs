@@ -131,9 +131,10 @@ async fn check_quorum(http: Http, _: Admin, _: NoBody) -> Result<Response, Failu
         ));
     }
     let catalog = http.services.catalog();
-    let others = catalog.nodes.values().filter(|it| it.name != node);
+    let others = catalog.nodes.values().filter(|other| other.name != node);
     let mut quorums =
-        join_all(others.map(async |it| (it.name.clone(), quorum_of(&http, it.id).await))).await;
+        join_all(others.map(async |node| (node.name.clone(), quorum_of(&http, node.id).await)))
+            .await;
     quorums.push((node.clone(), Some(quorum_json(&quorum))));
     let result = |(node, quorum): (String, Option<Json>)| {
         let (status, message) = match quorum {
@@ -335,7 +336,7 @@ fn replica_entries(
         catalog
             .nodes
             .get(&node)
-            .map_or("", |it| it.address.as_str())
+            .map_or("", |node| node.address.as_str())
     };
     let replicas = cluster
         .state
@@ -402,7 +403,7 @@ async fn set_state(
         }
     };
     let copy = wanted == Some(Some("new"));
-    let state = cluster.replicas.get(&replica).map(|it| it.state);
+    let state = cluster.replicas.get(&replica).map(|replica| replica.state);
     if !(in_sync && state == Some(ReplicaState::InSync)) {
         let served = &http.manager()?.cluster;
         let repair = served

@@ -36,7 +36,7 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
     let path = parts.uri.path();
     if path == QUERY {
         let user = catalog.users.get(&ticket(&parts.headers)?.claimed_id()?)?;
-        let body = body.filter(|it| it.len() <= REQUEST_BYTES_MAX)?;
+        let body = body.filter(|body| body.len() <= REQUEST_BYTES_MAX)?;
         let query: ConsoleQuery = serde_json::from_slice(body).ok()?;
         return named(catalog, &query.database, user);
     }
@@ -51,7 +51,9 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
                 } else {
                     None
                 };
-                replaced.or(restore.source.filter(|it| catalog.cluster(*it).is_some()))
+                replaced.or(restore
+                    .source
+                    .filter(|source| catalog.cluster(*source).is_some()))
             }
         };
     }
@@ -79,12 +81,13 @@ pub(super) fn keepers(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
     else {
         return Vec::new();
     };
-    let keeps = |it: &Tombstone| it.cluster == source && it.dropped_at.is_some();
+    let keeps =
+        |tombstone: &Tombstone| tombstone.cluster == source && tombstone.dropped_at.is_some();
     let nodes = catalog
         .nodes
         .values()
-        .filter(|it| it.tombstones.iter().any(keeps));
-    nodes.map(|it| it.id).collect()
+        .filter(|node| node.tombstones.iter().any(keeps));
+    nodes.map(|node| node.id).collect()
 }
 
 fn job_request(parts: &Parts, body: Option<&[u8]>) -> Option<JobRequest> {
@@ -92,7 +95,7 @@ fn job_request(parts: &Parts, body: Option<&[u8]>) -> Option<JobRequest> {
         return None;
     }
     job_of(parts.uri.path())?;
-    serde_json::from_slice(body.filter(|it| it.len() <= backups::REQUEST_BYTES_MAX)?).ok()
+    serde_json::from_slice(body.filter(|body| body.len() <= backups::REQUEST_BYTES_MAX)?).ok()
 }
 
 /// Whether a route may only read the rows or the schema of a data cluster.
@@ -113,11 +116,11 @@ pub(super) fn may_be_read(method: &Method, path: &str) -> bool {
 
 /// Whether a body has a word with which most writes begin. This only saves useless attempts.
 pub(super) fn looks_like_write(body: &[u8]) -> bool {
-    let mut words = body.split(|it| !it.is_ascii_alphanumeric() && *it != b'_');
+    let mut words = body.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
     words.any(|word| {
         ["insert", "update", "delete"]
             .iter()
-            .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+            .any(|verb| word.eq_ignore_ascii_case(verb.as_bytes()))
     })
 }
 

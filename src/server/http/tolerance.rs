@@ -44,7 +44,9 @@ pub struct DatabaseTolerance {
 impl DatabaseTolerance {
     /// The number of nodes that may fail, whichever they are.
     pub fn losses(&self) -> usize {
-        let spare_copies = self.copies.map_or(usize::MAX, |it| it.saturating_sub(1));
+        let spare_copies = self
+            .copies
+            .map_or(usize::MAX, |copies| copies.saturating_sub(1));
         self.spare_voters().min(spare_copies)
     }
 
@@ -94,18 +96,20 @@ fn by_voters(
 ) -> DatabaseTolerance {
     let voters = members
         .iter()
-        .filter(|it| it.1 == MemberRole::Voter)
-        .map(|it| it.0);
+        .filter(|member| member.1 == MemberRole::Voter)
+        .map(|member| member.0);
     let damaged = node.damaged_members(cluster);
-    let works = |it: &MemberId| {
-        catalog.is_usable(*it) && !damaged.contains(it) && !node.neighbours.is_missing(it.node)
+    let works = |member: &MemberId| {
+        catalog.is_usable(*member)
+            && !damaged.contains(member)
+            && !node.neighbours.is_missing(member.node)
     };
     let placement = &cluster.placement;
-    let admitted = catalog.nodes.values().filter(|it| placement.admits(it));
+    let admitted = catalog.nodes.values().filter(|node| placement.admits(node));
     DatabaseTolerance {
         voters: voters.clone().count(),
         wanted_voters: placement.voters as usize,
-        working: voters.filter(works).map(|it| it.node).collect(),
+        working: voters.filter(works).map(|member| member.node).collect(),
         labelled_nodes: (!placement.labels.is_empty()).then(|| admitted.count()),
         ..DatabaseTolerance::default()
     }
@@ -114,12 +118,12 @@ fn by_voters(
 /// See [`DatabaseTolerance::copies`].
 fn copies<'a>(node: &LocalNode, replicas: impl Iterator<Item = &'a Replica>) -> Option<usize> {
     let mut nodes = BTreeSet::new();
-    for replica in replicas.filter(|it| it.state == ReplicaState::InSync) {
+    for replica in replicas.filter(|replica| replica.state == ReplicaState::InSync) {
         match replica.location {
             ReplicaLocation::Embedded(id) => nodes.insert(id),
             ReplicaLocation::Remote(_) => return None,
         };
     }
-    nodes.retain(|it| !node.neighbours.is_missing(*it));
+    nodes.retain(|id| !node.neighbours.is_missing(*id));
     Some(nodes.len())
 }

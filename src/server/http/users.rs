@@ -226,8 +226,8 @@ async fn issue_join_token(
     let mut token = token::join_token(&key, service, now(), id, catalog.key_rotation.completed);
     // Its holder then insists on TLS, at whichever node.
     if let Some(secret) = &catalog.token_key {
-        token = token.and_then(|it| {
-            token::with_public_key(&key, &it, Key::of_server(&secret.0).ok()?.public())
+        token = token.and_then(|token| {
+            token::with_public_key(&key, &token, Key::of_server(&secret.0).ok()?.public())
         });
     }
     signed("join", token)

@@ -68,14 +68,14 @@ impl ArchiveVitals {
     pub(super) fn of(services: &GroupServices) -> Option<ArchiveVitals> {
         let now = services.group.log.node.clock.now();
         let raise = |most: &mut f64, since: Option<i64>| {
-            *most = most.max(since.map_or(0.0, |it| (now - it) as f64 / 1e6));
+            *most = most.max(since.map_or(0.0, |since| (now - since) as f64 / 1e6));
         };
         let mut vitals = ArchiveVitals::default();
         for progress in services
             .node_services
             .all_leading()
             .iter()
-            .filter_map(|it| it.archive())
+            .filter_map(|leading| leading.archive())
         {
             let state = progress.state.lock().clone();
             raise(&mut vitals.lag_seconds, state.behind_since);
@@ -98,7 +98,7 @@ pub(super) async fn vitals(http: &Http) -> Vitals {
     let quorum = http.check_quorum().await;
     let services = &http.services;
     Vitals {
-        memory: resident_bytes().map(|it| [it, machine_bytes()]),
+        memory: resident_bytes().map(|resident| [resident, machine_bytes()]),
         archive: ArchiveVitals::of(services),
         archive_mismatch: services.group.parts.archive_mismatch(),
         archive_other_cluster: services.catalog().archive.other_cluster,
@@ -123,14 +123,14 @@ pub(super) fn damaged(services: &GroupServices) -> impl Iterator<Item = DamageSu
     node.damaged
         .all()
         .into_values()
-        .filter_map(|it| node.damage_summary(it.cluster))
+        .filter_map(|damage| node.damage_summary(damage.cluster))
 }
 
 fn kept_files(services: &GroupServices) -> Vec<(String, String)> {
     let catalog = services.catalog();
     let kept = services.group.parts.host.kept_directories().into_iter();
     let described = kept.take(DAMAGED_MAX).map(|(id, path)| {
-        let name = catalog.cluster(id).map(|it| it.name.clone());
+        let name = catalog.cluster(id).map(|cluster| cluster.name.clone());
         (
             name.unwrap_or_else(|| id.to_string()),
             path.display().to_string(),

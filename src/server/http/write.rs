@@ -41,7 +41,7 @@ pub(super) async fn start(
         session,
         caller,
         &statement.sql,
-        planned.map(|it| (it, statement.parameters)),
+        planned.map(|plan| (plan, statement.parameters)),
     )
     .await
 }
@@ -207,7 +207,9 @@ fn endpoints(http: &Http) -> Vec<String> {
         .cluster()
         .map_or_else(Vec::new, |cluster| {
             let replicas = cluster.in_sync();
-            replicas.map(|it| it.endpoint.to_string()).collect()
+            replicas
+                .map(|replica| replica.endpoint.to_string())
+                .collect()
         })
 }
 

@@ -205,7 +205,8 @@ impl Logins {
     }
 
     fn address_key(&self, client: Option<SocketAddr>) -> u64 {
-        self.hasher.hash_one(client.map(|it| network(it.ip())))
+        self.hasher
+            .hash_one(client.map(|address| network(address.ip())))
     }
 
     fn name_key(&self, client: Option<SocketAddr>, name: Option<&str>) -> u64 {

@@ -53,8 +53,10 @@ impl Attachments {
             {
                 self.0
                     .iter()
-                    .filter(|it| it.node == Some(node) && !it.canceller.is_idle())
-                    .for_each(|it| it.stop());
+                    .filter(|attachment| {
+                        attachment.node == Some(node) && !attachment.canceller.is_idle()
+                    })
+                    .for_each(|attachment| attachment.stop());
             }
         }
     }
@@ -62,7 +64,7 @@ impl Attachments {
     /// Ends the connection that serves a session. Afterwards, everything that it has committed is
     /// in the log.
     pub(super) async fn detach(&self, session: u64) {
-        let Some(holder) = self.0.get(&session).map(|it| it.clone()) else {
+        let Some(holder) = self.0.get(&session).map(|attachment| attachment.clone()) else {
             return;
         };
         holder.stop();

@@ -80,7 +80,10 @@ pub(super) async fn authenticate(
     };
     let client = introduction.client.address;
     let now = server.parts().runtime.unix_micros() + UNIX_EPOCH;
-    let proof = if user.as_ref().is_some_and(|it| !it.options.has_expired(now)) {
+    let proof = if user
+        .as_ref()
+        .is_some_and(|user| !user.options.has_expired(now))
+    {
         proof
     } else {
         None

@@ -185,7 +185,11 @@ impl Cancels {
 
     /// Cancels the statements of this node's own clients.
     pub(super) fn all(&self) {
-        for entry in self.sessions.iter().filter(|it| it.reader.is_none()) {
+        for entry in self
+            .sessions
+            .iter()
+            .filter(|session| session.reader.is_none())
+        {
             entry.canceller.cancel();
         }
     }

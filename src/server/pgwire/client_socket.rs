@@ -77,7 +77,11 @@ impl ClientSocket {
         if self.0.has_sent_more.load(Ordering::Relaxed) {
             return false;
         }
-        self.0.is_at_end.lock().as_ref().is_some_and(|it| it())
+        self.0
+            .is_at_end
+            .lock()
+            .as_ref()
+            .is_some_and(|is_at_end| is_at_end())
     }
 }
 

@@ -286,7 +286,10 @@ impl Connection {
     }
 
     fn is_resumable(&self) -> bool {
-        self.resumable.as_ref().is_some_and(|it| !it.is_bound) && !self.is_terminated()
+        self.resumable
+            .as_ref()
+            .is_some_and(|resumable| !resumable.is_bound)
+            && !self.is_terminated()
     }
 
     /// Whether a session that was asked to leave may finish its transaction or request first.
@@ -354,7 +357,7 @@ impl Connection {
             } else {
                 None
             };
-            let arrived = OptionFuture::from(inbox.as_ref().map(|it| it.arrived()));
+            let arrived = OptionFuture::from(inbox.as_ref().map(|inbox| inbox.arrived()));
             // A disabled branch is still evaluated, and making a timer reads the clock.
             let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
             tokio::select! {
@@ -390,7 +393,7 @@ impl Connection {
     async fn check_idle(&mut self) -> Result<(), Stop> {
         if self
             .reader
-            .and_then(|it| self.services.group.silence_of(it))
+            .and_then(|reader| self.services.group.silence_of(reader))
             >= Some(NODE_SILENCE_MAX.get())
         {
             return Err(Stop::Gone(std::io::ErrorKind::TimedOut.into()));
@@ -583,7 +586,7 @@ impl Connection {
             } else {
                 None
             };
-            (name, kept.map(|it| it.described()))
+            (name, kept.map(|statement| statement.described()))
         });
         let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;
         ResumePoint {

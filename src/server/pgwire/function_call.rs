@@ -21,7 +21,8 @@ impl Connection {
 
     async fn call_function(&mut self, body: &[u8]) -> Result<(), Stop> {
         let FunctionCall { oid, bind } = FunctionCall::decode(body)?;
-        let function = oids::function(oid.into()).filter(|it| it.is(Intrinsic::LargeObject));
+        let function =
+            oids::function(oid.into()).filter(|function| function.is(Intrinsic::LargeObject));
         let function =
             function.ok_or_else(|| Error::unsupported("function call over the fast path"))?;
         let places = Vec::from_iter((1..=bind.parameters.len()).map(|number| format!("${number}")));

@@ -68,7 +68,7 @@ pub(super) struct ProvisionalAnswer {
 
 impl ProvisionalAnswer {
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<()> {
-        let body = msgpack::encode(self).map_err(|it| Error::internal(it.to_string()))?;
+        let body = msgpack::encode(self).map_err(|error| Error::internal(error.to_string()))?;
         put_message(out, AHEAD, |out| out.extend_from_slice(&body));
         Ok(())
     }
@@ -307,7 +307,7 @@ mod tests {
         let mut out = Vec::new();
         news.put(&mut out);
         let read = SessionUpdate::decode(&out[5..]).unwrap();
-        let named = [news, read].map(|it| msgpack::encode(&it).unwrap());
+        let named = [news, read].map(|update| msgpack::encode(&update).unwrap());
         assert!(named[0] == named[1] && out.len() < named[0].len() / 2);
     }
 }

@@ -147,7 +147,7 @@ impl Server {
                     .of(introduction.group)
                     .leading_once_open()
                     .await;
-                let services = services.filter(|it| it.group.check_term().is_ok());
+                let services = services.filter(|services| services.group.check_term().is_ok());
                 let leads = services.is_some() || introduction.cancels;
                 // A resumption is answered when it has succeeded.
                 if !(introduction.resumes && services.is_some()) {

@@ -26,8 +26,14 @@ impl<T> NamedMap<T> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
-        let named = self.named.iter().map(|(name, it)| (name.as_str(), it));
-        self.unnamed.iter().map(|it| ("", it)).chain(named)
+        let named = self
+            .named
+            .iter()
+            .map(|(name, named)| (name.as_str(), named));
+        self.unnamed
+            .iter()
+            .map(|unnamed| ("", unnamed))
+            .chain(named)
     }
 
     pub(super) fn insert(&mut self, name: &str, thing: T) {
@@ -51,8 +57,8 @@ impl<T> NamedMap<T> {
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
-        self.unnamed.take_if(|it| !keeps(it));
-        self.named.retain(|_, it| keeps(it));
+        self.unnamed.take_if(|unnamed| !keeps(unnamed));
+        self.named.retain(|_, named| keeps(named));
     }
 
     pub(super) fn clear(&mut self) {

@@ -42,7 +42,14 @@ impl WireStatement {
                 .plan
                 .columns
                 .iter()
-                .map(|it| format!("{}\0{} {}\0", it.name, it.ty.oid(), it.ty.modifier()))
+                .map(|column| {
+                    format!(
+                        "{}\0{} {}\0",
+                        column.name,
+                        column.ty.oid(),
+                        column.ty.modifier()
+                    )
+                })
                 .collect();
             xxh3_64(text.as_bytes())
         });

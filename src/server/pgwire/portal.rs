@@ -224,7 +224,7 @@ impl Connection {
             }
             Statement::Transaction(RollbackTo(_)) => {
                 let block = self.session.block();
-                let is_older = |it: &Portal| block.depth_of(it.mark) < block.depth();
+                let is_older = |portal: &Portal| block.depth_of(portal.mark) < block.depth();
                 self.portals.retain(is_older);
             }
             _ => {}

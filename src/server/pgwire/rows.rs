@@ -37,7 +37,9 @@ impl Connection {
             .naming(&mut plan.columns.iter().map(|column| &column.ty))?;
         // Once a follower has sent rows, it can no longer leave the request to the leader.
         let is_last = self.is_last_of_query != Some(false) && limit.is_none();
-        let may_flush = self.attempt.is_none_or(|it| it.is_last && is_last);
+        let may_flush = self
+            .attempt
+            .is_none_or(|attempt| attempt.is_last && is_last);
         let user = self.session.control().user_key();
         let mut encoder = Encoder {
             names,
@@ -54,7 +56,8 @@ impl Connection {
         let mut rows = 0;
         loop {
             while let Some(row) = source.ready() {
-                let bytes = printed_bytes(row.iter().zip(plan.columns.iter().map(|it| &it.ty)));
+                let bytes =
+                    printed_bytes(row.iter().zip(plan.columns.iter().map(|column| &column.ty)));
                 self.wire.check_room(bytes)?;
                 offload_if_large(user, bytes, || encoder.put_row(&mut self.wire.out, &row))??;
                 drop(row);

@@ -191,7 +191,7 @@ async fn screen(
     let named = named_cluster(server, packet).await.map_err(Stop::Fatal)?;
     let catalog = server.parts().logs.node.catalog();
     let cluster = named.and_then(|id| catalog.cluster(id));
-    if cluster.is_none_or(|it| it.group.report.closure.is_none()) {
+    if cluster.is_none_or(|cluster| cluster.group.report.closure.is_none()) {
         return Ok(());
     }
     let parameters = StartupParameters::decode(packet)?;
@@ -241,7 +241,7 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
     {
         let catalog = logs.node.catalog();
         let is_asked =
-            |it: &&NodeId| **it != logs.node.id() && !logs.node.neighbours.is_quiet(**it);
+            |node: &&NodeId| **node != logs.node.id() && !logs.node.neighbours.is_quiet(**node);
         let others = catalog.nodes.keys().filter(is_asked);
         join_all(others.map(|node| introduction::cancel(peers, *node, packet))).await;
     }
@@ -259,8 +259,14 @@ async fn named_cluster(server: &Server, packet: &[u8]) -> Result<Option<ClusterI
     let node = &server.parts().logs.node;
     node.lease.confirm().await?;
     let (catalog, parameters) = (node.catalog(), StartupParameters::decode(packet).ok());
-    Ok(parameters
-        .and_then(|it| resolve_name(&catalog, &it.database, catalog.user_named(&it.user)?).ok()))
+    Ok(parameters.and_then(|parameters| {
+        resolve_name(
+            &catalog,
+            &parameters.database,
+            catalog.user_named(&parameters.user)?,
+        )
+        .ok()
+    }))
 }
 
 /// The user whom a startup message names, whose password the leader has yet to check.
@@ -337,15 +343,18 @@ impl Protection {
         let certificate = match self {
             Protection::Told(introduction) => return introduction.clone(),
             Protection::Plain => None,
-            Protection::Tls(tls) => tls.certificate.as_ref().map(|it| it.to_vec().into()),
+            Protection::Tls(tls) => tls
+                .certificate
+                .as_ref()
+                .map(|certificate| certificate.to_vec().into()),
         };
         Introduction {
             certificate,
             reader: Some(server.parts().logs.node.id()),
             session: Some(rand::random()),
             client: ClientInfo {
-                address: client.addresses().map(|it| it.0),
-                server: client.addresses().map(|it| it.1),
+                address: client.addresses().map(|addresses| addresses.0),
+                server: client.addresses().map(|addresses| addresses.1),
                 is_encrypted: matches!(self, Protection::Tls(_)),
             },
             ..Introduction::default()
@@ -396,7 +405,7 @@ async fn establish(
     let user = if let Some(id) = introduction.authenticated {
         let message = "the role was dropped or has lost LOGIN";
         let refused = Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message);
-        let user = catalog.users.get(&id).filter(|it| !it.options.no_login);
+        let user = catalog.users.get(&id).filter(|user| !user.options.no_login);
         user.cloned().ok_or(Stop::Fatal(refused))?
     } else {
         parameters.negotiate(wire);
@@ -435,7 +444,12 @@ async fn check_connection_limit(services: &GroupServices, user: &User) -> Result
     };
     Box::pin(services.gather()).await;
     let sessions = services.registry().views_with_reads();
-    if sessions.iter().filter(|it| it.user == user.name).count() >= limit as usize {
+    if sessions
+        .iter()
+        .filter(|session| session.user == user.name)
+        .count()
+        >= limit as usize
+    {
         let message = format!("too many connections for role \"{}\"", user.name);
         return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, message));
     }

@@ -398,15 +398,16 @@ impl<'a> Binder<'a> {
         let Some((name, qualifiers)) = path.split_last() else {
             return Ok(None);
         };
-        let has_it = |it: &Namespace| {
-            self.definitions(*it)
-                .relation_named(*it, &name.text)
+        let has_it = |namespace: &Namespace| {
+            self.definitions(*namespace)
+                .relation_named(*namespace, &name.text)
                 .is_some()
         };
         let searched = self.searched(qualifiers)?;
         let is_of_extension = || {
             let extension = self.binding.schema.extensions.get(STATEMENTS);
-            name.text == STATEMENTS && extension.is_some_and(|it| searched.contains(&it.namespace))
+            name.text == STATEMENTS
+                && extension.is_some_and(|extension| searched.contains(&extension.namespace))
         };
         let found = searched.iter().copied().find(has_it);
         let found = found.or_else(|| is_of_extension().then_some(Namespace::Pyql));
@@ -417,8 +418,9 @@ impl<'a> Binder<'a> {
                 .namespace_named(large_object::STORAGE)
                 .filter(has_it)
         };
-        let stored = found
-            .filter(|it| *it == Namespace::PgCatalog && name.text.starts_with("pg_largeobject"));
+        let stored = found.filter(|namespace| {
+            *namespace == Namespace::PgCatalog && name.text.starts_with("pg_largeobject")
+        });
         let found = stored.and_then(|_| storage()).or(found);
         Ok(found.map(|namespace| (namespace, name.text.as_str())))
     }
@@ -467,8 +469,9 @@ impl<'a> Binder<'a> {
         let actor = &self.binding.context.actor;
         let all = self.binding.schema;
         match all.namespace_named(&schema.text) {
-            Some(it) if !self.stored && !actor.may_use(all, it) => {
-                Err(denied(all, it.oid()).with_position(self.position(qualifiers[0].location)))
+            Some(namespace) if !self.stored && !actor.may_use(all, namespace) => {
+                Err(denied(all, namespace.oid())
+                    .with_position(self.position(qualifiers[0].location)))
             }
             found => Ok(found),
         }

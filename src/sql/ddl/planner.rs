@@ -83,7 +83,7 @@ pub fn define(
         && first
             .changes
             .iter()
-            .any(|it| matches!(it, SchemaChange::AddIndex { .. }))
+            .any(|change| matches!(change, SchemaChange::AddIndex { .. }))
         && let Planned::Schema(second) = plan_definition(binder, statement, false)?
     {
         first.on_conflict = Some(Box::new(second));
@@ -125,7 +125,7 @@ fn plan_definition(
         let notices = planner.notices.drain(..);
         error.after_notices(
             notices
-                .filter(|it| matches!(it, StatementNotice::Skipped(..)))
+                .filter(|notice| matches!(notice, StatementNotice::Skipped(..)))
                 .collect(),
         )
     })?;
@@ -184,7 +184,7 @@ fn define_with(
         Statement::Comment(comment) => planner.comment(comment)?,
         Statement::Type(statement) => planner.type_statement(statement)?,
         Statement::Privileges(statement) => planner.privilege_statement(statement)?,
-        Statement::Maintenance(it) => planner.reindex(&it.target)?,
+        Statement::Maintenance(maintenance) => planner.reindex(&maintenance.target)?,
         _ => return Err(Error::unsupported("this statement")),
     };
     planner.authorize_changes(is_allowed)?;

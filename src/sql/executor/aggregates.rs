@@ -74,7 +74,7 @@ impl Aggregate<CallState, Option<SqliteValue>> for SqliteAggregate {
         limits::scope::check().map_err(execution::fail)?;
         let value = lookup(&execution, number).and_then(|aggregate| running.finish(aggregate));
         value
-            .map(|it| Some(SqliteValue(it)))
+            .map(|value| Some(SqliteValue(value)))
             .map_err(execution::fail)
     }
 }
@@ -144,7 +144,7 @@ impl AggregateState {
                 SavedInput::Rows(Vec::new())
             }
             AggregateKind::Aggregate(_) if !aggregate.distinct => SavedInput::Nothing,
-            AggregateKind::Aggregate(it) if it.is(Intrinsic::Count) => {
+            AggregateKind::Aggregate(function) if function.is(Intrinsic::Count) => {
                 SavedInput::Values(Box::default())
             }
             _ => SavedInput::Rows(Vec::new()),
@@ -178,7 +178,9 @@ impl AggregateState {
                 let stored = stored_argument(call, first)?;
                 if let (ValueRef::Text(text), Type::Numeric(_)) = (stored, ty)
                     && let Some(short) = ShortDecimal::parse(text)
-                    && accumulator.as_mut().is_some_and(|it| it.add(short))
+                    && accumulator
+                        .as_mut()
+                        .is_some_and(|accumulator| accumulator.add(short))
                 {
                     return Ok(());
                 }

@@ -126,9 +126,9 @@ mod tests {
     /// Uses full caches in turn until none changes, and returns their sizes in MiB.
     fn settle(shares: &mut [CacheShare]) -> Vec<usize> {
         for _ in 0..1000 {
-            let changes = shares.iter_mut().map(|it| it.adjust(|| usize::MAX));
-            if changes.filter(|it| *it).count() == 0 {
-                return shares.iter().map(|it| it.bytes() / MIB).collect();
+            let changes = shares.iter_mut().map(|share| share.adjust(|| usize::MAX));
+            if changes.filter(|has_changed| *has_changed).count() == 0 {
+                return shares.iter().map(|share| share.bytes() / MIB).collect();
             }
         }
         panic!("the sizes swing");
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_cache_grows_only_when_full_and_to_what_it_wants() {
         let budget = CacheBudget::new(usize::MAX);
-        let mut shares = [MIB, 64 * MIB].map(|it| CacheShare::new(&budget, it));
+        let mut shares = [MIB, 64 * MIB].map(|bytes| CacheShare::new(&budget, bytes));
         assert!(!shares[1].adjust(|| MIB));
         assert_eq!(settle(&mut shares), [1, 64]);
     }
@@ -158,10 +158,14 @@ mod tests {
         let mut shares = vec![share()];
         assert_eq!(settle(&mut shares), [22]);
         shares.extend([share(), share()]);
-        assert!(settle(&mut shares).iter().all(|it| it.abs_diff(12) <= 1));
+        assert!(
+            settle(&mut shares)
+                .iter()
+                .all(|size| size.abs_diff(12) <= 1)
+        );
         shares.resize_with(200, share);
         settle(&mut shares);
-        assert!(shares.iter().map(|it| it.taken).sum::<usize>() <= 40 * MIB);
+        assert!(shares.iter().map(|share| share.taken).sum::<usize>() <= 40 * MIB);
         shares.clear();
         assert_eq!(budget.free(), 40 * MIB);
     }

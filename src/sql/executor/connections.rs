@@ -130,7 +130,7 @@ impl ReadConnection {
         connection.progress_handler(STEPS_PER_TICK, Some(move || watched.is_spent()))?;
         Ok(ReadConnection {
             connection,
-            file_id: path.metadata().ok().map(|it| it.ino()),
+            file_id: path.metadata().ok().map(|metadata| metadata.ino()),
             bound,
 
             cached_snapshot: Cell::new(None),
@@ -219,7 +219,11 @@ impl ReadConnection {
         };
 
         // SQLite has dropped the cached pages if the file has changed.
-        if self.searched.get().is_some_and(|it| it != snapshot) {
+        if self
+            .searched
+            .get()
+            .is_some_and(|searched| searched != snapshot)
+        {
             self.shrink_cache();
         }
         // The statement stays open, which keeps its snapshot for `body`.

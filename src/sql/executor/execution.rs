@@ -49,7 +49,10 @@ pub struct Execution {
 impl Execution {
     /// Returns a copy of this execution for another rendered form of the query.
     pub(super) fn of_form(&self, rendered: &Arc<Rendered>) -> Arc<Execution> {
-        self.rendered.measuring.iter().for_each(|it| it.abandon());
+        self.rendered
+            .measuring
+            .iter()
+            .for_each(|measuring| measuring.abandon());
         Arc::new(Execution {
             rendered: rendered.clone(),
             ..self.clone()
@@ -60,7 +63,7 @@ impl Execution {
     pub(super) fn hash_memory(&self) -> HashMemory {
         let tables = self.rendered.sources.iter();
         let joins = tables
-            .filter(|it| matches!(it, FunctionSource::Keys(_)))
+            .filter(|source| matches!(source, FunctionSource::Keys(_)))
             .count();
         HashMemory(memory::of_thread().saturating_add_unsigned(hash_bytes(&self.context, joins)))
     }

@@ -78,7 +78,7 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
         let (step, is_hashed) = (RelationId(call.get(0)?), call.get(1)?);
         execution::with(|execution| {
             let measuring = execution.rendered.measuring.iter();
-            measuring.for_each(|it| it.add_row(step, is_hashed));
+            measuring.for_each(|measuring| measuring.add_row(step, is_hashed));
             Ok(true)
         })
     })?;
@@ -91,7 +91,7 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
 fn register_memo(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function("pyql_recall", VARIADIC, VOLATILE, |call| {
         Ok(execution::with_memo(|memo| {
-            memo.set_key((0..call.len()).map(|it| call.get_raw(it)));
+            memo.set_key((0..call.len()).map(|position| call.get_raw(position)));
             memo.recall().is_some()
         }))
     })?;
@@ -101,7 +101,7 @@ fn register_memo(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function("pyql_remember", VARIADIC, VOLATILE, |call| {
         let result = call.get(0)?;
         execution::with_memo(|memo| {
-            memo.set_key((1..call.len()).map(|it| call.get_raw(it)));
+            memo.set_key((1..call.len()).map(|position| call.get_raw(position)));
             memo.remember(&result);
         });
         Ok(result)
@@ -169,7 +169,7 @@ fn compute(call: &Context<'_>) -> rusqlite::Result<Computation> {
             [one, other] => value(&[argument(call, 1, one)?, argument(call, 2, other)?]),
             many => value(&arguments(call, many.iter())?),
         };
-        value.map(|it| Computation::Value(SqliteValue(it)))
+        value.map(|value| Computation::Value(SqliteValue(value)))
     })
 }
 
@@ -214,7 +214,8 @@ impl ToSql for Computation {
 /// `pyql_distance(metric, is_half, vector, target)` reads a vector in place. SQLite keeps the decoded
 /// target if it is the same for all rows.
 fn distance(call: &Context<'_>) -> rusqlite::Result<SqliteValue> {
-    let metric = number(call).and_then(|it| Metric::ALL.get(it).copied().ok_or_else(missing));
+    let metric =
+        number(call).and_then(|number| Metric::ALL.get(number).copied().ok_or_else(missing));
     let kind = if call.get::<bool>(1)? {
         Kind::Halfvec
     } else {
@@ -237,7 +238,7 @@ fn distance(call: &Context<'_>) -> rusqlite::Result<SqliteValue> {
             }),
         )?,
     };
-    let distance = metric.and_then(|it| target.distance(it, Vector { kind, bytes }));
+    let distance = metric.and_then(|metric| target.distance(metric, Vector { kind, bytes }));
     Ok(SqliteValue(Value::Float(
         distance.map_err(execution::fail)?,
     )))

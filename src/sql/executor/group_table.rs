@@ -98,16 +98,16 @@ impl Groups {
                 .push(functions::arguments(call, grouping.carried.iter())?);
             self.states.extend((0..width).map(|_| None));
         }
-        for (it, running) in grouping
+        for (aggregation, running) in grouping
             .aggregates
             .iter()
             .zip(&mut self.states[group * width..])
         {
-            let first = it.first_argument;
-            if it.has_filter && stored_argument(call, first - 1)? != ValueRef::Integer(1) {
+            let first = aggregation.first_argument;
+            if aggregation.has_filter && stored_argument(call, first - 1)? != ValueRef::Integer(1) {
                 continue;
             }
-            let aggregate = lookup(execution, it.aggregate)?;
+            let aggregate = lookup(execution, aggregation.aggregate)?;
             let running = match running {
                 Some(running) => running,
                 None => running.insert(AggregateState::start(execution, aggregate)?),
@@ -161,9 +161,11 @@ impl Groups {
         let mut states = self.states.into_iter();
         for row in &mut self.rows {
             row.reserve_exact(grouping.aggregates.len());
-            for (it, running) in grouping.aggregates.iter().zip(&mut states) {
+            for (aggregate, running) in grouping.aggregates.iter().zip(&mut states) {
                 row.push(match running {
-                    Some(running) => running.finish(lookup(&self.execution, it.aggregate)?)?,
+                    Some(running) => {
+                        running.finish(lookup(&self.execution, aggregate.aggregate)?)?
+                    }
                     None => Value::Null,
                 });
             }
@@ -177,7 +179,9 @@ impl Groups {
                 (false, false) => compare(a, b),
                 (a, b) => b.cmp(&a),
             });
-            orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+            orders
+                .find(|ordering| ordering.is_ne())
+                .unwrap_or(Ordering::Equal)
         })
     }
 }

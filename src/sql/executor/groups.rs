@@ -23,7 +23,12 @@ type GroupingState = AssertUnwindSafe<Groups>;
 
 impl Aggregate<GroupingState, Null> for Hashing {
     fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<GroupingState> {
-        execution::with(|it| Ok(AssertUnwindSafe(Groups::new(it, functions::number(call)?))))
+        execution::with(|execution| {
+            Ok(AssertUnwindSafe(Groups::new(
+                execution,
+                functions::number(call)?,
+            )))
+        })
     }
 
     fn step(&self, call: &mut Context<'_>, groups: &mut GroupingState) -> rusqlite::Result<()> {
@@ -38,8 +43,8 @@ impl Aggregate<GroupingState, Null> for Hashing {
         // SQLite also calls this to clean up after a query has failed.
         scope::check().map_err(execution::fail)?;
         if !execution::has_failed() {
-            let all = parallel_scan::complete(groups.map(|it| it.0));
-            let rows = all.and_then(|it| it.map_or(Ok(Vec::new()), Groups::finish));
+            let all = parallel_scan::complete(groups.map(|groups| groups.0));
+            let rows = all.and_then(|groups| groups.map_or(Ok(Vec::new()), Groups::finish));
             execution::leave_groups(rows.map_err(execution::fail)?);
         }
         Ok(Null)

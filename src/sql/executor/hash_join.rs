@@ -81,7 +81,7 @@ impl Aggregate<BuildState, Option<i64>> for Collect {
     ) -> rusqlite::Result<Option<i64>> {
         // SQLite also calls this to clean up after a query has failed.
         scope::check().map_err(execution::fail)?;
-        Ok(state.map(|it| execution::keep_join_table(it.0.0)))
+        Ok(state.map(|state| execution::keep_join_table(state.0.0)))
     }
 }
 
@@ -115,11 +115,11 @@ unsafe impl VTabCursor for Matches {
             self.table = Some(table.map_err(execution::fail)?);
         }
         self.has_key = call.len() > 1;
-        let find = |it: &Rc<JoinTable>| {
+        let find = |table: &Rc<JoinTable>| {
             if self.has_key {
-                it.find(arguments, &mut self.buffer)
+                table.find(arguments, &mut self.buffer)
             } else {
-                Ok(it.row(0))
+                Ok(table.row(0))
             }
         };
         self.row = self

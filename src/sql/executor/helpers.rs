@@ -26,7 +26,9 @@ pub(super) fn offer(
     let own = turn.clone();
     let start = move |scan: &Arc<Scan>, execution: &Arc<Execution>, sql: &Arc<str>| {
         let allowed = execution.context.variables.get(HELPERS_MAX);
-        let allowed = allowed.and_then(|it| it.parse().ok()).unwrap_or(usize::MAX);
+        let allowed = allowed
+            .and_then(|setting| setting.parse().ok())
+            .unwrap_or(usize::MAX);
         for _ in 0..own.free_processors().min(allowed) {
             let helper = Helper {
                 connections: connections.clone(),

@@ -109,7 +109,10 @@ impl JoinTable {
 
     /// The next row with the same key.
     pub(super) fn after(&self, row: RowNumber) -> Option<RowNumber> {
-        self.next.get(row as usize).copied().filter(|it| *it != END)
+        self.next
+            .get(row as usize)
+            .copied()
+            .filter(|next| *next != END)
     }
 
     pub(crate) fn value(&self, row: RowNumber, column: usize) -> ValueRef<'_> {

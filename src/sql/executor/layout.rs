@@ -83,7 +83,8 @@ impl Layout {
         filled: Option<&Table>,
     ) -> String {
         let columns = table.columns.iter();
-        let mut columns = Vec::from_iter(columns.map(|it| column_definition(table, it, filled)));
+        let mut columns =
+            Vec::from_iter(columns.map(|column| column_definition(table, column, filled)));
         columns.extend((self == Layout::Heap).then(row_number_definition));
         create_table_with(table, schema, name, &columns)
     }
@@ -175,8 +176,8 @@ fn check_key_types(table: &Table) -> Result<()> {
         let mut uniques = table
             .indexes
             .iter()
-            .filter(|it| it.unique)
-            .flat_map(|it| &it.columns);
+            .filter(|index| index.unique)
+            .flat_map(|index| &index.columns);
         let is_unique = uniques.any(|part| part.key == IndexKey::Column(column.id));
         if key.contains(&column.id) || (is_unique && !element.is_enum()) {
             return Err(Error::unsupported(format!(

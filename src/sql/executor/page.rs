@@ -43,7 +43,7 @@ impl Page {
     /// Whether a cell in a leaf of an index continues on an overflow page.
     pub(crate) fn overflows(&self, cell: u16, usable_size: usize) -> bool {
         let length = || varint(&mut self.0.get(self.offset(8, cell)?..)?);
-        length().is_some_and(|it| it as usize > local_bytes(usable_size)[1])
+        length().is_some_and(|length| length as usize > local_bytes(usable_size)[1])
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -71,10 +71,10 @@ impl Page {
     pub fn children(&self) -> Option<Vec<u32>> {
         // The header has the rightmost one.
         let offsets = (0..self.cells()?)
-            .map(|it| self.offset(12, it))
+            .map(|cell| self.offset(12, cell))
             .chain([Some(8)]);
         offsets
-            .map(|it| self.bytes(it?).map(u32::from_be_bytes))
+            .map(|offset| self.bytes(offset?).map(u32::from_be_bytes))
             .collect()
     }
 
@@ -89,7 +89,7 @@ impl Page {
         let spilled = least + length.saturating_sub(least) % (usable_size - 4);
         let local = [length, spilled, least]
             .into_iter()
-            .find(|it| *it <= most)?;
+            .find(|size| *size <= most)?;
         let record = rest.get(..local)?;
         let mut header = record;
         let mut body = record.get(varint(&mut header)? as usize..)?;
@@ -129,7 +129,11 @@ fn field(serial: u64, body: &mut &[u8]) -> Option<SqlValue> {
     Some(match serial {
         ..=6 => {
             let sign = -i64::from(bytes[0] >> 7);
-            SqlValue::Integer(bytes.iter().fold(sign, |all, it| all << 8 | i64::from(*it)))
+            SqlValue::Integer(
+                bytes
+                    .iter()
+                    .fold(sign, |all, byte| all << 8 | i64::from(*byte)),
+            )
         }
         7 => SqlValue::Real(f64::from_be_bytes(*bytes.first_chunk()?)),
         _ if serial.is_multiple_of(2) => SqlValue::Blob(bytes.to_vec()),

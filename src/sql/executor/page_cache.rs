@@ -49,7 +49,7 @@ impl Cache {
     fn resize(&mut self) {
         let pages = c_int::try_from(self.share.bytes() / self.page_bytes).unwrap_or(c_int::MAX);
         // SAFETY: the inner cache lives as long as this one.
-        unsafe { inner(|it| it.xCachesize)(self.inner, pages) }
+        unsafe { inner(|methods| methods.xCachesize)(self.inner, pages) }
     }
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn install() -> c_int {
 }
 
 fn inner<F>(method: impl FnOnce(&sqlite3_pcache_methods2) -> Option<F>) -> F {
-    let found = INNER.get().and_then(|it| method(&it.0));
+    let found = INNER.get().and_then(|methods| method(&methods.0));
     found.expect("SQLite's cache has all methods, and they are stored before they are wrapped")
 }
 
@@ -93,7 +93,7 @@ unsafe fn own<'a>(cache: *mut sqlite3_pcache) -> &'a mut Cache {
 
 unsafe extern "C" fn create(page: c_int, extra: c_int, purgeable: c_int) -> *mut sqlite3_pcache {
     // SAFETY: these are SQLite's arguments, unchanged.
-    let created = unsafe { inner(|it| it.xCreate)(page, extra, purgeable) };
+    let created = unsafe { inner(|methods| methods.xCreate)(page, extra, purgeable) };
     if created.is_null() {
         return created;
     }
@@ -119,13 +119,13 @@ unsafe extern "C" fn fetch(
     if creates != 0 {
         cache.highest_key = cache.highest_key.max(key);
         // SAFETY: the inner cache lives as long as this one.
-        let pages = || unsafe { inner(|it| it.xPagecount)(cache.inner) }.unsigned_abs();
+        let pages = || unsafe { inner(|methods| methods.xPagecount)(cache.inner) }.unsigned_abs();
         if cache.share.adjust(|| pages() as usize * cache.page_bytes) {
             cache.resize();
         }
     }
     // SAFETY: the inner cache is live, and gets SQLite's arguments unchanged.
-    unsafe { inner(|it| it.xFetch)(cache.inner, key, creates) }
+    unsafe { inner(|methods| methods.xFetch)(cache.inner, key, creates) }
 }
 
 unsafe extern "C" fn rekey(
@@ -143,7 +143,7 @@ unsafe extern "C" fn rekey(
         cache.highest_key = cache.highest_key.max(new);
     }
     // SAFETY: the inner cache is live, and the page is one that it has returned.
-    unsafe { inner(|it| it.xRekey)(cache.inner, page, old, new) }
+    unsafe { inner(|methods| methods.xRekey)(cache.inner, page, old, new) }
 }
 
 /// Removes the pages from the number `limit` on.
@@ -153,7 +153,7 @@ unsafe extern "C" fn truncate(cache: *mut sqlite3_pcache, limit: c_uint) {
     if cache.is_borrowed || limit <= cache.highest_key {
         cache.highest_key = cache.highest_key.min(limit.saturating_sub(1));
         // SAFETY: the inner cache is live, and gets SQLite's argument unchanged.
-        unsafe { inner(|it| it.xTruncate)(cache.inner, limit) }
+        unsafe { inner(|methods| methods.xTruncate)(cache.inner, limit) }
     }
 }
 
@@ -163,7 +163,7 @@ unsafe extern "C" fn unpin(
     ends: c_int,
 ) {
     // SAFETY: SQLite passes a live cache from `create`, and a page that its inner cache returned.
-    unsafe { inner(|it| it.xUnpin)(own(cache).inner, page, ends) }
+    unsafe { inner(|methods| methods.xUnpin)(own(cache).inner, page, ends) }
 }
 
 unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
@@ -177,15 +177,15 @@ unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
 
 unsafe extern "C" fn count(cache: *mut sqlite3_pcache) -> c_int {
     // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
-    unsafe { inner(|it| it.xPagecount)(own(cache).inner) }
+    unsafe { inner(|methods| methods.xPagecount)(own(cache).inner) }
 }
 
 unsafe extern "C" fn shrink(cache: *mut sqlite3_pcache) {
     // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
-    unsafe { inner(|it| it.xShrink)(own(cache).inner) }
+    unsafe { inner(|methods| methods.xShrink)(own(cache).inner) }
 }
 
 unsafe extern "C" fn destroy(cache: *mut sqlite3_pcache) {
     // SAFETY: `create` made this pointer from a box, and SQLite never uses it again.
-    unsafe { inner(|it| it.xDestroy)(Box::from_raw(cache.cast::<Cache>()).inner) }
+    unsafe { inner(|methods| methods.xDestroy)(Box::from_raw(cache.cast::<Cache>()).inner) }
 }

@@ -79,8 +79,8 @@ impl Drop for Helped {
 /// Stops the helpers of this thread's query, because that has ended or starts again.
 pub(super) fn abandon() {
     ROLE.with_borrow_mut(|role| {
-        let role = role.as_mut().filter(|it| it.start.is_some());
-        if let Some(scan) = role.and_then(|it| it.scan.take()) {
+        let role = role.as_mut().filter(|role| role.start.is_some());
+        if let Some(scan) = role.and_then(|role| role.scan.take()) {
             scan.is_abandoned.store(true, Ordering::Relaxed);
         }
     });
@@ -147,7 +147,7 @@ impl Scan {
             turn.yield_while(|| {
                 let mut results = self.results.lock();
                 self.helper_left
-                    .wait_while(&mut results, |it| it.working > 0);
+                    .wait_while(&mut results, |state| state.working > 0);
             });
         }
         // A helper that has come too late may fail when it is stopped, which must not count.
@@ -187,13 +187,17 @@ impl Iterator for Ranges {
     type Item = [i64; 2];
 
     fn next(&mut self) -> Option<[i64; 2]> {
-        if self.helper.as_ref().is_some_and(|it| it.is_crowded()) {
+        if self
+            .helper
+            .as_ref()
+            .is_some_and(|helper| helper.is_crowded())
+        {
             return None;
         }
         let numbers = std::iter::repeat_with(|| self.scan.next.fetch_add(1, Ordering::SeqCst));
         numbers
-            .take_while(|it| *it < RANGES)
-            .find_map(|it| range(self.keys, it))
+            .take_while(|number| *number < RANGES)
+            .find_map(|number| range(self.keys, number))
     }
 }
 
@@ -243,9 +247,11 @@ mod tests {
             [least, least],
             [most - 1, most],
         ] {
-            let ranges: Vec<_> = (0..RANGES).filter_map(|it| range(keys, it)).collect();
+            let ranges: Vec<_> = (0..RANGES)
+                .filter_map(|number| range(keys, number))
+                .collect();
             assert_eq!([ranges[0][0], ranges[ranges.len() - 1][1]], keys);
-            assert!(ranges.windows(2).all(|it| it[0][1] + 1 == it[1][0]));
+            assert!(ranges.windows(2).all(|pair| pair[0][1] + 1 == pair[1][0]));
         }
     }
 }

@@ -114,7 +114,7 @@ pub(super) fn overlaid(query: &Query, overlay: Option<&Overlay>) -> Overlaid {
             let is_spilled = overlay
                 .spilled
                 .as_ref()
-                .is_some_and(|it| it.tables.contains_key(&id));
+                .is_some_and(|spilled| spilled.tables.contains_key(&id));
             Some((
                 id,
                 OverlaidTable {

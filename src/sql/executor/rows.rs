@@ -125,7 +125,7 @@ unsafe impl VTabCursor for RowsCursor {
                 _ => answer.set_result(self.position as i64 + 1),
             },
             SourceRows::Ranges { current, .. } => {
-                answer.set_result(current.and_then(|it| it.get(column).copied()))
+                answer.set_result(current.and_then(|row| row.get(column).copied()))
             }
         }
     }
@@ -240,7 +240,7 @@ fn called(
 /// The number of columns that a call returns.
 fn width(call: &Expression) -> usize {
     match &call.kind {
-        _ if call.is_spread() => call.ty.fields().map_or(0, |it| it.len()),
+        _ if call.is_spread() => call.ty.fields().map_or(0, |fields| fields.len()),
         ExpressionKind::Call { function, .. } => match &function.result {
             Returns::Columns(columns) => columns.len(),
             _ => 1,

@@ -114,7 +114,8 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimat
         match page.get_ref(0).ok()?.as_str().ok()? {
             "internal" => leaves = leaves.saturating_mul(cells + 1),
             "leaf" => {
-                let [rows, bytes] = [cells, bytes].map(|it| u64::from(it) * u64::from(leaves));
+                let [rows, bytes] =
+                    [cells, bytes].map(|count| u64::from(count) * u64::from(leaves));
                 return Some(SizeEstimate { bytes, rows });
             }
             _ => {}

@@ -240,7 +240,7 @@ impl Drop for SlowThreads {
         let abandoned = state
             .workers
             .each_mut()
-            .map(|it| std::mem::take(&mut it.queue));
+            .map(|workers| std::mem::take(&mut workers.queue));
         drop(state);
         for wake in &self.shared.wake {
             wake.notify_all();
@@ -368,7 +368,7 @@ impl ComputePermit {
         job: SlowJob,
     ) {
         let own = Arc::downgrade(self);
-        let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
+        let unwanted = move || unwanted() || own.upgrade().is_none_or(|turn| turn.is_unwanted());
         let _ = self
             .shared
             .run(self.priority(), &self.user, Box::new(unwanted), job);
@@ -393,7 +393,9 @@ impl ComputePermit {
             let unwanted = (self.unwanted)();
             state = self.shared.state.lock();
             if unwanted && state.waits(self) {
-                state.waiting.retain(|it| !Arc::ptr_eq(&it.turn, self));
+                state
+                    .waiting
+                    .retain(|waiter| !Arc::ptr_eq(&waiter.turn, self));
                 state.compute(&self.user);
             } else if state.last_turn.elapsed() >= STALL_LIMIT {
                 state.grant_next();
@@ -458,7 +460,9 @@ impl PoolState {
     }
 
     fn waits(&self, turn: &Arc<ComputePermit>) -> bool {
-        self.waiting.iter().any(|it| Arc::ptr_eq(&it.turn, turn))
+        self.waiting
+            .iter()
+            .any(|waiter| Arc::ptr_eq(&waiter.turn, turn))
     }
 
     /// Lets waiting jobs compute while fewer than the maximum number do.

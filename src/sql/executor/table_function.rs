@@ -125,7 +125,7 @@ pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bo
     let mut arguments = Vec::new();
     for (position, constraint) in info.constraints().enumerate() {
         let column = usize::try_from(constraint.column()).ok();
-        let Some(argument) = column.and_then(|it| it.checked_sub(width)) else {
+        let Some(argument) = column.and_then(|column| column.checked_sub(width)) else {
             continue;
         };
         let equal = constraint.operator() == IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ;

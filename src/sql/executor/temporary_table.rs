@@ -51,7 +51,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
         for (position, constraint) in info
             .constraints()
             .enumerate()
-            .filter(|(_, it)| it.is_usable())
+            .filter(|(_, constraint)| constraint.is_usable())
         {
             let (operator, found) = match constraint.operator() {
                 Op::SQLITE_INDEX_CONSTRAINT_EQ => ('=', ESTIMATED_EQUAL),
@@ -88,7 +88,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
         info.constraint_usage(source).set_omit(true);
         let order: Vec<_> = info
             .order_bys()
-            .map(|it| (it.column(), it.is_order_by_desc()))
+            .map(|order| (order.column(), order.is_order_by_desc()))
             .collect();
         if let [(column, descending)] = order[..]
             && may_use_key
@@ -130,7 +130,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
             let tables = execution
                 .overlay
                 .as_ref()
-                .and_then(|it| it.temporary.as_ref());
+                .and_then(|overlay| overlay.temporary.as_ref());
             let (Some(FunctionSource::Overlay { table, types, key }), Some(tables)) =
                 (source, tables)
             else {
@@ -198,7 +198,7 @@ fn narrow(
     let position = column
         .parse()
         .ok()
-        .filter(|it| *it < types.len())
+        .filter(|position| *position < types.len())
         .unwrap_or(first_key);
     let ty = types.get(position)?;
     let list = match operator {

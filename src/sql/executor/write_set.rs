@@ -85,7 +85,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
         for ((position, _), argument) in used().zip(2..) {
             info.constraint_usage(*position).set_argv_index(argument);
         }
-        info.set_idx_str(&Vec::from_iter(used().map(|it| &*it.1)).join(","));
+        info.set_idx_str(&Vec::from_iter(used().map(|entry| &*entry.1)).join(","));
         let rows = if equal.is_empty() {
             ESTIMATED_ROWS >> bounds.len().min(2)
         } else {
@@ -146,8 +146,8 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
                 return Err(missing());
             };
             let columns = columns.unwrap_or_default().split(',');
-            let columns = columns.filter_map(|it| {
-                let (sign, column) = it.split_at_checked(1)?;
+            let columns = columns.filter_map(|term| {
+                let (sign, column) = term.split_at_checked(1)?;
                 Some((sign, column.parse::<usize>().ok()?))
             });
             let (mut equal, mut keys) = (Vec::new(), None);
@@ -174,7 +174,8 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
             }
             let overlay = execution.overlay.as_deref();
             if let Some(rows) = overlay.and_then(|overlay| overlay.memory_tables.get(table)) {
-                let found = execution::with_written(*table, |it| it.find_among(rows, &equal))?;
+                let found =
+                    execution::with_written(*table, |written| written.find_among(rows, &equal))?;
                 return Ok((found, None, true));
             }
             let (rows, more) = rows(execution, *table, key, equal, keys)?;
@@ -191,7 +192,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
         let Some(more) = &self.more else {
             return Ok(());
         };
-        let last = self.rows.get(self.position - 1).map(|it| it.1);
+        let last = self.rows.get(self.position - 1).map(|entry| entry.1);
         let next = more
             .spilled
             .rows
@@ -278,12 +279,12 @@ fn in_memory(
             let found = written.rows().get(&encode::encode_key(&key));
             Selection::all(Vec::from_iter(found.and_then(|row| row.row.clone())))
         }
-        None => execution::with_written(table, |it| {
-            it.find(equal, written.rows().len(), |equal| {
+        None => execution::with_written(table, |written_rows| {
+            written_rows.find(equal, written.rows().len(), |equal| {
                 let (positions, values): (Vec<_>, Vec<_>) = equal.iter().cloned().unzip();
                 let mut live = written.candidates(&positions, &values);
                 let (visited, test) = (live.len(), matcher(equal));
-                live.retain(|it| it.row.as_ref().is_some_and(&test));
+                live.retain(|candidate| candidate.row.as_ref().is_some_and(&test));
                 // This is the order in which SQLite returns stored rows, and many
                 // clients rely on it.
                 let live = sorted(live, |a, b| compare_lists(&a.key, &b.key))?;

@@ -53,7 +53,7 @@ impl WrittenRows {
         count: usize,
         list: impl FnOnce(&[(usize, Value)]) -> Result<(usize, Vec<Row>)>,
     ) -> Result<Selection> {
-        let columns = Vec::from_iter(equal.iter().map(|it| it.0));
+        let columns = Vec::from_iter(equal.iter().map(|condition| condition.0));
         let (wanted, key_of) = keys(equal);
         let rows = match &self.rows {
             Some(rows) => rows.clone(),
@@ -97,8 +97,7 @@ impl Selection {
     /// Keeps the rows with an integer in `range` at a position, by which the list must be sorted.
     pub(super) fn within(mut self, position: usize, [least, most]: KeyRange) -> Selection {
         if self.numbers.is_none() {
-            let is_below =
-                |row: &Row, end| matches!(row[position], Value::Int(it) if i128::from(it) < end);
+            let is_below = |row: &Row, end| matches!(row[position], Value::Int(integer) if i128::from(integer) < end);
             let [start, end] = [least.into(), i128::from(most) + 1]
                 .map(|end| self.rows.partition_point(|row| is_below(row, end)));
             self.numbers = Some(Rc::new(Vec::from_iter(start..end)));
@@ -124,8 +123,8 @@ pub(super) fn matcher(equal: &[(usize, Value)]) -> impl Fn(&Row) -> bool {
 
 /// The hash of the searched values, and a function that hashes the same columns of a row.
 fn keys(equal: &[(usize, Value)]) -> (u64, impl Fn(&Row) -> u64) {
-    let key_of = move |row: &Row| hash(equal.iter().filter_map(|it| row.get(it.0)));
-    (hash(equal.iter().map(|it| &it.1)), key_of)
+    let key_of = move |row: &Row| hash(equal.iter().filter_map(|equality| row.get(equality.0)));
+    (hash(equal.iter().map(|equality| &equality.1)), key_of)
 }
 
 /// A hash that is the same for values whose stored forms SQLite finds equal without a collation.
@@ -156,10 +155,10 @@ mod tests {
 
     #[test]
     fn a_search_finds_only_its_rows() {
-        let row = |it: i32| {
+        let row = |number: i32| {
             vec![
-                Value::Int((it % 3).into()),
-                Value::Float(f64::from(it / 4) / 2.0),
+                Value::Int((number % 3).into()),
+                Value::Float(f64::from(number / 4) / 2.0),
             ]
         };
         let mut written = WrittenRows::default();
@@ -169,7 +168,7 @@ mod tests {
                     Ok((8, (0..8).map(row).filter(matcher(equal)).collect()))
                 })
                 .unwrap();
-            Vec::from_iter((0..).map_while(|it| Some(found.get(it)?.0)))
+            Vec::from_iter((0..).map_while(|position| Some(found.get(position)?.0)))
         };
         assert_eq!(find(&[(0, Value::Int(2))]).len(), 2);
         assert_eq!(find(&[]).len(), 8);

@@ -33,7 +33,7 @@ impl Binding<'_> {
     /// Whether a source in native mode keeps the table in place, and knows only the letters of ASCII.
     pub fn has_ascii_source(&self, table: &Table) -> bool {
         let profile = self.schema.native.profile();
-        profile.is_some_and(|it| it.knows_only_ascii())
+        profile.is_some_and(|profile| profile.knows_only_ascii())
             && !table.id.is_temporary()
             && self.schema.adopter(table.id.0).is_some()
     }
@@ -44,7 +44,7 @@ impl Binding<'_> {
             Collation::Default => Ok(self
                 .context
                 .locale(self.schema)
-                .and_then(|it| it.collator.clone())),
+                .and_then(|locale| locale.collator.clone())),
             Collation::C | Collation::Posix | Collation::UcsBasic => Ok(None),
             Collation::Other(oid) => match self.schema.collation_definition(collation) {
                 Some(definition) => Ok(definition.collator),
@@ -70,7 +70,7 @@ impl Binding<'_> {
         if let Some(domain) = self.schema.user_type(declared) {
             parts.extend(domain.not_null.then_some(TypeConstraint::NotNull));
             let mut checks: Vec<_> = domain.checks.iter().collect();
-            checks.sort_by_key(|it| &it.name);
+            checks.sort_by_key(|check| &check.name);
             for check in checks {
                 let (condition, _) =
                     table_expression(&check.expression, &domain.value_table(), self)?;

@@ -168,7 +168,7 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
             return true;
         }
         (Type::Int2Vector | Type::OidVector, Type::Array(_)) => {
-            return vector_as_array(from).is_some_and(|it| can_coerce(&it, to, strength));
+            return vector_as_array(from).is_some_and(|array| can_coerce(&array, to, strength));
         }
         (Type::Defined(_), Type::Record) if from.is_composite() => return true,
         (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,

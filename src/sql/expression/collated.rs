@@ -49,7 +49,7 @@ pub enum Comparer {
 impl Comparer {
     /// Whether only identical texts are equal.
     pub fn is_deterministic(&self) -> bool {
-        !self.any(|it| !it.is_deterministic)
+        !self.any(|collator| !collator.is_deterministic)
     }
 
     /// See [`Collator::requires_keys`].
@@ -81,7 +81,7 @@ impl Comparer {
     fn any(&self, test: fn(&Collator) -> bool) -> bool {
         match self {
             Comparer::Texts(collator) | Comparer::Server(collator, _) => test(collator),
-            Comparer::Fields(fields) => fields.iter().flatten().any(|it| it.any(test)),
+            Comparer::Fields(fields) => fields.iter().flatten().any(|field| field.any(test)),
         }
     }
 
@@ -108,7 +108,7 @@ impl Comparer {
         let of_field = |field: &Option<Comparer>| {
             field
                 .as_ref()
-                .map_or(Value::Null, |it| it.rules(keeps_texts))
+                .map_or(Value::Null, |field| field.rules(keeps_texts))
         };
         Value::Record(match self {
             Comparer::Texts(collator) | Comparer::Server(collator, _) => {
@@ -301,8 +301,11 @@ pub fn may_apply(expression: &Expression, table: &Table, schema: &Schema) -> boo
     let has_collations = schema
         .locale
         .as_ref()
-        .is_some_and(|it| it.collator.is_some())
-        || table.columns.iter().any(|it| it.collation.is_some());
+        .is_some_and(|locale| locale.collator.is_some())
+        || table
+            .columns
+            .iter()
+            .any(|column| column.collation.is_some());
     visit::any(expression, &mut |part| {
         as_call(part).is_some() || has_collations && has_texts(&part.ty)
     })

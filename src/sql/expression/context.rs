@@ -138,7 +138,7 @@ impl Context {
         }
         let mut clusters = self.catalog.clusters.values();
         clusters
-            .find(|it| it.id.oid() == self.database_oid)?
+            .find(|cluster| cluster.id.oid() == self.database_oid)?
             .locale
             .as_ref()
     }
@@ -183,7 +183,7 @@ impl Context {
             .get("plpgsql.extra_errors")
             .unwrap_or_default();
         let mut checks = checks.split(',').map(str::trim);
-        checks.any(|it| it.eq_ignore_ascii_case(check) || it.eq_ignore_ascii_case("all"))
+        checks.any(|name| name.eq_ignore_ascii_case(check) || name.eq_ignore_ascii_case("all"))
     }
 
     /// The schemas in which the names of objects are looked up.
@@ -236,7 +236,10 @@ impl Context {
     /// from this point on.
     pub fn record_formats(&self, after: Option<&PendingCall>) {
         if let Some(replay) = &self.calling.replay
-            && let Some(settings) = self.effects.as_ref().and_then(|it| it.changed_formats())
+            && let Some(settings) = self
+                .effects
+                .as_ref()
+                .and_then(|effects| effects.changed_formats())
         {
             replay.record_formats(after, settings);
         }
@@ -252,8 +255,15 @@ impl Context {
 
     /// Returns a function that must be called whenever the work from this point on is restarted.
     pub fn restart_point(&self) -> impl Fn() + use<> {
-        let point = self.effects.clone().map(|it| (it.mark(), it));
-        let replay = self.calling.replay.clone().map(|it| (it.mark(), it));
+        let point = self
+            .effects
+            .clone()
+            .map(|effects| (effects.mark(), effects));
+        let replay = self
+            .calling
+            .replay
+            .clone()
+            .map(|replay| (replay.mark(), replay));
         let sequences = self.sequences.clone();
         move || {
             // The replay keeps functions with effects from being called again.

@@ -90,18 +90,20 @@ impl EntryTable {
         if !(is_inverted || is_sorted)
             || index.is_exclusion()
             || table.id.is_temporary()
-            || index.computed_expressions().any(|it| it.has_calls())
+            || index
+                .computed_expressions()
+                .any(|expression| expression.has_calls())
         {
             return Ok(None);
         }
-        let classes =
-            is_inverted.then(|| Vec::from_iter(index.classes(table).map(|it| TokenClass::of(it?))));
+        let classes = is_inverted
+            .then(|| Vec::from_iter(index.classes(table).map(|class| TokenClass::of(class?))));
         let (keys, predicate) = bind(index, table, schema, binder)?;
         let has_entries = match &classes {
             Some(classes) => classes.iter().any(Option::is_some),
             None => keys
                 .iter()
-                .all(|it| it.ty != Type::Char(None) && it.ty.is_storable()),
+                .all(|key| key.ty != Type::Char(None) && key.ty.is_storable()),
         };
         if !has_entries || !keys.iter().all(is_computable) || !predicate.iter().all(is_computable) {
             return Ok(None);
@@ -163,7 +165,7 @@ impl EntryTable {
         {
             return Ok(None);
         }
-        let values = self.keys.iter().map(|it| evaluate(it, &scope, context));
+        let values = self.keys.iter().map(|key| evaluate(key, &scope, context));
         values.collect::<Result<_>>().map(Some)
     }
 
@@ -191,7 +193,7 @@ impl EntryTable {
             Some(classes) => {
                 for (number, (class, value)) in classes.iter().zip(&values).enumerate() {
                     for token in class
-                        .map(|it| it.tokens(value))
+                        .map(|class| class.tokens(value))
                         .transpose()?
                         .iter()
                         .flatten()
@@ -205,7 +207,7 @@ impl EntryTable {
     }
 
     fn entry(&self, values: impl IntoIterator<Item = Value>, row: &[Value]) -> Row {
-        let key = self.row_key.iter().map(|it| row[*it].clone());
+        let key = self.row_key.iter().map(|position| row[*position].clone());
         values.into_iter().chain(key).collect()
     }
 }
@@ -292,7 +294,7 @@ fn sorted_layout(index: &Index, keys: &[Expression], indexed: &Table, schema: &S
         let name = match &part.key {
             IndexKey::Column(id) => indexed
                 .column(*id)
-                .map(|it| it.name.clone())
+                .map(|column| column.name.clone())
                 .unwrap_or_default(),
             IndexKey::Expression(sql, _) => stored::text(sql, Some(indexed), schema),
         };
@@ -332,10 +334,14 @@ fn layout(index: &Index, indexed: &Table, mut columns: Vec<Column>, key_start: u
     let row_key = indexed
         .key_positions()
         .into_iter()
-        .map(|it| &indexed.columns[it]);
-    columns.extend(
-        row_key.map(|it| column(it.id.0.saturating_add(ROW_KEY_IDS), it.name.clone(), &it.ty)),
-    );
+        .map(|position| &indexed.columns[position]);
+    columns.extend(row_key.map(|key_column| {
+        column(
+            key_column.id.0.saturating_add(ROW_KEY_IDS),
+            key_column.name.clone(),
+            &key_column.ty,
+        )
+    }));
     Table {
         id: TableId(index.id.0),
         namespace: Namespace::Public,
@@ -343,7 +349,10 @@ fn layout(index: &Index, indexed: &Table, mut columns: Vec<Column>, key_start: u
         key: PrimaryKey::Declared {
             id: index.id,
             name: index.name.clone(),
-            columns: columns[key_start..].iter().map(|it| it.id).collect(),
+            columns: columns[key_start..]
+                .iter()
+                .map(|column| column.id)
+                .collect(),
             include: Vec::new(),
         },
         columns,

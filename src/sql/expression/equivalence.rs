@@ -11,7 +11,7 @@ pub fn normalize(part: &mut Expression) {
     match &mut part.kind {
         ExpressionKind::Cast { explicit, .. } => *explicit = true,
         ExpressionKind::Case { otherwise, .. } => {
-            otherwise.take_if(|it| it.is_null_constant());
+            otherwise.take_if(|otherwise| otherwise.is_null_constant());
         }
         ExpressionKind::InList {
             operand,

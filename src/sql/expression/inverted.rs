@@ -105,16 +105,16 @@ impl TokenClass {
                 add(no_elements())?
             }
             (TokenClass::Elements, Value::Array(array)) => {
-                let mut elements = array.values.iter().filter(|it| !it.is_null());
-                elements.try_for_each(|it| add(scalar(it)))?
+                let mut elements = array.values.iter().filter(|value| !value.is_null());
+                elements.try_for_each(|element| add(scalar(element)))?
             }
             (TokenClass::Paths, Value::Array(array)) => {
                 let mut paths = array.values.iter();
-                paths.try_for_each(|it| add(of_path(it)))?
+                paths.try_for_each(|path| add(of_path(path)))?
             }
             (TokenClass::Paths, _) => add(of_path(value))?,
             (TokenClass::Lexemes, _) => {
-                tsvector::lexemes(value).try_for_each(|it| add(it.bytes.to_vec()))?
+                tsvector::lexemes(value).try_for_each(|lexeme| add(lexeme.bytes.to_vec()))?
             }
             (TokenClass::JsonPaths | TokenClass::JsonPathsAndKeys, Value::Jsonb(text)) => {
                 let json = json::parse(text)?;
@@ -122,7 +122,7 @@ impl TokenClass {
                 if self == TokenClass::JsonPathsAndKeys {
                     json_keys(&json)
                         .into_iter()
-                        .try_for_each(|it| add(key(it)))?;
+                        .try_for_each(|name| add(key(name)))?;
                 }
             }
             (TokenClass::Pairs, Value::Text(text)) => {
@@ -136,7 +136,7 @@ impl TokenClass {
                 Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text),
             ) => {
                 let mut trigrams = trigram::trigrams(text)?.into_iter();
-                trigrams.try_for_each(|it| add(of_trigram(it)))?
+                trigrams.try_for_each(|trigram| add(of_trigram(trigram)))?
             }
             _ => {}
         }
@@ -172,7 +172,7 @@ impl TokenClass {
                 Some(TokenTest::Has(key(name)))
             }
             (C::JsonPathsAndKeys | C::Pairs, "?&" | "?|", Value::Array(names)) => {
-                let keys = names.values.iter().filter_map(|it| match it {
+                let keys = names.values.iter().filter_map(|value| match value {
                     Value::Text(name) => Some(TokenTest::Has(key(name))),
                     _ => None,
                 });
@@ -234,7 +234,11 @@ fn pair(name: &str, value: Option<&str>) -> Token {
 /// `path` is the hash of the keys that lead to the value. Positions in arrays are no part of it.
 fn json_paths(json: &Json, path: &[u8], add: &mut dyn FnMut(Token) -> Result<()>) -> Result<()> {
     let scalar = match json {
-        Json::Array(values) => return values.iter().try_for_each(|it| json_paths(it, path, add)),
+        Json::Array(values) => {
+            return values
+                .iter()
+                .try_for_each(|element| json_paths(element, path, add));
+        }
         Json::Object(pairs) => {
             return pairs.iter().try_for_each(|(name, value)| {
                 json_paths(value, &hashed(&[path, name.as_bytes()]), add)
@@ -249,11 +253,11 @@ fn json_paths(json: &Json, path: &[u8], add: &mut dyn FnMut(Token) -> Result<()>
 /// The texts for which the operator `?` is true.
 fn json_keys(json: &Json) -> Vec<&str> {
     let values = match json {
-        Json::Object(pairs) => return pairs.iter().map(|it| it.0.as_str()).collect(),
+        Json::Object(pairs) => return pairs.iter().map(|pair| pair.0.as_str()).collect(),
         Json::Array(values) => values,
         other => std::slice::from_ref(other),
     };
-    let strings = values.iter().filter_map(|it| match it {
+    let strings = values.iter().filter_map(|value| match value {
         Json::String(text) => Some(text.as_str()),
         _ => None,
     });
@@ -266,7 +270,7 @@ fn words(node: &Node) -> Option<TokenTest> {
         Node::Word(word) => Some(TokenTest::Has(word.text.clone().into())),
         Node::Not(..) => None,
         Node::Chain(first, rest, _) => {
-            let operands = std::iter::once(&**first).chain(rest.iter().map(|it| &it.1));
+            let operands = std::iter::once(&**first).chain(rest.iter().map(|link| &link.1));
             if node.operator() == Some(Operator::Or) {
                 let tests: Option<Vec<_>> = operands.map(words).collect();
                 tests.map(TokenTest::any)
@@ -286,12 +290,12 @@ fn paths(symbol: &str, operand: &Value) -> Option<TokenTest> {
     match (symbol, operand.kind()?) {
         ("=", Kind::Ltree) => Some(TokenTest::Has(of_path(operand))),
         ("<@", Kind::Ltree) => Some(of_path(operand))
-            .filter(|it| !it.is_empty())
+            .filter(|token| !token.is_empty())
             .map(TokenTest::HasPrefix),
         ("@>", Kind::Ltree) => {
             let own = of_path(operand);
-            let ends =
-                (0..=own.len()).filter(|it| *it == 0 || *it == own.len() || own[it - 1] == b' ');
+            let ends = (0..=own.len())
+                .filter(|end| *end == 0 || *end == own.len() || own[end - 1] == b' ');
             Some(TokenTest::any(
                 ends.map(|end| TokenTest::Has(own[..end].to_vec())),
             ))
@@ -347,7 +351,9 @@ fn pattern_tokens(pattern: &str) -> BTreeSet<Token> {
 fn similar(trigrams: impl Iterator<Item = TokenTest>, threshold: f64) -> Option<TokenTest> {
     let trigrams = Vec::from_iter(trigrams);
     let suffices = |shared: &usize| f64::from(*shared as f32 / trigrams.len() as f32) >= threshold;
-    let least = (0..=trigrams.len()).find(suffices).filter(|it| *it > 0)?;
+    let least = (0..=trigrams.len())
+        .find(suffices)
+        .filter(|count| *count > 0)?;
     Some(TokenTest::AtLeast(least, trigrams))
 }
 
@@ -359,7 +365,7 @@ mod tests {
     fn a_pattern_demands_only_the_trigrams_that_no_wildcard_touches() {
         let demanded = |pattern| {
             let tokens = pattern_tokens(pattern).into_iter();
-            Vec::from_iter(tokens.map(|it| String::from_utf8(it).unwrap()))
+            Vec::from_iter(tokens.map(|token| String::from_utf8(token).unwrap()))
         };
         assert_eq!(demanded("Ab"), ["  a", " ab", "ab "]);
         assert_eq!(demanded("%Käse%"), ["käs", "äse"]);

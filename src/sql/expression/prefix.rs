@@ -9,7 +9,7 @@ pub fn bounds(pattern: &str, wildcards: &[char]) -> Option<(Value, Option<Value>
     let prefix = pattern
         .split(wildcards)
         .next()
-        .filter(|it| !it.is_empty())?;
+        .filter(|prefix| !prefix.is_empty())?;
     Some((Value::text(prefix), successor(prefix).map(Value::text)))
 }
 

@@ -125,7 +125,7 @@ impl Derivation {
 
     /// The collations of a row with these fields.
     pub fn of_row(fields: impl IntoIterator<Item = Derivation>) -> Derivation {
-        let fields = Vec::from_iter(fields.into_iter().map(|it| it.to_implicit()));
+        let fields = Vec::from_iter(fields.into_iter().map(|field| field.to_implicit()));
         let has_others = !fields.iter().all(Derivation::is_default);
         Derivation {
             fields: has_others.then(|| fields.into()),
@@ -135,7 +135,7 @@ impl Derivation {
 
     /// The collation of a row's field; the default if none is recorded.
     pub fn field(&self, position: usize) -> Derivation {
-        let field = self.fields.as_ref().and_then(|it| it.get(position));
+        let field = self.fields.as_ref().and_then(|fields| fields.get(position));
         field.cloned().unwrap_or_default()
     }
 
@@ -154,7 +154,7 @@ impl Derivation {
 
     /// The collation of a column with these values; `None` for the default.
     pub fn of_column(&self) -> Option<Collation> {
-        Some(self.collation).filter(|it| *it != Collation::Default)
+        Some(self.collation).filter(|collation| *collation != Collation::Default)
     }
 }
 

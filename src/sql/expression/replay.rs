@@ -197,7 +197,7 @@ impl Replay {
 
     pub(crate) fn record_formats(&self, after: Option<&PendingCall>, settings: Arc<Settings>) {
         let mut state = self.0.lock();
-        let from = after.map_or(state.trail.len(), |it| it.calls_made);
+        let from = after.map_or(state.trail.len(), |call| call.calls_made);
         state.formats.insert(from, settings);
     }
 
@@ -208,7 +208,7 @@ impl Replay {
             .formats
             .range(..=state.trail.len())
             .next_back()
-            .map(|it| it.1.clone())
+            .map(|entry| entry.1.clone())
     }
 
     /// Whether values may be wrong because a result is missing.
@@ -270,7 +270,7 @@ impl Replay {
         if state
             .calls
             .iter()
-            .any(|it| it.changes && it.made < it.results.len())
+            .any(|call| call.changes && call.made < call.results.len())
         {
             Err(Error::unsupported(
                 "a function that writes, in a query whose calls cannot be repeated,",
@@ -301,7 +301,7 @@ impl ReplayState {
 
     /// Discards the speculative results, since a call before them has written.
     fn forget_guesses(&mut self) {
-        for calls in self.calls.iter_mut().filter(|it| it.sees_changes) {
+        for calls in self.calls.iter_mut().filter(|call| call.sees_changes) {
             for result in calls.results.drain(calls.made.min(calls.results.len())..) {
                 self.bytes -= row_bytes(&result);
                 self.room = GROWTH;
@@ -370,9 +370,9 @@ mod tests {
         let mut runs = 0;
         for round in 1.. {
             replay.rewind((0, 0));
-            let _ = (0..100).try_for_each(|it| {
+            let _ = (0..100).try_for_each(|number| {
                 replay
-                    .result(call(Value::Int(it / 2)), repetition)
+                    .result(call(Value::Int(number / 2)), repetition)
                     .map(drop)
             });
             let all = replay.take_wanted();

@@ -76,7 +76,9 @@ pub fn contains_window(expression: &Expression) -> bool {
 /// Whether a query calls a window function outside its subqueries.
 pub fn has_window(query: &Query) -> bool {
     let mut found = false;
-    own_expressions(query, &mut |it| found = found || contains_window(it));
+    own_expressions(query, &mut |expression| {
+        found = found || contains_window(expression)
+    });
     found
 }
 

@@ -19,15 +19,15 @@ pub(crate) fn subqueries<'q>(outer: &Query, select: &'q Select) -> Vec<&'q Query
     let mut found = Vec::new();
     if select.from.is_empty() || select.grouped && select.group_by.is_empty() {
         let parts = clauses.chain(&select.projection);
-        parts.for_each(|it| collect(it, &|_| true, &mut found));
+        parts.for_each(|part| collect(part, &|_| true, &mut found));
     } else {
         let terms = clauses.flat_map(conjuncts);
-        terms.for_each(|it| collect(it, &evaluates_all_operands, &mut found));
+        terms.for_each(|term| collect(term, &evaluates_all_operands, &mut found));
     }
     // With a LIMIT, SQLite merges operands that have none, and reads only their first rows.
     let is_sorted = |relation, query| {
         (outer.limit.is_none() || is_limited(query))
-            && sort_keys(outer, select).any(|it| mentioned(it).contains(&relation))
+            && sort_keys(outer, select).any(|key| mentioned(key).contains(&relation))
     };
     if let [
         From::Subquery {
@@ -60,7 +60,7 @@ fn collect<'q>(
     match visit::subquery(part) {
         Some(_) if matches!(part.kind, ExpressionKind::Exists { .. }) => {}
         Some(query) => found.extend((!is_correlated(query)).then_some(query)),
-        None if enters(part) => visit::children(part, &mut |it| collect(it, enters, found)),
+        None if enters(part) => visit::children(part, &mut |child| collect(child, enters, found)),
         None => {}
     }
 }

@@ -35,7 +35,8 @@ pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures
         {
             part.kind = ExpressionKind::Constant(value.clone());
         }
-        if matches!(&part.kind, ExpressionKind::Constant(it) if it.heap_bytes() > SHOWN_BYTES_MAX) {
+        if matches!(&part.kind, ExpressionKind::Constant(value) if value.heap_bytes() > SHOWN_BYTES_MAX)
+        {
             *part = Expression::constant(Value::text("…"), Type::Text);
         }
     });
@@ -48,7 +49,7 @@ pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures
     };
     let mut lines = Vec::new();
     let mut root = tree.query(&query);
-    root.actual = measures.map(|it| (it.result, 1));
+    root.actual = measures.map(|measures| (measures.result, 1));
     root.print("", &mut lines);
     lines
 }
@@ -74,12 +75,12 @@ impl PlanNode {
     }
 
     fn print(&self, prefix: &str, lines: &mut Vec<String>) {
-        let estimate = self.estimate.map(|it| {
+        let estimate = self.estimate.map(|estimate| {
             format!(
                 "  (cost={:.2}..{:.2} rows={:.0})",
-                it.startup / 1e3,
-                it.cost / 1e3,
-                it.rows.max(1.0)
+                estimate.startup / 1e3,
+                estimate.cost / 1e3,
+                estimate.rows.max(1.0)
             )
         });
         lines.push(format!(
@@ -89,7 +90,11 @@ impl PlanNode {
             self.actual.map(actual).unwrap_or_default()
         ));
         let indent = " ".repeat(prefix.len() + 2);
-        lines.extend(self.details.iter().map(|it| format!("{indent}{it}")));
+        lines.extend(
+            self.details
+                .iter()
+                .map(|detail| format!("{indent}{detail}")),
+        );
         for child in &self.children {
             child.print(&format!("{indent}->  "), lines);
         }
@@ -97,7 +102,7 @@ impl PlanNode {
 }
 
 fn actual((measure, loops): (Measure, u64)) -> String {
-    let [first, last] = [measure.first, measure.last].map(|it| it.as_secs_f64() * 1e3);
+    let [first, last] = [measure.first, measure.last].map(|duration| duration.as_secs_f64() * 1e3);
     match (measure.rows, loops) {
         (_, 0) => " (never executed)".to_owned(),
         (0, _) => format!(" (actual rows=0 loops={loops})"),
@@ -134,7 +139,7 @@ impl PlanTree<'_> {
                     SetOperator::Except => "SetOp Except",
                 };
                 let mut children = Vec::new();
-                for operand in [left, right].map(|it| self.query(it)) {
+                for operand in [left, right].map(|side| self.query(side)) {
                     if title == "Append" && operand.title == title {
                         children.extend(operand.children);
                     } else {
@@ -177,7 +182,7 @@ impl PlanTree<'_> {
         let planned = loops
             .iter()
             .flatten()
-            .fold(None, |outer, it| Some(self.join(outer, it)));
+            .fold(None, |outer, join_loop| Some(self.join(outer, join_loop)));
         let mut node = planned.unwrap_or_else(|| {
             let title = if select.from.is_empty() {
                 "Result"
@@ -186,17 +191,21 @@ impl PlanTree<'_> {
             };
             let mut node = PlanNode::new(
                 title,
-                select.from.iter().map(|it| self.item(it, None)).collect(),
+                select
+                    .from
+                    .iter()
+                    .map(|source| self.item(source, None))
+                    .collect(),
             );
             node.details
                 .extend(self.condition("Filter", &select.filter));
             node
         });
         if select.grouped || select.distinct != Distinct::No {
-            let estimate = node.estimate.zip(plan).map(|(it, plan)| Estimate {
+            let estimate = node.estimate.zip(plan).map(|(estimate, plan)| Estimate {
                 rows: plan.groups,
-                startup: it.cost,
-                ..it
+                startup: estimate.cost,
+                ..estimate
             });
             node = PlanNode::new(
                 if select.grouped {
@@ -207,17 +216,22 @@ impl PlanTree<'_> {
                 vec![node],
             );
             node.estimate = estimate;
-            let keys = Vec::from_iter(select.group_by.iter().map(|it| self.printer.expression(it)));
+            let keys = Vec::from_iter(
+                select
+                    .group_by
+                    .iter()
+                    .map(|key| self.printer.expression(key)),
+            );
             node.details
                 .extend((!keys.is_empty()).then(|| format!("Group Key: {}", keys.join(", "))));
             node.details
                 .extend(self.condition("Filter", &select.having));
         }
-        let presorted = plan.map_or(0, |it| it.presorted);
+        let presorted = plan.map_or(0, |plan| plan.presorted);
         if query.order_by.len() > presorted {
             let keys = sort_keys(query, select).zip(&query.order_by);
-            let keys = Vec::from_iter(keys.map(|(it, key)| {
-                self.printer.expression(it) + if key.descending { " DESC" } else { "" }
+            let keys = Vec::from_iter(keys.map(|(expression, key)| {
+                self.printer.expression(expression) + if key.descending { " DESC" } else { "" }
             }));
             node = PlanNode::new(
                 if presorted > 0 {
@@ -238,13 +252,17 @@ impl PlanTree<'_> {
         let mut read = self.item(inner.item.from, Some(&step.access));
         read.estimate = Some(step.read);
         let of_step = |all: &BTreeMap<_, Measure>| all.get(&step.relation).copied();
-        let joined = (self.measures).map(|it| of_step(&it.joined).unwrap_or_default());
-        let loops = outer.as_ref().and_then(|it| it.actual).map(|it| it.0.rows);
+        let joined = (self.measures).map(|measures| of_step(&measures.joined).unwrap_or_default());
+        let loops = outer
+            .as_ref()
+            .and_then(|node| node.actual)
+            .map(|actual| actual.0.rows);
         read.actual = if step.is_hashed {
-            let hashed = (self.measures).map(|it| of_step(&it.hashed).unwrap_or_default());
-            hashed.map(|it| (it, u64::from(it.rows > 0 || loops != Some(0))))
+            let hashed =
+                (self.measures).map(|measures| of_step(&measures.hashed).unwrap_or_default());
+            hashed.map(|measure| (measure, u64::from(measure.rows > 0 || loops != Some(0))))
         } else {
-            joined.map(|it| (it, loops.unwrap_or(1)))
+            joined.map(|measure| (measure, loops.unwrap_or(1)))
         };
         let mut terms = Vec::new();
         if !step.is_hashed {
@@ -272,7 +290,7 @@ impl PlanTree<'_> {
         };
         let mut node = PlanNode::new(title, Vec::from_iter(outer));
         node.estimate = Some(step.joined);
-        node.actual = joined.map(|it| (it, 1));
+        node.actual = joined.map(|measure| (measure, 1));
         if step.is_hashed {
             let keys = Vec::from_iter(
                 inner

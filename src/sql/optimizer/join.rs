@@ -37,10 +37,10 @@ impl<'s> Join<'s> {
     pub fn of(select: &'s Select) -> Option<Join<'s>> {
         let mut join = Join::default();
         join.filter.extend(select.filter.iter().flat_map(conjuncts));
-        select.from.iter().try_for_each(|it| join.add(it))?;
+        select.from.iter().try_for_each(|source| join.add(source))?;
         // PostgreSQL evaluates the cheapest terms first, and queries rely on them to guard the others.
         join.filter
-            .sort_by_cached_key(|it| !is_plain_comparison(it));
+            .sort_by_cached_key(|term| !is_plain_comparison(term));
         Some(join)
     }
 
@@ -81,7 +81,8 @@ impl<'s> Join<'s> {
 }
 
 fn is_plain_comparison(term: &Expression) -> bool {
-    let is_plain = |it| as_column(it).is_some() || is_evaluable(it) && !names_column(it);
+    let is_plain =
+        |operand| as_column(operand).is_some() || is_evaluable(operand) && !names_column(operand);
     term.as_binary_call()
         .is_some_and(|(function, left, right)| {
             comparison(function, &left.ty, &right.ty).is_some() && is_plain(left) && is_plain(right)

@@ -60,7 +60,7 @@ pub fn optimize(
     statistics: &dyn Statistics,
 ) -> Option<Optimized> {
     let mut query =
-        copy_if_small(query).filter(|it| !visit::any_within(it, &mut changes_setting))?;
+        copy_if_small(query).filter(|copy| !visit::any_within(copy, &mut changes_setting))?;
     let mut values = KnownValues::new(parameters, context);
     // Another plan would call functions with effects more or less often, and a recursive query
     // must keep a form that SQLite accepts.
@@ -97,7 +97,7 @@ pub fn optimize(
 
 fn copy_if_small(query: &Query) -> Option<Query> {
     let mut parts = 0;
-    visit::expressions(query, &mut |it| parts += visit::size(it));
+    visit::expressions(query, &mut |expression| parts += visit::size(expression));
     let is_small = parts <= PARTS_MAX && visit::relations_within(query).len() <= RELATIONS_MAX;
     if !is_small {
         return None;
@@ -125,14 +125,14 @@ pub fn changes_setting(part: &Expression) -> bool {
 
 /// Whether the query calls a function that is volatile or needs the session.
 pub fn has_effects(query: &Query) -> bool {
-    visit::any_within(query, &mut |it| {
-        visit::is_volatile_call(it) || it.is_session_call()
+    visit::any_within(query, &mut |part| {
+        visit::is_volatile_call(part) || part.is_session_call()
     })
 }
 
 fn has_recursion(query: &Query) -> bool {
     visit::has_recursion(query)
-        || visit::any_within(query, &mut |it| {
-            visit::subquery(it).is_some_and(visit::has_recursion)
+        || visit::any_within(query, &mut |part| {
+            visit::subquery(part).is_some_and(visit::has_recursion)
         })
 }

@@ -45,7 +45,7 @@ pub(crate) fn is_merged(
     around: Option<&Join<'_>>,
     wanted: Option<f64>,
 ) -> bool {
-    let is_alone = around.is_some_and(|it| it.items.len() == 1);
+    let is_alone = around.is_some_and(|join| join.items.len() == 1);
     if query.limit.is_some() || query.offset.is_some() {
         return query.limit.is_none() && wanted.is_some();
     }
@@ -62,14 +62,18 @@ pub(crate) fn is_merged(
         }
         _ => false,
     };
-    let mut terms = around
-        .filter
-        .iter()
-        .chain(around.items.iter().flat_map(|it| it.on.iter().flatten()));
+    let mut terms = around.filter.iter().chain(
+        around
+            .items
+            .iter()
+            .flat_map(|item| item.on.iter().flatten()),
+    );
     terms.any(|term| {
         let used = mentioned(term);
-        let items = around.items.iter().map(|it| it.relation);
-        items.filter(|it| used.contains(it)).eq([relation])
-            && !visit::any(term, &mut |it| is_computed_last(it))
+        let items = around.items.iter().map(|item| item.relation);
+        items
+            .filter(|relation| used.contains(relation))
+            .eq([relation])
+            && !visit::any(term, &mut |part| is_computed_last(part))
     })
 }

@@ -189,13 +189,13 @@ pub struct Loop<'p, 's> {
 impl Plans {
     /// Whether a relation is an item of a planned join.
     pub(crate) fn has_step(&self, relation: RelationId) -> bool {
-        let mut steps = self.joins.values().flat_map(|it| &it.steps);
-        steps.any(|it| it.relation == relation)
+        let mut steps = self.joins.values().flat_map(|join| &join.steps);
+        steps.any(|step| step.relation == relation)
     }
 
     /// Whether a subquery or set operation begins before the first row of the result.
     pub fn is_early(&self, query: &Query) -> bool {
-        early::first_relation(query).is_some_and(|it| self.early.contains(&it))
+        early::first_relation(query).is_some_and(|relation| self.early.contains(&relation))
     }
 
     /// Whether SQLite may move conditions or a limit into this subquery in FROM.
@@ -210,7 +210,11 @@ impl Plans {
         let plan = self.joins.get(&items.first()?.relation)?;
         let mut loops = Vec::new();
         for (position, step) in plan.steps.iter().enumerate() {
-            let item = items.remove(items.iter().position(|it| it.relation == step.relation)?);
+            let item = items.remove(
+                items
+                    .iter()
+                    .position(|item| item.relation == step.relation)?,
+            );
             let on = item.on.clone();
             let mut next = Loop {
                 step,
@@ -225,7 +229,7 @@ impl Plans {
             }
             for term in on.into_iter().flatten() {
                 let needed = plan.steps_of(term);
-                if needed.last().is_some_and(|it| *it > position) {
+                if needed.last().is_some_and(|last| *last > position) {
                     return None;
                 }
                 next.add(term, needed == [position]);
@@ -247,7 +251,7 @@ impl Plans {
         }
         let has_keys = loops
             .iter()
-            .all(|it| it.step.is_hashed != it.keys.is_empty());
+            .all(|join_loop| join_loop.step.is_hashed != join_loop.keys.is_empty());
         (items.is_empty() && has_keys).then_some((plan, loops))
     }
 }
@@ -273,16 +277,16 @@ impl JoinPlan {
     pub fn steps_of(&self, term: &Expression) -> Vec<usize> {
         let used = mentioned(term);
         (0..self.steps.len())
-            .filter(|it| used.contains(&self.steps[*it].relation))
+            .filter(|position| used.contains(&self.steps[*position].relation))
             .collect()
     }
 
     /// The step for a costly term: `first`, unless a later one leaves much fewer rows.
     fn narrowest_from(&self, first: usize) -> usize {
         let rows = |position: usize| self.steps[position].joined.rows;
-        (first..self.steps.len()).fold(first, |best, it| {
-            if 1.5 * rows(it) < rows(best) {
-                it
+        (first..self.steps.len()).fold(first, |best, position| {
+            if 1.5 * rows(position) < rows(best) {
+                position
             } else {
                 best
             }
@@ -294,9 +298,8 @@ impl Step {
     fn may_search_by(&self, term: &Expression) -> bool {
         let mut operands = children(term).into_iter().filter_map(as_column);
         match &self.access {
-            Access::Index(index) => {
-                operands.any(|it| it.0 == self.relation && index.columns.contains(&it.1))
-            }
+            Access::Index(index) => operands
+                .any(|column| column.0 == self.relation && index.columns.contains(&column.1)),
             Access::SeveralIndexes => true,
             Access::Scan(_) | Access::Derived => false,
         }

@@ -91,11 +91,13 @@ pub(crate) fn plan(
                 ..Plans::default()
             },
         };
-        let rows = planning.query(query, Timing::First, None).map(|it| it.rows);
+        let rows = planning
+            .query(query, Timing::First, None)
+            .map(|estimate| estimate.rows);
         let rows = rows.or_else(|| Some(values.rows_needed(query)? as f64));
         (
             planning.plans,
-            planning.has_late_work && rows.is_some_and(|it| it <= HELD_ROWS_MAX),
+            planning.has_late_work && rows.is_some_and(|rows| rows <= HELD_ROWS_MAX),
         )
     };
     match plan(false) {
@@ -121,7 +123,11 @@ struct Planning<'a> {
 impl Planning<'_> {
     /// Plans a query of which at most `wanted` rows are read. Returns `None` if its size is unknown.
     fn query(&mut self, query: &Query, timing: Timing, wanted: Option<f64>) -> Option<Estimate> {
-        for common in query.with.iter().filter(|it| it.materialized == Some(true)) {
+        for common in query
+            .with
+            .iter()
+            .filter(|common| common.materialized == Some(true))
+        {
             let earliest = if self.plans.holds_rows || early::reads_first(query, common.id) {
                 Timing::First
             } else {
@@ -129,14 +135,14 @@ impl Planning<'_> {
             };
             let estimate = self.query(&common.query, timing.max(earliest), None);
             self.common_rows
-                .extend(estimate.map(|it| (common.id, it.rows)));
+                .extend(estimate.map(|estimate| (common.id, estimate.rows)));
         }
         let count = |clause: &Option<Expression>| match self.values.compute(clause.as_ref()?)? {
             Value::Int(count) => Some(count.max(1) as f64),
             _ => None,
         };
         let limit = wanted.or(count(&query.limit));
-        let wanted = limit.map(|it| it + count(&query.offset).unwrap_or(0.0));
+        let wanted = limit.map(|limit| limit + count(&query.offset).unwrap_or(0.0));
         let mut estimate = match &query.body {
             Body::Select(select) => {
                 let estimate = self.select(query, select, timing, wanted);
@@ -161,13 +167,13 @@ impl Planning<'_> {
                 } else {
                     Timing::Once
                 };
-                let [left, right] = [left, right].map(|it| {
-                    let own = if wanted.is_some() && is_streamed(it) {
+                let [left, right] = [left, right].map(|side| {
+                    let own = if wanted.is_some() && is_streamed(side) {
                         Timing::Merged
                     } else {
                         own
                     };
-                    self.query(it, timing.max(own), None)
+                    self.query(side, timing.max(own), None)
                 });
                 let (left, right) = left.zip(right)?;
                 let added = if *operator == SetOperator::Union {
@@ -201,7 +207,7 @@ impl Planning<'_> {
         timing: Timing,
         wanted: Option<f64>,
     ) -> Option<Estimate> {
-        let join = Join::of(select).filter(|it| self.can_order(select, it));
+        let join = Join::of(select).filter(|join| self.can_order(select, join));
         if timing == Timing::First {
             for inner in early::subqueries(query, select) {
                 self.note_early(inner);
@@ -220,7 +226,7 @@ impl Planning<'_> {
                 .sources
                 .extend(relation_of(item).zip(self.source(item, timing.max(inner))));
         }
-        let join = join.filter(|it| it.items.len() == estimator.sources.len())?;
+        let join = join.filter(|join| join.items.len() == estimator.sources.len())?;
         let Some(first) = join.items.first() else {
             return (!has_part(query, Expression::is_set_call)).then(|| of_rows(1.0));
         };
@@ -239,13 +245,13 @@ impl Planning<'_> {
         demand.keeps_first = self.sorted.contains(&first.relation);
         let best = order::cheapest(&items, &demand, methods)?;
         let terms = join.filter.iter().copied();
-        let late = Vec::from_iter(terms.filter(|it| repeats_subquery(it)));
+        let late = Vec::from_iter(terms.filter(|term| repeats_subquery(term)));
         let estimate = best.estimate();
         let groups = groups(select, estimate.rows * estimator.all(&late), &estimator);
         // Where a correlated subquery has no index, the executor lets SQLite build one.
-        let searches = best.steps.iter().all(|it| {
-            let rows = estimator.sources[&it.relation].whole.rows;
-            it.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
+        let searches = best.steps.iter().all(|step| {
+            let rows = estimator.sources[&step.relation].whole.rows;
+            step.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
         });
         let is_planned =
             !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches);
@@ -338,7 +344,9 @@ impl Planning<'_> {
                         let after = std::mem::replace(&mut self.plans.work.cost, before);
                         repeated.push((part.clone(), after - before));
                     }
-                    rows.extend(estimate.map(|it| (std::ptr::from_ref(inner), it.rows)));
+                    rows.extend(
+                        estimate.map(|estimate| (std::ptr::from_ref(inner), estimate.rows)),
+                    );
                 }
                 false
             });
@@ -359,10 +367,10 @@ impl Planning<'_> {
             let first = plan
                 .steps
                 .iter()
-                .rposition(|it| used.contains(&it.relation));
+                .rposition(|step| used.contains(&step.relation));
             let rows = plan.steps[first.unwrap_or(0)..]
                 .iter()
-                .map(|it| it.joined.rows);
+                .map(|step| step.joined.rows);
             let runs = plan.read * rows.fold(f64::MAX, f64::min);
             let hashed = match visit::subquery(part) {
                 Some(subquery)
@@ -389,10 +397,14 @@ impl Planning<'_> {
             return None;
         };
         let terms = conjuncts(select.filter.as_ref()?).into_iter();
-        let (own, joining): (Vec<_>, Vec<_>) = terms.partition(|it| uses_only(it, relation));
-        let keys = Vec::from_iter(joining.iter().filter_map(|it| hash_key(it, relation)));
+        let (own, joining): (Vec<_>, Vec<_>) = terms.partition(|term| uses_only(term, relation));
+        let keys = Vec::from_iter(joining.iter().filter_map(|term| hash_key(term, relation)));
         // A term over the outer row alone could put off the hash table until after the first result.
-        if keys.is_empty() || !joining.iter().all(|it| mentioned(it).contains(&relation)) {
+        if keys.is_empty()
+            || !joining
+                .iter()
+                .all(|term| mentioned(term).contains(&relation))
+        {
             return None;
         }
         let filter = (!own.is_empty()).then(|| all_of(own.into_iter().cloned()));
@@ -411,24 +423,26 @@ impl Planning<'_> {
             Some(self.statistics.column(table, position)?.distinct)
         });
         let distinct = distinct.fold(1.0, f64::max);
-        let cost = estimate.and_then(|it| {
+        let cost = estimate.and_then(|estimate| {
             // Other terms may have to be tested for all rows with the key.
             let tested = if values > keys.len() {
-                (it.rows / distinct).max(1.0)
+                (estimate.rows / distinct).max(1.0)
             } else {
                 1.0
             };
             Some(
-                it.cost
-                    + order::hashing(it.rows, values, self.methods)?
+                estimate.cost
+                    + order::hashing(estimate.rows, values, self.methods)?
                     + runs * tested * order::HASH_PROBE,
             )
         });
         let Some((mut plan, cost)) = hashed
             .zip(cost)
-            .filter(|it| indexed.is_none() || it.1 < saved)
+            .filter(|candidate| indexed.is_none() || candidate.1 < saved)
         else {
-            self.plans.joins.extend(indexed.map(|it| (relation, it)));
+            self.plans
+                .joins
+                .extend(indexed.map(|plan| (relation, plan)));
             return None;
         };
         plan.steps[0].is_hashed = true;
@@ -481,14 +495,18 @@ impl Planning<'_> {
         join.items.len() <= ItemSet::BITS as usize
             && (join.items.len() == 1
                 || !self.methods.nested_loops
-                || !join.items.iter().any(|it| hides_indexes(it.from)))
+                || !join.items.iter().any(|item| hides_indexes(item.from)))
     }
 }
 
 /// The cost of a join without that of its subqueries.
 fn own_cost(plan: &PartialPlan, estimator: &Estimator<'_>) -> f64 {
     let all = plan.estimate();
-    let of_items: f64 = estimator.sources.values().map(|it| it.whole.cost).sum();
+    let of_items: f64 = estimator
+        .sources
+        .values()
+        .map(|source| source.whole.cost)
+        .sum();
     all.startup - of_items + (all.cost - all.startup) * plan.read
 }
 
@@ -501,7 +519,9 @@ fn of_rows(rows: f64) -> Estimate {
 
 pub(crate) fn has_part(query: &Query, mut test: impl FnMut(&Expression) -> bool) -> bool {
     let mut found = false;
-    visit::own_expressions(query, &mut |it| found = found || visit::any(it, &mut test));
+    visit::own_expressions(query, &mut |expression| {
+        found = found || visit::any(expression, &mut test)
+    });
     found
 }
 
@@ -510,7 +530,7 @@ pub(crate) fn sort_keys<'q>(
     query: &'q Query,
     select: &'q Select,
 ) -> impl Iterator<Item = &'q Expression> {
-    query.order_by.iter().filter_map(|it| match &it.by {
+    query.order_by.iter().filter_map(|key| match &key.by {
         SortBy::Column(position) => select.projection.get(*position),
         SortBy::Expression(by) => Some(by),
     })
@@ -524,7 +544,9 @@ fn demand(
 ) -> Demand {
     let mut keys = Vec::from_iter(sort_keys(query, select));
     let mut rows = wanted;
-    let is_group_key = |it: &&Expression| select.group_by.contains(it) && is_never_null(it, select);
+    let is_group_key = |expression: &&Expression| {
+        select.group_by.contains(expression) && is_never_null(expression, select)
+    };
     match select.group_by.first() {
         _ if has_part(query, Expression::is_window)
             || matches!(select.distinct, Distinct::On(_)) =>
@@ -533,7 +555,7 @@ fn demand(
         }
         _ if !select.grouped => {}
         None => {
-            keys = Vec::from_iter(only_extreme(query).map(|it| it.1));
+            keys = Vec::from_iter(only_extreme(query).map(|extreme| extreme.1));
             rows = keys.first().map(|_| 1.0);
         }
         Some(first) if wanted.is_some() && keys.iter().all(is_group_key) => {
@@ -572,29 +594,31 @@ fn is_never_null(key: &Expression, select: &Select) -> bool {
 
 /// The function `min` or `max` and its argument, if the query has no other aggregate.
 pub(crate) fn only_extreme(query: &Query) -> Option<(Intrinsic, &Expression)> {
-    extremes(query).filter(|it| it.len() == 1)?.pop()
+    extremes(query)
+        .filter(|extremes| extremes.len() == 1)?
+        .pop()
 }
 
 /// The aggregates of a query with their arguments, if all are `min` or `max`.
 pub(crate) fn extremes(query: &Query) -> Option<Vec<(Intrinsic, &Expression)>> {
     fn collect<'e>(part: &'e Expression, found: &mut Vec<Option<(Intrinsic, &'e Expression)>>) {
         match &part.kind {
-            ExpressionKind::Aggregate(it) => {
-                let extreme = it
+            ExpressionKind::Aggregate(aggregate) => {
+                let extreme = aggregate
                     .function
                     .intrinsic
-                    .filter(|it| matches!(it, Intrinsic::Min | Intrinsic::Max));
-                found.push(if it.filter.is_none() {
-                    extreme.zip(it.arguments.first())
+                    .filter(|intrinsic| matches!(intrinsic, Intrinsic::Min | Intrinsic::Max));
+                found.push(if aggregate.filter.is_none() {
+                    extreme.zip(aggregate.arguments.first())
                 } else {
                     None
                 });
             }
-            _ => visit::children(part, &mut |it| collect(it, found)),
+            _ => visit::children(part, &mut |child| collect(child, found)),
         }
     }
     let mut found = Vec::new();
-    visit::own_expressions(query, &mut |it| collect(it, &mut found));
+    visit::own_expressions(query, &mut |expression| collect(expression, &mut found));
     found.dedup();
     found.into_iter().collect()
 }
@@ -608,9 +632,9 @@ fn groups(select: &Select, rows: f64, estimator: &Estimator<'_>) -> f64 {
         Distinct::On(keys) => keys,
     };
     // No further column is sampled once each row is a group.
-    let groups = keys.iter().fold(1.0, |all, it| {
+    let groups = keys.iter().fold(1.0, |all, key| {
         if all < rows {
-            all * estimator.distinct(it)
+            all * estimator.distinct(key)
         } else {
             all
         }

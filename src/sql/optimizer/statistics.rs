@@ -85,14 +85,19 @@ impl ColumnSample {
     /// Describes values that are in the order of a table with so many rows. `None` if there are none.
     pub fn new(sampled: Vec<Value>, rows: f64) -> Option<ColumnSample> {
         let size = sampled.len();
-        let mut placed = Vec::from_iter(sampled.into_iter().filter(|it| !it.is_null()).enumerate());
+        let mut placed = Vec::from_iter(
+            sampled
+                .into_iter()
+                .filter(|value| !value.is_null())
+                .enumerate(),
+        );
         placed.sort_by(|a, b| compare(&a.1, &b.1));
         let distance: usize = placed
             .iter()
             .enumerate()
-            .map(|(at, it)| at.abs_diff(it.0))
+            .map(|(at, entry)| at.abs_diff(entry.0))
             .sum();
-        let values = Vec::from_iter(placed.into_iter().map(|it| it.1));
+        let values = Vec::from_iter(placed.into_iter().map(|entry| entry.1));
         let count = values.len() as f64;
         (size > 0).then(|| ColumnSample {
             nulls: size - values.len(),
@@ -113,7 +118,7 @@ impl ColumnSample {
 fn distinct(sorted: &[Value], rows: f64) -> f64 {
     let runs = || sorted.chunk_by(|a, b| compare(a, b).is_eq());
     let size = sorted.len() as f64;
-    let single = runs().filter(|it| it.len() == 1).count() as f64;
+    let single = runs().filter(|run| run.len() == 1).count() as f64;
     (size * runs().count() as f64 / (size - single + single * size / rows.max(size))).max(1.0)
 }
 
@@ -129,8 +134,8 @@ mod tests {
     #[test]
     fn a_sample_tells_the_number_of_values_and_their_order() {
         assert_eq!(describe(Value::Int), (1e6, true));
-        assert_eq!(describe(|it| Value::Int(it % 7)), (7.0, false));
-        assert_eq!(describe(|it| Value::Int(it / 100)), (10.0, true));
+        assert_eq!(describe(|number| Value::Int(number % 7)), (7.0, false));
+        assert_eq!(describe(|number| Value::Int(number / 100)), (10.0, true));
         assert_eq!(describe(|_| Value::Null), (1.0, true));
         assert!(ColumnSample::new(Vec::new(), 0.0).is_none());
     }

@@ -128,7 +128,8 @@ fn depends_on_order(part: &Expression) -> bool {
 fn suits_written_order(select: &Select) -> bool {
     let items = leaves(&select.from);
     let own = visit::relations_of(&select.from);
-    let is_plain = |term: &&Expression| !visit::any(term, &mut |it| visit::subquery(it).is_some());
+    let is_plain =
+        |term: &&Expression| !visit::any(term, &mut |part| visit::subquery(part).is_some());
     let terms = Vec::from_iter(
         all_terms(select)
             .into_iter()
@@ -142,13 +143,13 @@ fn suits_written_order(select: &Select) -> bool {
         };
         let mut joining = terms
             .iter()
-            .filter(|it| it.len() > 1 && it.contains(&relation))
+            .filter(|term| term.len() > 1 && term.contains(&relation))
             .peekable();
         let is_free = earlier.is_empty() || !is_independent(item) || joining.peek().is_none();
         earlier.insert(relation);
-        if !is_free && !joining.any(|it| it.is_subset(&earlier)) {
+        if !is_free && !joining.any(|used| used.is_subset(&earlier)) {
             return false;
         }
     }
-    items.len() == 1 || terms.iter().all(|it| it.is_subset(&own))
+    items.len() == 1 || terms.iter().all(|term| term.is_subset(&own))
 }

@@ -43,7 +43,7 @@ pub fn mentioned(expression: &Expression) -> BTreeSet<RelationId> {
 
 /// Whether an expression has no columns of other relations.
 pub(crate) fn uses_only(expression: &Expression, relation: RelationId) -> bool {
-    mentioned(expression).iter().all(|it| *it == relation)
+    mentioned(expression).iter().all(|other| *other == relation)
 }
 
 /// Whether a comparison of these operands connects different relations.
@@ -63,8 +63,8 @@ pub fn is_correlated(query: &Query) -> bool {
 
 /// Whether a term runs a subquery for each row.
 pub(crate) fn repeats_subquery(term: &Expression) -> bool {
-    visit::any(term, &mut |it| {
-        visit::subquery(it).is_some_and(is_correlated)
+    visit::any(term, &mut |part| {
+        visit::subquery(part).is_some_and(is_correlated)
     })
 }
 
@@ -75,14 +75,15 @@ pub fn hash_key(term: &Expression, relation: RelationId) -> Option<[&Expression;
     [[left, right], [right, left]]
         .into_iter()
         .find(|[own, other]| {
-            relations(own).is_some_and(|it| it.into_iter().eq([relation]))
-                && relations(other).is_some_and(|it| !it.is_empty() && !it.contains(&relation))
+            relations(own).is_some_and(|used| used.into_iter().eq([relation]))
+                && relations(other)
+                    .is_some_and(|used| !used.is_empty() && !used.contains(&relation))
         })
 }
 
 /// Whether equal values of both types have the same key in a hash table.
 fn hash_alike(one: &Type, other: &Type) -> bool {
-    let is_text = |it: &Type| matches!(it, Type::Text | Type::Varchar(_) | Type::Name);
+    let is_text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Name);
     matches!(
         class(one),
         Some(StorageClass::Integer | StorageClass::Float)
@@ -141,7 +142,7 @@ impl<'e> Comparison<'e> {
     pub(crate) fn native(term: &'e Expression) -> impl Iterator<Item = Comparison<'e>> {
         let symbol = term
             .as_binary_call()
-            .and_then(|(it, a, b)| comparison(it, &a.ty, &b.ty));
+            .and_then(|(function, a, b)| comparison(function, &a.ty, &b.ty));
         let comparisons = symbol.is_some().then(|| Comparison::both_ways(term));
         comparisons.into_iter().flatten()
     }
@@ -158,9 +159,9 @@ pub(crate) fn compare(left: &Expression, symbol: &str, right: Expression) -> Opt
 
 /// Builds `(operands) IN (query)` of values that need no cast.
 pub fn is_among(operands: Vec<Expression>, query: Query) -> Option<Expression> {
-    let equal = |it: &Expression| {
+    let equal = |expression: &Expression| {
         Some(
-            resolve::operator("=", &[it.ty.clone(), it.ty.clone()])
+            resolve::operator("=", &[expression.ty.clone(), expression.ty.clone()])
                 .ok()?
                 .function,
         )

@@ -62,7 +62,7 @@ struct Wanted {
 
 impl Distribution<'_, '_> {
     fn query(&mut self, query: &mut Query) {
-        visit::subqueries_mut(query, &mut |it| self.query(it));
+        visit::subqueries_mut(query, &mut |subquery| self.query(subquery));
         let Body::Select(select) = &query.body else {
             return;
         };
@@ -75,10 +75,15 @@ impl Distribution<'_, '_> {
         let Some(join) = Join::of(select) else {
             return;
         };
-        let inner = join.items.iter().filter(|it| it.on.is_none());
-        let inner = inner.filter(|it| tables_of(it.from).iter().any(|it| has_entry_tables(it)));
+        let inner = join.items.iter().filter(|item| item.on.is_none());
+        let inner = inner.filter(|join_item| {
+            tables_of(join_item.from)
+                .iter()
+                .any(|table| has_entry_tables(table))
+        });
         let wanted = Vec::from_iter(inner.map(|item| {
-            let is_own = |it: &&Expression| relations(it) == Some(BTreeSet::from([item.relation]));
+            let is_own =
+                |term: &&Expression| relations(term) == Some(BTreeSet::from([item.relation]));
             let terms = join
                 .filter
                 .iter()
@@ -115,9 +120,10 @@ impl Distribution<'_, '_> {
         let terms = select.filter.iter().flat_map(conjuncts).cloned();
         let (terms, kept): (Vec<_>, Vec<_>) = terms.partition(is_movable);
         // The executor has other ways to run a correlated subquery for which there is no index.
-        let is_correlated = |it: &Expression| mentioned(it).iter().any(|it| *it != relation);
-        let mut correlated = terms.iter().filter(|it| is_correlated(it)).peekable();
-        if correlated.peek().is_some() && !correlated.any(|it| has_index(it, item)) {
+        let is_correlated =
+            |term: &Expression| mentioned(term).iter().any(|other| *other != relation);
+        let mut correlated = terms.iter().filter(|term| is_correlated(term)).peekable();
+        if correlated.peek().is_some() && !correlated.any(|term| has_index(term, item)) {
             return None;
         }
         let first_rows = kept.is_empty().then(|| self.first_rows(query, select));
@@ -141,13 +147,13 @@ impl Distribution<'_, '_> {
     fn first_rows(&mut self, query: &Query, select: &Select) -> Option<Wanted> {
         let is_plain = select.distinct == Distinct::No
             && select.group_by.is_empty()
-            && !has_part(query, |it| it.is_window() || it.is_set_call());
+            && !has_part(query, |part| part.is_window() || part.is_set_call());
         let mut wanted = Wanted::default();
         let rows = if !is_plain {
             return None;
         } else if select.grouped {
             // An aggregate in a subquery may belong to this SELECT.
-            let has_subquery = has_part(query, |it| visit::subquery(it).is_some());
+            let has_subquery = has_part(query, |part| visit::subquery(part).is_some());
             if has_subquery {
                 return None;
             }
@@ -168,7 +174,8 @@ impl Distribution<'_, '_> {
             1
         } else {
             for (key, by) in query.order_by.iter().zip(sort_keys(query, select)) {
-                relations(by).filter(|it| it.iter().copied().eq(relation_of(&select.from[0])))?;
+                relations(by)
+                    .filter(|used| used.iter().copied().eq(relation_of(&select.from[0])))?;
                 let by = SortBy::Expression(by.clone());
                 wanted.order.push(SortKey { by, ..*key });
             }
@@ -204,15 +211,15 @@ impl Distribution<'_, '_> {
         let is_it = |item: &From| relation_of(item) == Some(relation);
         let item = leaves(&select_of(query)?.from)
             .into_iter()
-            .find(|it| is_it(it))?;
-        let keys = wanted.order.iter().filter_map(|it| match &it.by {
+            .find(|leaf| is_it(leaf))?;
+        let keys = wanted.order.iter().filter_map(|key| match &key.by {
             SortBy::Expression(by) => Some(by),
             SortBy::Column(_) => None,
         });
         let size: usize = wanted.terms.iter().chain(keys).map(visit::size).sum();
         self.copies_left = self.copies_left.checked_sub(size * tables_of(item).len())?;
-        each_operand_mut(query, relation, &mut |it| {
-            narrow_operand(it, relation, wanted)
+        each_operand_mut(query, relation, &mut |operand| {
+            narrow_operand(operand, relation, wanted)
         });
         Some(())
     }
@@ -240,7 +247,7 @@ fn tables_of(item: &From) -> Vec<&Arc<Table>> {
             ..
         } if select_of(query).is_none() => {
             let operands = operands(query).into_iter();
-            let tables = operands.map(|it| table_of(it, query));
+            let tables = operands.map(|operand| table_of(operand, query));
             tables.collect::<Option<_>>().unwrap_or_default()
         }
         _ => Vec::new(),
@@ -249,16 +256,17 @@ fn tables_of(item: &From) -> Vec<&Arc<Table>> {
 
 fn table_of<'q>(operand: &'q Query, union: &Query) -> Option<&'q Arc<Table>> {
     let select = only_filters(operand)?;
-    let is_plain = |it: &Expression| {
+    let is_plain = |expression: &Expression| {
         matches!(
-            it.kind,
+            expression.kind,
             ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
         )
     };
     let mut columns = select.projection.iter().zip(&union.columns);
     match &select.from[..] {
         [From::Table { table, .. }]
-            if columns.all(|(it, column)| is_plain(it) && it.ty == column.ty) =>
+            if columns
+                .all(|(expression, column)| is_plain(expression) && expression.ty == column.ty) =>
         {
             Some(table)
         }
@@ -288,7 +296,7 @@ fn each_operand_mut(query: &mut Query, of: RelationId, visit: &mut dyn FnMut(&mu
     fn each(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
         match &mut query.body {
             Body::SetOperation { left, right, .. } => {
-                [left, right].into_iter().for_each(|it| each(it, visit))
+                [left, right].into_iter().for_each(|side| each(side, visit))
             }
             _ => visit(query),
         }
@@ -329,7 +337,7 @@ fn narrow_operand(operand: &mut Query, union: RelationId, wanted: &Wanted) {
     }
     let order = wanted.order.iter().filter_map(|key| match &key.by {
         SortBy::Expression(by) => {
-            let by = Some(restated(by)).filter(|it| !mentioned(it).is_empty())?;
+            let by = Some(restated(by)).filter(|key| !mentioned(key).is_empty())?;
             Some(SortKey {
                 by: SortBy::Expression(by),
                 ..*key
@@ -346,15 +354,15 @@ fn narrow_operand(operand: &mut Query, union: RelationId, wanted: &Wanted) {
 /// have all others.
 fn leave_out_unused(query: &mut Query, union: RelationId) {
     let mut used = BTreeSet::new();
-    visit::own_expressions(query, &mut |it| {
-        visit::columns(it, &mut |relation, column| {
+    visit::own_expressions(query, &mut |expression| {
+        visit::columns(expression, &mut |relation, column| {
             used.extend((relation == union).then_some(column))
         });
     });
     each_operand_mut(query, union, &mut |operand| {
         if let Body::Select(select) = &mut operand.body {
             let columns = select.projection.iter_mut().enumerate();
-            for (_, column) in columns.filter(|it| !used.contains(&it.0)) {
+            for (_, column) in columns.filter(|column| !used.contains(&column.0)) {
                 column.kind = ExpressionKind::Constant(Value::Null);
             }
         }
@@ -365,14 +373,14 @@ fn leave_out_unused(query: &mut Query, union: RelationId) {
 fn has_index(term: &Expression, item: &From) -> bool {
     let columns = searched_operands(term)
         .into_iter()
-        .filter_map(|it| as_column(it.0));
-    let mut own = columns.filter(|it| Some(it.0) == relation_of(item));
+        .filter_map(|operand| as_column(operand.0));
+    let mut own = columns.filter(|column| Some(column.0) == relation_of(item));
     own.any(|(_, position)| match item {
         From::Table { table, .. } => table.leads_index(position),
         From::Subquery { query, .. } => {
             let first = select_of(operands(query)[0]);
-            let column = first.and_then(|it| as_column(&it.projection[position]));
-            column.is_some_and(|it| tables_of(item)[0].leads_index(it.1))
+            let column = first.and_then(|select| as_column(&select.projection[position]));
+            column.is_some_and(|column| tables_of(item)[0].leads_index(column.1))
         }
         _ => false,
     })

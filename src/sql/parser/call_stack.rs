@@ -64,7 +64,7 @@ impl Frame {
     /// The calls that have just failed, this one and its callers, the innermost first.
     pub fn stack(&self) -> Vec<StackEntry> {
         let mut entries = self.state.lock().failed.clone();
-        let frames = std::iter::successors(Some(self), |it| it.caller.as_deref());
+        let frames = std::iter::successors(Some(self), |frame| frame.caller.as_deref());
         entries.extend(frames.filter_map(Frame::entry));
         entries
     }

@@ -308,7 +308,7 @@ pub struct VisibleVariable {
 impl Block {
     /// Calls `visit` with each statement of the block, at any depth.
     pub fn each_step<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
-        let handlers = self.handlers.iter().flat_map(|it| &it.steps);
+        let handlers = self.handlers.iter().flat_map(|handler| &handler.steps);
         for step in self.steps.iter().chain(handlers) {
             step.with_inner(visit);
         }
@@ -316,7 +316,9 @@ impl Block {
 
     /// The default expressions of the block's own declarations.
     pub fn defaults(&self) -> impl Iterator<Item = &String> {
-        self.declarations.iter().flat_map(|it| &it.default)
+        self.declarations
+            .iter()
+            .flat_map(|declaration| &declaration.default)
     }
 }
 
@@ -330,10 +332,10 @@ impl Step {
                 otherwise,
                 ..
             } => {
-                let all = branches.iter().map(|it| &it.1).chain(otherwise);
-                all.flatten().for_each(|it| it.with_inner(visit));
+                let all = branches.iter().map(|branch| &branch.1).chain(otherwise);
+                all.flatten().for_each(|step| step.with_inner(visit));
             }
-            Step::Loop { steps, .. } => steps.iter().for_each(|it| it.with_inner(visit)),
+            Step::Loop { steps, .. } => steps.iter().for_each(|step| step.with_inner(visit)),
             _ => {}
         }
     }
@@ -406,7 +408,7 @@ impl Step {
                 operand, branches, ..
             } => operand
                 .iter()
-                .chain(branches.iter().map(|it| &it.0))
+                .chain(branches.iter().map(|branch| &branch.0))
                 .collect(),
             Step::Loop {
                 kind: Loop::While(query) | Loop::Elements(_, query, _),
@@ -422,7 +424,7 @@ impl Step {
             Step::Raise(raise) => raise
                 .arguments
                 .iter()
-                .chain(raise.options.iter().map(|it| &it.1))
+                .chain(raise.options.iter().map(|option| &option.1))
                 .collect(),
             Step::Assert { condition, message } => message.iter().chain([condition]).collect(),
             Step::At(_)
@@ -446,7 +448,10 @@ impl BoundCursor {
             let at = match name {
                 None => position,
                 Some(name) => {
-                    let at = self.parameters.iter().position(|it| it.name == *name);
+                    let at = self
+                        .parameters
+                        .iter()
+                        .position(|parameter| parameter.name == *name);
                     at.ok_or_else(|| {
                         refused(format!(
                             "cursor \"{cursor}\" has no argument named \"{name}\""
@@ -486,7 +491,7 @@ impl Handler {
 pub fn condition(text: &str) -> Result<SqlState> {
     let is_code = text
         .bytes()
-        .all(|it| it.is_ascii_digit() || it.is_ascii_uppercase());
+        .all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
     let code = if is_code {
         text.as_bytes().try_into().ok().map(SqlState)
     } else {

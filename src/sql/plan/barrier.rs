@@ -26,9 +26,9 @@ pub fn around(
     relation: RelationId,
     alias: &str,
 ) -> From {
-    let column = |(at, it): (usize, &Expression)| OutputColumn {
+    let column = |(at, expression): (usize, &Expression)| OutputColumn {
         name: format!("c{at}"),
-        ty: it.ty.clone(),
+        ty: expression.ty.clone(),
         collation: Default::default(),
         origin: None,
         domain: None,
@@ -47,7 +47,9 @@ pub fn around(
         offset: Some(Expression::constant(Value::Int(0), Type::Int8)),
         ..Query::nothing()
     };
-    conditions.into_iter().for_each(|it| add(&mut query, it));
+    conditions
+        .into_iter()
+        .for_each(|condition| add(&mut query, condition));
     From::Subquery {
         relation,
         query: Box::new(query),
@@ -65,7 +67,8 @@ pub fn seal_computed(query: &mut Query) -> bool {
             other => matches!(other, From::Table { .. }),
         }
     }
-    let is_column = |it: &Expression| matches!(it.kind, ExpressionKind::Column { .. });
+    let is_column =
+        |expression: &Expression| matches!(expression.kind, ExpressionKind::Column { .. });
     if let Body::Select(select) = &query.body
         && select.from.iter().all(is_stored)
         && select.projection.iter().all(is_column)
@@ -111,9 +114,9 @@ pub fn inside(query: &Query) -> Option<(&From, RelationId)> {
     else {
         return None;
     };
-    let is_own = |(column, it): (usize, &Expression)| {
+    let is_own = |(column, expression): (usize, &Expression)| {
         let relation = *relation;
-        it.kind == ExpressionKind::Column { relation, column }
+        expression.kind == ExpressionKind::Column { relation, column }
     };
     let is_plain = offset.kind == ExpressionKind::Constant(Value::Int(0))
         && !select.grouped
@@ -173,7 +176,9 @@ fn pass_into(item: &mut From, given: &[&Expression], own: &BTreeSet<RelationId>)
             };
             for term in given {
                 let mut named = BTreeSet::new();
-                visit::columns(term, &mut |it, _| named.extend(own.get(&it).copied()));
+                visit::columns(term, &mut |relation, _| {
+                    named.extend(own.get(&relation).copied())
+                });
                 if named == BTreeSet::from([*relation]) {
                     add(query, moved(term, *relation, inner));
                 }
@@ -215,7 +220,7 @@ pub fn remove_needless(query: &mut Query, barriers: &[RelationId]) {
         if is_among(query, barriers) {
             query.offset = None;
         } else {
-            visit::subqueries_mut(query, &mut |it| remove(it, barriers))
+            visit::subqueries_mut(query, &mut |subquery| remove(subquery, barriers))
         }
     }
     if has_leakproof_filter(query, barriers) {
@@ -224,7 +229,7 @@ pub fn remove_needless(query: &mut Query, barriers: &[RelationId]) {
 }
 
 fn is_among(query: &Query, barriers: &[RelationId]) -> bool {
-    inside(query).is_some_and(|it| barriers.contains(&it.1))
+    inside(query).is_some_and(|inner| barriers.contains(&inner.1))
 }
 
 /// Whether all that a query evaluates before it has found its rows is leakproof.
@@ -233,10 +238,11 @@ fn has_leakproof_filter(query: &Query, barriers: &[RelationId]) -> bool {
         return is_leakproof_query(query, barriers);
     };
     let mut is_fine = has_leakproof_source(query, select, barriers);
-    visit::own_expressions(query, &mut |it| {
-        is_fine &= walk::all(it, &mut |part| {
+    visit::own_expressions(query, &mut |expression| {
+        is_fine &= walk::all(expression, &mut |part| {
             !part.is_set_call()
-                && visit::subquery(part).is_none_or(|it| is_leakproof_query(it, barriers))
+                && visit::subquery(part)
+                    .is_none_or(|subquery| is_leakproof_query(subquery, barriers))
         });
     });
     is_fine
@@ -247,10 +253,14 @@ fn is_leakproof_query(query: &Query, barriers: &[RelationId]) -> bool {
     if is_among(query, barriers) {
         return true;
     }
-    let is_count = |it: &Expression| matches!(it.kind, ExpressionKind::Constant(Value::Int(0..)));
-    let inner = |it: &Query| is_leakproof_query(it, barriers);
+    let is_count = |expression: &Expression| {
+        matches!(expression.kind, ExpressionKind::Constant(Value::Int(0..)))
+    };
+    let inner = |subquery: &Query| is_leakproof_query(subquery, barriers);
     let mut is_fine = query.limit.iter().chain(&query.offset).all(is_count);
-    visit::own_expressions(query, &mut |it| is_fine &= is_leakproof(it, &inner));
+    visit::own_expressions(query, &mut |expression| {
+        is_fine &= is_leakproof(expression, &inner)
+    });
     is_fine
         && match &query.body {
             Body::Select(select) => has_leakproof_source(query, select, barriers),
@@ -261,11 +271,14 @@ fn is_leakproof_query(query: &Query, barriers: &[RelationId]) -> bool {
 
 /// Whether the WITH, FROM, WHERE and HAVING of a query are leakproof.
 fn has_leakproof_source(query: &Query, select: &Select, barriers: &[RelationId]) -> bool {
-    let inner = |it: &Query| is_leakproof_query(it, barriers);
+    let inner = |subquery: &Query| is_leakproof_query(subquery, barriers);
     let mut conditions = select.filter.iter().chain(&select.having);
-    conditions.all(|it| is_leakproof(it, &inner))
-        && query.with.iter().all(|it| inner(&it.query))
-        && select.from.iter().all(|it| is_leakproof_item(it, &inner))
+    conditions.all(|condition| is_leakproof(condition, &inner))
+        && query.with.iter().all(|common| inner(&common.query))
+        && select
+            .from
+            .iter()
+            .all(|source| is_leakproof_item(source, &inner))
 }
 
 fn is_leakproof_item(item: &From, inner: &dyn Fn(&Query) -> bool) -> bool {
@@ -276,7 +289,7 @@ fn is_leakproof_item(item: &From, inner: &dyn Fn(&Query) -> bool) -> bool {
         From::Join {
             left, right, on, ..
         } => {
-            on.iter().all(|it| is_leakproof(it, inner))
+            on.iter().all(|condition| is_leakproof(condition, inner))
                 && is_leakproof_item(left, inner)
                 && is_leakproof_item(right, inner)
         }
@@ -303,7 +316,9 @@ fn is_leakproof(expression: &Expression, inner: &dyn Fn(&Query) -> bool) -> bool
             list,
             equal,
             ..
-        } => list.iter().all(|it| compares(equal, &operand.ty, &it.ty)),
+        } => list
+            .iter()
+            .all(|element| compares(equal, &operand.ty, &element.ty)),
         E::AnyArray {
             operand,
             array,
@@ -318,7 +333,8 @@ fn is_leakproof(expression: &Expression, inner: &dyn Fn(&Query) -> bool) -> bool
             ..
         } => {
             let mut pairs = operands.iter().zip(&query.columns).zip(operators);
-            inner(query) && pairs.all(|((left, right), it)| compares(it, &left.ty, &right.ty))
+            inner(query)
+                && pairs.all(|((left, right), operator)| compares(operator, &left.ty, &right.ty))
         }
         _ => false,
     })

@@ -15,16 +15,17 @@ use crate::routine_effects::RoutineEffects;
 /// Returns the query with volatile calls wherever it reads a setting, or `None` unless it both
 /// changes and reads settings. The routines of the returned query must run one at a time.
 pub fn with_volatile_reads(query: &Query, schema: &Schema) -> Option<Query> {
-    let mut changes = |it: &Expression| match &it.kind {
+    let mut changes = |part: &Expression| match &part.kind {
         ExpressionKind::Call { function, .. } if function.changes_state => {
             function.is(Intrinsic::SetConfig)
-                || effects_of(it, schema).is_some_and(|it| it.changes_settings || it.is_opaque)
+                || effects_of(part, schema)
+                    .is_some_and(|effects| effects.changes_settings || effects.is_opaque)
         }
         _ => false,
     };
     // The first test is cheap. The others parse the bodies of routines.
     let is_needed = visit::is_volatile_query(query)
-        && visit::any_within(query, &mut |it| volatile_reader(it, schema).is_some())
+        && visit::any_within(query, &mut |part| volatile_reader(part, schema).is_some())
         && visit::any_within(query, &mut changes);
     is_needed.then(|| {
         let mut query = query.clone();
@@ -49,7 +50,7 @@ fn volatile_reader(call: &Expression, schema: &Schema) -> Option<FunctionRef> {
         _ if function.changes_state => return None,
         Intrinsic::CurrentSetting => {
             return registry::named("pyql_latest_setting")
-                .find(|it| it.arguments == function.arguments);
+                .find(|candidate| candidate.arguments == function.arguments);
         }
         Intrinsic::Routine(RoutineCall::Direct { .. }) => RoutineCall::Direct { is_volatile: true },
         // A STABLE routine must still not see what the query writes.

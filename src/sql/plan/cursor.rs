@@ -67,8 +67,8 @@ pub fn positioned(plan: &Plan, current: CurrentKey<'_>) -> Result<Arc<Plan>> {
         ..plan.clone()
     };
     match &mut plan.statement {
-        Statement::Update(it) => put_key(&mut it.filter, &it.table, current)?,
-        Statement::Delete(it) => put_key(&mut it.filter, &it.table, current)?,
+        Statement::Update(update) => put_key(&mut update.filter, &update.table, current)?,
+        Statement::Delete(delete) => put_key(&mut delete.filter, &delete.table, current)?,
         Statement::Explain { plan, .. } => *plan = positioned(plan, current)?,
         Statement::Compound(compound) => {
             for step in &mut compound.steps {
@@ -96,7 +96,7 @@ fn put_key(filter: &mut Option<Expression>, table: &Table, current: CurrentKey<'
     };
     filter
         .iter_mut()
-        .for_each(|it| visit::each_part_mut(it, &mut replace));
+        .for_each(|filter| visit::each_part_mut(filter, &mut replace));
     outcome
 }
 

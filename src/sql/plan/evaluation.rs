@@ -88,7 +88,9 @@ impl WriteTarget<'_> {
         computed: Vec<usize>,
         expressions: Vec<Expression>,
     ) -> Result<Evaluation> {
-        let returned = self.returning.map_or(&[][..], |it| &it.expressions);
+        let returned = self
+            .returning
+            .map_or(&[][..], |returning| &returning.expressions);
         let others = columns_of_others(self.others, returned);
         let mut projection = whole_row(self.table, self.relation);
         projection.extend(expressions);

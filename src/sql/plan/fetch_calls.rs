@@ -38,10 +38,17 @@ pub fn writes_for_each_row(plan: &Plan) -> bool {
     };
     match &query.body {
         Body::Select(select) if select.grouped || !query.order_by.is_empty() => {
-            let is_key = |at| query.order_by.iter().any(|it| it.by == SortBy::Column(at));
+            let is_key = |at| {
+                query
+                    .order_by
+                    .iter()
+                    .any(|key| key.by == SortBy::Column(at))
+            };
             let mut columns = select.projection.iter().enumerate();
-            columns.any(|(at, it)| {
-                !is_key(at) && !visit::contains_aggregate(it) && visit::part_within(it, &mut writes)
+            columns.any(|(at, expression)| {
+                !is_key(at)
+                    && !visit::contains_aggregate(expression)
+                    && visit::part_within(expression, &mut writes)
             })
         }
         _ => visit::any_within(query, &mut writes),
@@ -66,7 +73,9 @@ impl Plan {
             self.calls_writer || self.locking || self.has_effects() || visit::has_recursion(query);
         if !acts
             || query.limit.is_some()
-            || self.key_access().is_some_and(|it| it.one_row.is_some())
+            || self
+                .key_access()
+                .is_some_and(|access| access.one_row.is_some())
             || query.without_clauses().is_some()
         {
             return None;
@@ -148,7 +157,7 @@ impl FetchCalls {
             alias: "fetched".to_owned(),
             lateral: false,
         };
-        let calls = self.computed.iter().map(|it| it.1.clone());
+        let calls = self.computed.iter().map(|entry| entry.1.clone());
         let query = of_select(plain(calls.collect(), vec![from], None));
         let columns = query.columns.clone();
         let statement = Statement::Query(Box::new(query));

@@ -72,7 +72,7 @@ impl KeyAccess {
             }
             (position, value)
         }));
-        let is_one_row = parts.iter().all(|it| it.1.is_some())
+        let is_one_row = parts.iter().all(|part| part.1.is_some())
             && !select.grouped
             && select.distinct == Distinct::No
             && query.offset.is_none()
@@ -92,7 +92,7 @@ impl KeyAccess {
                 .collect(),
             limit: query.limit.clone(),
         });
-        let is_restricted = parts.iter().any(|it| it.1.is_some());
+        let is_restricted = parts.iter().any(|part| part.1.is_some());
         is_restricted.then(|| KeyAccess {
             table: table.clone(),
             parts,
@@ -107,10 +107,10 @@ impl KeyAccess {
             let (part, ty) = (part.as_ref()?, &self.table.columns[*position].ty);
             let value = evaluate(part, parameters, context)
                 .ok()
-                .filter(|it| !it.is_null())?;
+                .filter(|value| !value.is_null())?;
             let fits = part.ty == *ty
                 || cast::cast(&value, &part.ty, ty, false, context.io())
-                    .is_ok_and(|it| compare::is_equal(&it, &value));
+                    .is_ok_and(|converted| compare::is_equal(&converted, &value));
             fits.then_some(value)
         };
         self.parts.iter().map(value).collect()
@@ -127,7 +127,7 @@ impl OneRow {
     pub fn is_within_limit(&self, parameters: &[Value], context: &Context) -> bool {
         self.limit
             .iter()
-            .all(|it| matches!(evaluate(it, parameters, context), Ok(Value::Int(1..))))
+            .all(|limit| matches!(evaluate(limit, parameters, context), Ok(Value::Int(1..))))
     }
 
     /// The query's result for the row with the key. An error may be due to the order of the terms, so

@@ -68,7 +68,9 @@ impl Plan {
     /// Whether the plan is valid for this role. For any other, the statement must be planned
     /// again.
     pub fn is_for(&self, actor: &Actor) -> bool {
-        self.actor.as_deref().is_none_or(|it| it == actor)
+        self.actor
+            .as_deref()
+            .is_none_or(|own_actor| own_actor == actor)
     }
 
     /// Returns the plan of an empty statement.
@@ -148,16 +150,17 @@ impl Plan {
     /// Whether the statement changes or locks nothing but rows of temporary tables, which a
     /// read-only transaction may do.
     pub fn writes_only_temporary(&self) -> bool {
-        let locks_stored = self.locking && !self.tables.iter().all(|it| it.is_temporary());
+        let locks_stored = self.locking && !self.tables.iter().all(|table| table.is_temporary());
         !locks_stored
             && match &self.statement {
                 Statement::Query(_) => true,
-                Statement::Insert(it) => it.table.id.is_temporary(),
-                Statement::Update(it) => it.table.id.is_temporary(),
-                Statement::Delete(it) => it.table.id.is_temporary(),
-                Statement::Compound(it) => {
-                    it.steps.iter().all(|it| it.plan.writes_only_temporary())
-                }
+                Statement::Insert(insert) => insert.table.id.is_temporary(),
+                Statement::Update(update) => update.table.id.is_temporary(),
+                Statement::Delete(delete) => delete.table.id.is_temporary(),
+                Statement::Compound(compound) => compound
+                    .steps
+                    .iter()
+                    .all(|step| step.plan.writes_only_temporary()),
                 _ => false,
             }
     }
@@ -189,8 +192,8 @@ impl Plan {
             let evaluation = match &self.statement {
                 _ if self.is_guarded || self.system => return None,
                 Statement::Query(query) => return KeyAccess::of(query),
-                Statement::Update(it) => self.evaluation(|| evaluation::of_update(it)),
-                Statement::Delete(it) => self.evaluation(|| evaluation::of_delete(it)),
+                Statement::Update(update) => self.evaluation(|| evaluation::of_update(update)),
+                Statement::Delete(delete) => self.evaluation(|| evaluation::of_delete(delete)),
                 _ => return None,
             };
             KeyAccess::of(&evaluation.ok()?.query)
@@ -204,7 +207,7 @@ impl Plan {
         self.derived
             .query
             .get()
-            .filter(|it| Arc::ptr_eq(it, query))?;
+            .filter(|derived| Arc::ptr_eq(derived, query))?;
         let make = || {
             let (mut asked, keys) = evaluation::of_locks(query).ok()?;
             let is_nested = locking_subquery::has_locks(Arc::make_mut(&mut asked));

@@ -29,31 +29,37 @@ impl Lateral {
     /// cannot be listed reliably.
     pub fn of(query: &Query, before: Vec<From>, filter: Option<&Expression>) -> Option<Lateral> {
         let mut parts = Vec::new();
-        visit::expressions(query, &mut |it| parts.push(it.clone()));
+        visit::expressions(query, &mut |expression| parts.push(expression.clone()));
         let columns = columns_of_others(&before, &parts).into_iter();
-        let mut columns: Vec<_> = columns.map(|it| it.0).collect();
+        let mut columns: Vec<_> = columns.map(|column| column.0).collect();
         if visit::is_volatile_query(query) {
             // The subquery must run for each row, even if two rows have the same values.
-            before.iter().for_each(|it| add_row_keys(it, &mut columns));
+            before
+                .iter()
+                .for_each(|expression| add_row_keys(expression, &mut columns));
         }
         columns.extend(exact_form(&columns));
         let relations = visit::relations_of(&before);
         let is_early = |condition: &&Expression| {
             let mut is_known = !visit::is_volatile(condition);
-            visit::columns(condition, &mut |it, _| is_known &= relations.contains(&it));
+            visit::columns(condition, &mut |relation, _| {
+                is_known &= relations.contains(&relation)
+            });
             is_known
         };
-        let conditions = filter.into_iter().flat_map(|it| match &it.kind {
-            ExpressionKind::And(all) => &all[..],
-            _ => std::slice::from_ref(it),
-        });
+        let conditions = filter
+            .into_iter()
+            .flat_map(|condition| match &condition.kind {
+                ExpressionKind::And(all) => &all[..],
+                _ => std::slice::from_ref(condition),
+            });
         let lateral = Lateral {
             conditions: conditions.filter(is_early).cloned().collect(),
             columns,
             before,
         };
         let is_possible = !lateral.columns.is_empty()
-            && !lateral.columns.iter().any(|it| it.ty.lacks_order())
+            && !lateral.columns.iter().any(|column| column.ty.lacks_order())
             && !visit::is_volatile_query(&lateral.keys());
         is_possible.then_some(lateral)
     }
@@ -70,7 +76,7 @@ impl Lateral {
     pub fn for_key(&self, query: &Query, key: &[Value]) -> Query {
         let mut query = query.clone();
         visit::each_expression_mut(&mut query, &mut |part| {
-            let is_it = |it: &(&Expression, &Value)| it.0.kind == part.kind;
+            let is_it = |pair: &(&Expression, &Value)| pair.0.kind == part.kind;
             if let Some((_, value)) = self.columns.iter().zip(key).find(is_it) {
                 part.kind = ExpressionKind::Constant(value.clone());
             }
@@ -85,7 +91,7 @@ impl Lateral {
         let relation = relation.ok_or_else(|| Error::internal("a lock without a relation"))?;
         let columns = [query.columns.clone(), self.keys().columns].concat();
         let own = columns.iter().enumerate();
-        let own = own.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+        let own = own.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
         let mut output_columns: Vec<_> = own.collect();
         let keys = output_columns.split_off(query.columns.len()).into_iter();
         let matches = keys.zip(&self.columns).map(|(own, outer)| Expression {
@@ -141,7 +147,12 @@ fn exact_form(columns: &[Expression]) -> Option<Expression> {
             || matches!(ty, T::Bool | T::Text | T::Varchar(_) | T::Uuid | T::Bytea)
             || matches!(ty, T::Date | T::Timestamp(_) | T::Timestamptz(_))
     };
-    let fields = Vec::from_iter(columns.iter().filter(|it| !has_one_form(&it.ty)).cloned());
+    let fields = Vec::from_iter(
+        columns
+            .iter()
+            .filter(|column| !has_one_form(&column.ty))
+            .cloned(),
+    );
     (!fields.is_empty()).then(|| Expression {
         kind: ExpressionKind::Cast {
             operand: Box::new(Expression {
@@ -194,7 +205,7 @@ pub fn with_rows(query: &Query, rows: Vec<Row>) -> Result<Query> {
     let ty = Type::Row(
         columns
             .iter()
-            .map(|it| (it.name.clone(), it.ty.clone()))
+            .map(|column| (column.name.clone(), column.ty.clone()))
             .collect(),
     );
     let records = rows.into_iter().map(|row| Value::Record(row.into()));
@@ -214,7 +225,7 @@ pub fn with_rows(query: &Query, rows: Vec<Row>) -> Result<Query> {
         lateral: false,
     };
     let own = columns.iter().enumerate();
-    let own = own.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+    let own = own.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
     let select = of_select(plain(own.collect(), vec![from], None));
     Ok(Query { columns, ..select })
 }

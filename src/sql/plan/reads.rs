@@ -66,7 +66,7 @@ impl ReadCollector {
             Statement::Insert(insert) => self.insert(insert),
             Statement::Update(update) => {
                 self.common_tables(&update.with);
-                self.expressions(update.checks.iter().map(|it| &it.condition));
+                self.expressions(update.checks.iter().map(|check| &check.condition));
                 self.expressions(update.set.iter().map(|(_, value)| value));
                 let terms = self.terms(update.filter.as_ref());
                 self.target(
@@ -94,7 +94,12 @@ impl ReadCollector {
                 for step in &compound.steps {
                     self.statement(&step.plan.statement);
                 }
-                self.returning(compound.merge.as_ref().and_then(|it| it.returning.as_ref()));
+                self.returning(
+                    compound
+                        .merge
+                        .as_ref()
+                        .and_then(|merge| merge.returning.as_ref()),
+                );
             }
             Statement::Schema(schema) => {
                 schema.fill.iter().for_each(|query| self.query(query));
@@ -130,7 +135,7 @@ impl ReadCollector {
 
     fn insert(&mut self, insert: &Insert) {
         self.common_tables(&insert.with);
-        self.expressions(insert.checks.iter().map(|it| &it.condition));
+        self.expressions(insert.checks.iter().map(|check| &check.condition));
         match &insert.source {
             InsertSource::Values(rows) => self.expressions(rows.iter().flatten()),
             InsertSource::Query {
@@ -150,7 +155,7 @@ impl ReadCollector {
         let update = insert
             .on_conflict
             .iter()
-            .filter_map(|it| it.update.as_ref());
+            .filter_map(|conflict| conflict.update.as_ref());
         for update in update {
             self.expressions(update.set.iter().map(|(_, value)| value));
             self.expressions(&update.filter);
@@ -159,7 +164,11 @@ impl ReadCollector {
     }
 
     fn returning(&mut self, returning: Option<&Returning>) {
-        self.expressions(returning.iter().flat_map(|it| &it.expressions));
+        self.expressions(
+            returning
+                .iter()
+                .flat_map(|returning| &returning.expressions),
+        );
     }
 
     fn common_tables(&mut self, with: &[CommonTable]) {

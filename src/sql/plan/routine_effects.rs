@@ -50,13 +50,14 @@ impl RoutineEffects {
         let triggers = schema
             .triggers_of(table)
             .iter()
-            .filter(|it| it.is_enabled());
-        let may_defer = triggers.clone().any(|it| it.options.deferrable);
-        let called = triggers.flat_map(|it| {
-            it.condition
+            .filter(|trigger| trigger.is_enabled());
+        let may_defer = triggers.clone().any(|trigger| trigger.options.deferrable);
+        let called = triggers.flat_map(|trigger| {
+            trigger
+                .condition
                 .iter()
                 .flat_map(StoredSql::calls)
-                .chain([it.routine])
+                .chain([trigger.routine])
         });
         let mut effects = RoutineEffects::of_all(called.collect(), schema);
         effects.needs_session |= may_defer;
@@ -66,8 +67,8 @@ impl RoutineEffects {
     /// The effects of the routines that the checks and generated columns of a table call.
     pub(crate) fn of_constraints(table: TableId, schema: &Schema) -> RoutineEffects {
         let texts = schema.table(table).into_iter().flat_map(|table| {
-            let generated = table.columns.iter().flat_map(|it| &it.generated);
-            generated.chain(table.checks.iter().map(|it| &it.expression))
+            let generated = table.columns.iter().flat_map(|column| &column.generated);
+            generated.chain(table.checks.iter().map(|check| &check.expression))
         });
         RoutineEffects::of_all(texts.flat_map(StoredSql::calls).collect(), schema)
     }
@@ -84,18 +85,18 @@ impl RoutineEffects {
                 _ => {}
             }
             effects.add_built_in(&uses);
-            due.extend(uses.calls.iter().filter_map(|it| stored_id(it)));
+            due.extend(uses.calls.iter().filter_map(|name| stored_id(name)));
             let called = schema
                 .routines
                 .values()
-                .filter(|it| uses.calls.contains(&it.name));
-            due.extend(called.map(|it| it.id));
+                .filter(|routine| uses.calls.contains(&routine.name));
+            due.extend(called.map(|routine| routine.id));
             if uses.has_clauses {
-                let views = schema.views.values().filter_map(|it| it.heading());
+                let views = schema.views.values().filter_map(|view| view.heading());
                 due.extend(
                     views
-                        .filter(|it| uses.names.contains(&it.name))
-                        .map(|it| ObjectId(it.id.0)),
+                        .filter(|heading| uses.names.contains(&heading.name))
+                        .map(|heading| ObjectId(heading.id.0)),
                 );
             }
         }
@@ -110,25 +111,33 @@ impl RoutineEffects {
             return;
         }
         let mut settings = routine.options.settings.iter();
-        self.needs_session |= routine.returns_set || settings.any(|it| it.0 != "search_path");
-        for default in routine.parameters.iter().flat_map(|it| &it.default) {
+        self.needs_session |=
+            routine.returns_set || settings.any(|setting| setting.0 != "search_path");
+        for default in routine
+            .parameters
+            .iter()
+            .flat_map(|parameter| &parameter.default)
+        {
             uses.add_statement(&format!("SELECT {}", stored::text(default, None, schema)));
         }
         // The error is reported when it runs.
         let Ok(body) = parse_body(routine, &stored::body(routine, schema)) else {
             return;
         };
-        body.block.defaults().for_each(|it| uses.add_statement(it));
+        body.block
+            .defaults()
+            .for_each(|default| uses.add_statement(default));
         body.block.each_step(&mut |step| {
             step.queries()
                 .into_iter()
-                .for_each(|it| uses.add_statement(it));
+                .for_each(|query| uses.add_statement(query));
             self.is_opaque |= step.changes_session();
             match step.source() {
                 Some(StatementSource::Written(sql)) => uses.add_statement(sql),
                 Some(StatementSource::Computed { .. }) => self.is_opaque = true,
                 None => {
-                    self.needs_session |= matches!(step, Step::Raise(it) if it.level != "exception")
+                    self.needs_session |=
+                        matches!(step, Step::Raise(raise) if raise.level != "exception")
                 }
             }
         });
@@ -138,7 +147,7 @@ impl RoutineEffects {
         self.needs_session |= uses.has_clauses || uses.has_changes || self.is_opaque;
         self.changes |= uses.has_changes;
         self.changes_settings |= uses.has_set;
-        for function in uses.calls.iter().flat_map(|it| registry::named(it)) {
+        for function in uses.calls.iter().flat_map(|name| registry::named(name)) {
             self.needs_session |= !function.is_scalar()
                 || function.has_effects
                 || function.is_outward
@@ -186,13 +195,13 @@ pub fn written_tables(statement: &Statement, schema: &Schema) -> BTreeSet<TableI
             schema
                 .partitions_of(table)
                 .iter()
-                .map(|it| (it.0, has_actions)),
+                .map(|partition| (partition.0, has_actions)),
         );
         due.extend(
             schema
                 .inheritors(table)
                 .into_iter()
-                .map(|it| (it, has_actions)),
+                .map(|inheritor| (inheritor, has_actions)),
         );
         let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
         let children = schema
@@ -209,7 +218,9 @@ fn add_targets(statement: &Statement, tables: &mut Vec<(TableId, bool)>) {
         Statement::Insert(insert) => tables.push((insert.table.id, insert.on_conflict.is_some())),
         Statement::Update(update) => tables.push((update.table.id, true)),
         Statement::Delete(delete) => tables.push((delete.table.id, true)),
-        Statement::Truncate { tables: all, .. } => tables.extend(all.iter().map(|it| (*it, false))),
+        Statement::Truncate { tables: all, .. } => {
+            tables.extend(all.iter().map(|table| (*table, false)))
+        }
         Statement::Explain {
             plan,
             analyze: true,
@@ -218,7 +229,7 @@ fn add_targets(statement: &Statement, tables: &mut Vec<(TableId, bool)>) {
         Statement::Compound(compound) => compound
             .steps
             .iter()
-            .for_each(|it| add_targets(&it.plan.statement, tables)),
+            .for_each(|step| add_targets(&step.plan.statement, tables)),
         _ => {}
     }
 }

@@ -25,11 +25,13 @@ impl Scan {
             ExpressionKind::Column { relation: of, .. } => of != relation,
             _ => part.is_session_call() || visit::subquery(part).is_some(),
         };
-        let own = terms.iter().filter(|it| !visit::any(it, &mut is_foreign));
+        let own = terms
+            .iter()
+            .filter(|term| !visit::any(term, &mut is_foreign));
         Scan {
             table: table.clone(),
             relation,
-            terms: Vec::from_iter(own.map(|it| Expression::clone(it))),
+            terms: Vec::from_iter(own.map(|term| Expression::clone(term))),
         }
     }
 }

@@ -53,7 +53,10 @@ impl RoutineCache {
     /// Returns the parsed routine for a call, and parses it if the cache has no current version.
     pub fn get(&self, invocation: &Invocation, schema: &Arc<Schema>) -> Result<Arc<ParsedRoutine>> {
         let routine = &invocation.routine;
-        let key = (routine.id, invocation.firing.as_ref().map(|it| it.table.id));
+        let key = (
+            routine.id,
+            invocation.firing.as_ref().map(|firing| firing.table.id),
+        );
         let mut cache = self.0.lock();
         if let Some(known) = cache
             .get(&key)
@@ -93,7 +96,7 @@ impl Routines for RoutineCache {
         }
         let here = std::ptr::from_ref(&parsed).addr();
         let outermost = OUTERMOST.get();
-        if outermost.is_some_and(|it| it.abs_diff(here) > STACK_BYTES_MAX) {
+        if outermost.is_some_and(|outermost| outermost.abs_diff(here) > STACK_BYTES_MAX) {
             return Err(too_deep());
         }
         OUTERMOST.set(outermost.or(Some(here)));
@@ -189,7 +192,7 @@ fn step(context: &Context) -> Result<()> {
         .calling
         .replay
         .as_ref()
-        .map_or(Ok(()), |it| it.step())
+        .map_or(Ok(()), |replay| replay.step())
 }
 
 fn needs_session() -> Error {

@@ -49,7 +49,7 @@ impl Script<'_> {
                     .first()
                     .ok_or_else(|| Error::internal("a type without a column"))?;
                 collation = column.collation.of_column().unwrap_or(collation);
-                let composite = Some(&column.ty).filter(|it| it.element().is_composite());
+                let composite = Some(&column.ty).filter(|ty| ty.element().is_composite());
                 (
                     column.ty.clone(),
                     column.domain.as_ref().or(composite).cloned(),
@@ -79,7 +79,11 @@ impl Script<'_> {
     ) -> Result<(Type, Option<Type>)> {
         let plan = self.plan_first(queries)?;
         let columns = plan.columns.iter();
-        let ty = Type::Row(columns.map(|it| (it.name.clone(), it.ty.clone())).collect());
+        let ty = Type::Row(
+            columns
+                .map(|column| (column.name.clone(), column.ty.clone()))
+                .collect(),
+        );
         if self.context.schema.types.is_empty() {
             return Ok((ty, None));
         }
@@ -87,7 +91,7 @@ impl Script<'_> {
         let typed = self.plan(composite).ok();
         let declared = typed.and_then(|(typed, _)| Some(typed.columns.first()?.ty.clone()));
         let constrained = declared
-            .filter(|it| it.is_composite() && it.parts().len() == plan.columns.len())
+            .filter(|ty| ty.is_composite() && ty.parts().len() == plan.columns.len())
             .filter(has_domain);
         Ok((ty, constrained))
     }
@@ -157,7 +161,9 @@ impl Script<'_> {
             None => self.converted(value, &part)?,
         };
         arguments.insert(1, (value, part));
-        let numbers: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
+        let numbers: Vec<_> = (1..=arguments.len())
+            .map(|number| format!("${number}"))
+            .collect();
         let sql = format!("SELECT {function}({})", numbers.join(", "));
         let found = self.run_with(&sql, &arguments, 1).await?;
         Ok((found.rows.concat().pop().unwrap_or(Value::Null), ty))
@@ -165,11 +171,11 @@ impl Script<'_> {
 
     /// Returns an element with a new value for a field. `path` has the array and the subscripts.
     fn with_field(&self, path: &[Typed], ty: &Type, name: &str, value: Typed) -> Result<Value> {
-        let Some(at) = fields(ty).iter().position(|it| it.0 == name) else {
+        let Some(at) = fields(ty).iter().position(|field| field.0 == name) else {
             let message = format!("column \"{name}\" not found in data type {ty}");
             return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
         };
-        let subscripts = path.iter().filter_map(|it| match it.0 {
+        let subscripts = path.iter().filter_map(|subscript| match subscript.0 {
             Value::Int(index) => Some(index),
             _ => None,
         });
@@ -182,7 +188,9 @@ impl Script<'_> {
 
     /// Returns a row with a new value for one field.
     fn row_with(&self, old: &Value, ty: &Type, field: usize, value: Typed) -> Result<Value> {
-        let mut row: Vec<_> = (0..fields(ty).len()).map(|it| field_at(old, it)).collect();
+        let mut row: Vec<_> = (0..fields(ty).len())
+            .map(|position| field_at(old, position))
+            .collect();
         row[field] = self.converted(value, &fields(ty)[field].1)?;
         Ok(Value::Record(row.into()))
     }
@@ -209,7 +217,7 @@ impl Script<'_> {
                 _ if is_whole => (
                     Value::Record(
                         (0..fields(&ty).len())
-                            .map(|it| field_at(&row, it))
+                            .map(|position| field_at(&row, position))
                             .collect(),
                     ),
                     ty.clone(),

@@ -51,7 +51,7 @@ impl Script<'_> {
         let visible = routine
             .parameters
             .iter()
-            .filter(|it| !is_sql || it.mode.is_input());
+            .filter(|parameter| !is_sql || parameter.mode.is_input());
         for (parameter, number) in visible.zip(1..) {
             let argument = parameter
                 .mode
@@ -88,8 +88,9 @@ impl Script<'_> {
     pub(super) fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
         let Firing { trigger, table, .. } = firing;
         let columns = table.columns.iter();
-        let collations =
-            Vec::from_iter(columns.filter_map(|it| Some((it.name.clone(), it.collation?))));
+        let collations = Vec::from_iter(
+            columns.filter_map(|column| Some((column.name.clone(), column.collation?))),
+        );
         for (name, row) in [("new", &firing.new), ("old", &firing.old)] {
             self.variables.add(Variable {
                 field_collations: collations.clone(),
@@ -109,7 +110,9 @@ impl Script<'_> {
         let arguments = Array {
             element: Type::Text,
             dimensions: vec![(count as i32, 0)],
-            values: arguments.map(|it| Value::text(it.as_str())).collect(),
+            values: arguments
+                .map(|argument| Value::text(argument.as_str()))
+                .collect(),
         };
         let arguments = if count == 0 {
             Value::Null

@@ -58,24 +58,28 @@ pub fn check(
             event: Event::Update,
             old: Value::Null,
             new: Value::Null,
-            tables: tables.map(|it| (it.to_owned(), Value::Null)).collect(),
+            tables: tables.map(|name| (name.to_owned(), Value::Null)).collect(),
             is_as_owner: false,
         };
         script.output.ty = table.row_type().unwrap_or(Type::Record);
         script.declare_firing(&firing, true);
     } else {
-        let ty = |oid: u32| schema.type_with(oid).map_or(Type::Text, |it| it.base());
-        found.is_polymorphic = routine.types().any(|it| schema.type_with(it).is_none());
+        let ty = |oid: u32| schema.type_with(oid).map_or(Type::Text, |ty| ty.base());
+        found.is_polymorphic = routine.types().any(|oid| schema.type_with(oid).is_none());
         script.output.ty = match routine.outputs().count() {
             0 | 1 => ty(routine.result),
             _ => Type::Row(
                 routine
                     .outputs()
-                    .map(|it| (it.name.clone(), ty(it.ty)))
+                    .map(|parameter| (parameter.name.clone(), ty(parameter.ty)))
                     .collect(),
             ),
         };
-        let arguments = Vec::from_iter(routine.inputs().map(|it| (Value::Null, ty(it.ty))));
+        let arguments = Vec::from_iter(
+            routine
+                .inputs()
+                .map(|parameter| (Value::Null, ty(parameter.ty))),
+        );
         script.declare_parameters(routine, &arguments);
     }
     let mut checker = Checker { script, found };
@@ -141,7 +145,7 @@ impl Checker<'_> {
         let later = self.script.variables.split_off(slot + 1);
         let mut rows = None;
         if self.declare(&cursor.parameters, None)? {
-            rows = self.plan(&cursor.query)?.and_then(|it| rows_type(&it));
+            rows = self.plan(&cursor.query)?.and_then(|plan| rows_type(&plan));
         }
         self.script.variables.keep(slot + 1);
         for variable in later {
@@ -175,7 +179,11 @@ impl Checker<'_> {
         for query in step.queries() {
             last = self.value_type(query)?;
         }
-        let rows = step.source().map(|it| self.rows(it)).transpose()?.flatten();
+        let rows = step
+            .source()
+            .map(|source| self.rows(source))
+            .transpose()?
+            .flatten();
         match step {
             Step::Run(_, Some(destination)) => self.assign(&destination.targets, rows),
             Step::Assign { target, .. } => self.assign(std::slice::from_ref(target), last),
@@ -189,7 +197,7 @@ impl Checker<'_> {
                 otherwise,
                 ..
             } => {
-                for steps in branches.iter().map(|it| &it.1).chain(otherwise) {
+                for steps in branches.iter().map(|branch| &branch.1).chain(otherwise) {
                     self.steps(steps)?;
                 }
             }
@@ -199,7 +207,7 @@ impl Checker<'_> {
                     Loop::Integers { variable, .. } => self.add(variable, Type::Int4, label),
                     Loop::Rows(targets, _) => self.assign(targets, rows),
                     Loop::Elements(targets, ..) => {
-                        self.assign(targets, last.map(|it| it.element().clone()));
+                        self.assign(targets, last.map(|ty| ty.element().clone()));
                     }
                     Loop::Cursor { record, cursor, .. } => {
                         let rows = self.cursor_rows(cursor)?;
@@ -217,7 +225,7 @@ impl Checker<'_> {
     /// Gives a variable of the type `record` the type of the row that is assigned to it.
     fn assign(&mut self, targets: &[VariablePath], row: Option<Type>) {
         let variables = &mut self.script.variables;
-        let row = row.filter(|it| it.is_record()).unwrap_or(Type::Record);
+        let row = row.filter(|ty| ty.is_record()).unwrap_or(Type::Record);
         for target in targets {
             match variables.find(target) {
                 Ok((slot, None)) if variables.at(slot).is_record => {
@@ -230,13 +238,13 @@ impl Checker<'_> {
 
     fn value_type(&mut self, query: &str) -> Result<Option<Type>> {
         let plan = self.plan(query)?;
-        Ok(plan.and_then(|it| Some(it.columns.first()?.ty.clone())))
+        Ok(plan.and_then(|plan| Some(plan.columns.first()?.ty.clone())))
     }
 
     fn rows(&mut self, source: &StatementSource) -> Result<Option<Type>> {
         let (text, parameters) = match source {
             StatementSource::Written(sql) => {
-                return Ok(self.plan(sql)?.and_then(|it| rows_type(&it)));
+                return Ok(self.plan(sql)?.and_then(|plan| rows_type(&plan)));
             }
             StatementSource::Computed { text, parameters } => (text, parameters),
         };
@@ -244,7 +252,7 @@ impl Checker<'_> {
         for parameter in parameters {
             values.extend(self.value_type(parameter)?.map(|ty| (Value::Null, ty)));
         }
-        let sql = self.plan(text)?.and_then(|it| constant_text(&it));
+        let sql = self.plan(text)?.and_then(|plan| constant_text(&plan));
         let sql = match sql {
             Some(sql) if values.len() == parameters.len() => sql,
             _ => {
@@ -257,7 +265,7 @@ impl Checker<'_> {
             let planned = self.script.plan_with(&statement.text, &values);
             last = self.record(&statement.text, planned)?;
         }
-        Ok(last.and_then(|it| rows_type(&it)))
+        Ok(last.and_then(|plan| rows_type(&plan)))
     }
 
     fn plan(&mut self, sql: &str) -> Result<Option<Arc<Plan>>> {
@@ -280,9 +288,9 @@ impl Checker<'_> {
             Err(error) => error,
         };
         // The plans of other statements depend on the session, and on the statements before them.
-        let counts = parse::parse(sql)?.iter().any(|it| {
+        let counts = parse::parse(sql)?.iter().any(|parsed| {
             matches!(
-                it.statement,
+                parsed.statement,
                 Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | Call(..)
             )
         });

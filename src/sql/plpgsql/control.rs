@@ -87,7 +87,8 @@ impl Script<'_> {
                     .await?
             }
         };
-        Ok(jump.filter(|it| !matches!(it, Jump::Exit(named) if body.is_named(named.as_deref()))))
+        Ok(jump
+            .filter(|jump| !matches!(jump, Jump::Exit(named) if body.is_named(named.as_deref()))))
     }
 
     /// Runs one iteration. Returns the jump that ends the loop, if any.
@@ -96,8 +97,9 @@ impl Script<'_> {
         self.host.pause().await?;
         self.context = self.host.context()?;
         let jump = self.steps(body.steps).await?;
-        Ok(jump
-            .filter(|it| !matches!(it, Jump::Continue(named) if body.is_named(named.as_deref()))))
+        Ok(jump.filter(
+            |jump| !matches!(jump, Jump::Continue(named) if body.is_named(named.as_deref())),
+        ))
     }
 
     async fn while_true(&mut self, condition: Option<&str>, body: LoopBody<'_>) -> Flow {
@@ -182,7 +184,7 @@ impl Script<'_> {
         if found.rows.is_empty() {
             self.store_row(targets, (Value::Null, ty.clone()))?;
         }
-        let rows = found.rows.into_iter().map(|it| Value::Record(it.into()));
+        let rows = found.rows.into_iter().map(|row| Value::Record(row.into()));
         self.over_values(targets, (rows.collect(), ty), true, body)
             .await
     }
@@ -310,7 +312,10 @@ fn slices(array: &Array, dimensions: usize) -> Result<Vec<Value>> {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
     };
     let dimensions = &array.dimensions[first..];
-    let length: usize = dimensions.iter().map(|it| it.0 as usize).product();
+    let length: usize = dimensions
+        .iter()
+        .map(|dimension| dimension.0 as usize)
+        .product();
     let slice = |values: &[Value]| {
         let slice = Array {
             element: array.element.clone(),

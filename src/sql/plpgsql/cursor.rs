@@ -79,7 +79,9 @@ impl Script<'_> {
         let later = self.variables.split_off(slot + 1);
         let planned = self.plan_bound(&bound, values).await;
         self.variables.keep(slot + 1);
-        later.into_iter().for_each(|it| self.variables.add(it));
+        later
+            .into_iter()
+            .for_each(|variable| self.variables.add(variable));
         self.open(cursor, planned?, (bound.scroll, is_of_loop))
             .await
     }
@@ -144,7 +146,7 @@ impl Script<'_> {
             let row = found.rows.pop();
             self.store_row(
                 targets,
-                (row.map_or(Value::Null, |it| Value::Record(it.into())), ty),
+                (row.map_or(Value::Null, |row| Value::Record(row.into())), ty),
             )?;
         }
         Ok(found.count)

@@ -76,7 +76,7 @@ pub fn rows_type(plan: &Plan) -> Option<Type> {
     let columns = plan
         .columns
         .iter()
-        .map(|it| (it.name.clone(), it.ty.clone()));
+        .map(|column| (column.name.clone(), column.ty.clone()));
     (!plan.columns.is_empty()).then(|| Type::Row(columns.collect()))
 }
 

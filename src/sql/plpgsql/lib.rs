@@ -153,7 +153,8 @@ impl<'a> Script<'a> {
         };
         let ran = ran.await;
         self.variables.keep(outer);
-        Ok(ran?.filter(|it| !matches!(it, Jump::Exit(label @ Some(_)) if *label == block.label)))
+        Ok(ran?
+            .filter(|jump| !matches!(jump, Jump::Exit(label @ Some(_)) if *label == block.label)))
     }
 
     async fn with_handlers(&mut self, block: &Block) -> Flow {
@@ -170,7 +171,7 @@ impl<'a> Script<'a> {
         self.savepoint(TransactionStatement::Release).await?;
         let Err(error) = ran else { return ran };
         let state = error.state();
-        let handler = block.handlers.iter().find(|it| it.catches(state));
+        let handler = block.handlers.iter().find(|handler| handler.catches(state));
         let handler = match handler {
             Some(handler) if state != SqlState::QUERY_CANCELED => handler,
             _ => return Err(error),

@@ -80,7 +80,7 @@ impl ScriptPlans {
             && plan
                 .variables
                 .as_ref()
-                .is_none_or(|it| Arc::ptr_eq(it, variables) || it == variables);
+                .is_none_or(|planned| Arc::ptr_eq(planned, variables) || planned == variables);
         is_valid.then(|| plan.clone())
     }
 
@@ -91,7 +91,13 @@ impl ScriptPlans {
             settings: context.settings.clone(),
         };
         let mut plans = self.by_text.lock();
-        if plans.len() * plan.variables.as_ref().map_or(0, |it| it.len()) > CACHED_NAMES_MAX {
+        if plans.len()
+            * plan
+                .variables
+                .as_ref()
+                .map_or(0, |variables| variables.len())
+            > CACHED_NAMES_MAX
+        {
             plans.clear();
         }
         plans.insert(sql.to_owned(), planned);

@@ -21,7 +21,7 @@ impl Script<'_> {
             message
                 .get_or_insert_default()
                 .extend([value.as_deref().unwrap_or("<NULL>"), after]);
-            total.add(value.map_or(0, |it| it.len()), &self.context)?;
+            total.add(value.map_or(0, |text| text.len()), &self.context)?;
         }
         let mut state = raise.state.unwrap_or(match raise.level {
             "exception" => SqlState::RAISE_EXCEPTION,
@@ -46,7 +46,7 @@ impl Script<'_> {
         let message = message.unwrap_or_else(|| state.to_string());
         let level = LEVELS
             .iter()
-            .find(|it| it.eq_ignore_ascii_case(raise.level));
+            .find(|level| level.eq_ignore_ascii_case(raise.level));
         if level.is_none() && state == SqlState::SUCCESS {
             state = SqlState::RAISE_EXCEPTION;
         }
@@ -61,7 +61,7 @@ impl Script<'_> {
 
     pub(super) async fn assert(&mut self, condition: &str, message: Option<&str>) -> Result<()> {
         let setting = self.context.variables.get("plpgsql.check_asserts");
-        if setting.is_some_and(|it| it == "off") || self.holds(condition).await? {
+        if setting.is_some_and(|setting| setting == "off") || self.holds(condition).await? {
             return Ok(());
         }
         let message = match message {
@@ -87,19 +87,20 @@ impl Script<'_> {
 
     pub(super) fn stack(&self) -> Vec<StackEntry> {
         let frame = self.context.calling.frame.as_ref();
-        frame.map(|it| it.stack()).unwrap_or_default()
+        frame.map(|frame| frame.stack()).unwrap_or_default()
     }
 
     /// Prints a call stack as PostgreSQL does.
     fn printed_stack(&self, stack: &[StackEntry]) -> Value {
         let mut lines = Vec::new();
         for (routine, position) in stack {
-            let name = routine.and_then(|it| routine_name::name(it.0.into(), true, &self.context));
+            let name = routine
+                .and_then(|routine| routine_name::name(routine.0.into(), true, &self.context));
             lines.extend(
                 position
                     .sql
                     .iter()
-                    .map(|it| format!("SQL statement \"{it}\"")),
+                    .map(|sql| format!("SQL statement \"{sql}\"")),
             );
             lines.push(format!(
                 "PL/pgSQL function {} line {} at {}",
@@ -142,7 +143,7 @@ fn check_new_option(raise: &Raise, at: usize) -> Result<()> {
         "message" => raise.state.is_none() && !raise.format.is_empty(),
         _ => false,
     };
-    if is_before_using || raise.options[..at].iter().any(|it| it.0 == name) {
+    if is_before_using || raise.options[..at].iter().any(|option| option.0 == name) {
         let message = format!("RAISE option already specified: {}", name.to_uppercase());
         return Err(Error::new(SqlState::SYNTAX_ERROR, message));
     }

@@ -29,8 +29,8 @@ impl Script<'_> {
         destination: Option<&Destination>,
     ) -> Result<()> {
         let is_written = matches!(source, StatementSource::Written(_));
-        let wants_one_row = destination.is_some_and(|it| {
-            it.is_strict || is_written && self.context.has_extra_error("too_many_rows")
+        let wants_one_row = destination.is_some_and(|destination| {
+            destination.is_strict || is_written && self.context.has_extra_error("too_many_rows")
         });
         let max_rows = usize::from(destination.is_some()) + usize::from(wants_one_row);
         let found = self.rows_of(source, max_rows).await?;
@@ -76,7 +76,7 @@ impl Script<'_> {
         let row = found.rows.into_iter().next();
         self.store_row(
             &destination.targets,
-            (row.map_or(Value::Null, |it| Value::Record(it.into())), ty),
+            (row.map_or(Value::Null, |row| Value::Record(row.into())), ty),
         )
     }
 
@@ -161,14 +161,18 @@ impl Script<'_> {
         let numbered = (1..)
             .zip(types)
             .map(|(number, ty)| (format!("${number}"), ty));
-        let named = numbered.chain(tables.iter().map(|it| (it.name.clone(), it.ty.clone())));
+        let named = numbered.chain(
+            tables
+                .iter()
+                .map(|table| (table.name.clone(), table.ty.clone())),
+        );
         let named = named.map(|(name, ty)| VisibleVariable {
             path: vec![name],
             ty,
             collation: Collation::Default,
             conflict: Conflict::Column,
         });
-        values.extend(tables.iter().map(|it| it.value.clone()));
+        values.extend(tables.iter().map(|table| table.value.clone()));
         let (plan, _) = self.host.plan(sql, &named.collect())?;
         values.truncate(plan.parameters.len());
         Ok((plan, values))
@@ -198,7 +202,7 @@ impl Script<'_> {
             .ty
             .as_ref()
             .and_then(Type::fields)
-            .map_or(&[][..], |it| it);
+            .map_or(&[][..], |fields| fields);
         let [(_, ty)] = columns else {
             return Err(Error::new(
                 SqlState::SYNTAX_ERROR,
@@ -260,7 +264,11 @@ impl Script<'_> {
                 plan
             }
         };
-        values.truncate(plan.variables.as_ref().map_or(0, |it| it.len()));
+        values.truncate(
+            plan.variables
+                .as_ref()
+                .map_or(0, |variables| variables.len()),
+        );
         Ok((plan, values))
     }
 
@@ -309,10 +317,10 @@ fn targets_of(call: &RoutineCall, variables: &[VisibleVariable]) -> Result<Vec<V
     let outputs = call
         .targets
         .iter()
-        .zip(numbered.filter(|it| it.0.mode.is_output()));
+        .zip(numbered.filter(|entry| entry.0.mode.is_output()));
     let targets = outputs.map(|(target, (output, number)): (_, (_, usize))| {
         let variable = target.and_then(|at| variables.get(at));
-        variable.map(|it| it.path.clone()).ok_or_else(|| {
+        variable.map(|variable| variable.path.clone()).ok_or_else(|| {
             let name = match output.name.as_str() {
                 "" => number.to_string(),
                 name => format!("\"{name}\""),
@@ -346,7 +354,7 @@ fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> 
         Statement::Insert(_) => "INSERT",
         Statement::Update(_) => "UPDATE",
         Statement::Delete(_) => "DELETE",
-        Statement::Compound(it) if it.is_merge() => "MERGE",
+        Statement::Compound(compound) if compound.is_merge() => "MERGE",
         Statement::Compound(_) => "SELECT",
         Statement::Truncate { .. } => "TRUNCATE TABLE",
         Statement::Schema(statement) => statement.tag,
@@ -362,6 +370,6 @@ fn without_tables(plan: &Plan) -> Option<&[Expression]> {
     let mut waits = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::Sleep));
     let is_plain = expressions
         .iter()
-        .all(|it| is_evaluable(it) && !visit::any(it, &mut waits));
+        .all(|expression| is_evaluable(expression) && !visit::any(expression, &mut waits));
     (is_plain && !plan.has_effects()).then_some(expressions)
 }

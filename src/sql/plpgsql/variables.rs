@@ -95,8 +95,8 @@ impl Variable {
     }
 
     fn collation_of(&self, field: &str) -> Collation {
-        let found = self.field_collations.iter().find(|it| it.0 == field);
-        found.map(|it| it.1).unwrap_or_default()
+        let found = self.field_collations.iter().find(|entry| entry.0 == field);
+        found.map(|pair| pair.1).unwrap_or_default()
     }
 
     pub(super) fn under(self, label: Option<&str>) -> Variable {
@@ -159,9 +159,10 @@ impl Variables {
             && self.all[slot].is_record
         {
             let columns = plan.columns.iter();
-            let collations = Vec::from_iter(
-                columns.filter_map(|it| Some((it.name.clone(), it.collation.of_column()?))),
-            );
+            let collations =
+                Vec::from_iter(columns.filter_map(|column| {
+                    Some((column.name.clone(), column.collation.of_column()?))
+                }));
             if self.all[slot].field_collations != collations {
                 self.visible = None;
             }
@@ -170,13 +171,13 @@ impl Variables {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.all.iter().map(|it| it.bytes).sum()
+        self.all.iter().map(|variable| variable.bytes).sum()
     }
 
     pub(super) fn transition_tables(&self) -> Vec<&Variable> {
         self.all
             .iter()
-            .filter(|it| it.name.starts_with(TRANSITION))
+            .filter(|variable| variable.name.starts_with(TRANSITION))
             .collect()
     }
 
@@ -211,9 +212,9 @@ impl Variables {
         }
         let names = self.names();
         if self.all.len() <= KNOWN_VARIABLES_MAX && names.0.len() <= KNOWN_NAMES_MAX {
-            let variables = self.all.iter().map(|it| Variable {
+            let variables = self.all.iter().map(|variable| Variable {
                 value: Value::Null,
-                ..it.clone()
+                ..variable.clone()
             });
             known.insert(self.all.len(), (variables.collect(), names.clone()));
         }
@@ -230,7 +231,7 @@ impl Variables {
             let labelled = variable
                 .label
                 .clone()
-                .map(|it| vec![it, variable.name.clone()]);
+                .map(|label| vec![label, variable.name.clone()]);
             for path in labelled.into_iter().chain([vec![variable.name.clone()]]) {
                 if !seen.insert(path.clone()) {
                     continue;
@@ -260,22 +261,28 @@ impl Variables {
 
     /// Finds the variable that a path begins with. Also returns the rest of the path.
     pub(super) fn named<'p>(&self, path: &'p [String]) -> Result<(usize, &'p [String])> {
-        let found = self.all.iter().enumerate().rev().find_map(|(at, it)| {
-            let at = it.alias_of.unwrap_or(at);
-            match path {
-                [name, rest @ ..]
-                    if *name == it.name && (rest.is_empty() || self.all[at].ty.is_record()) =>
-                {
-                    Some((at, rest))
+        let found = self
+            .all
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(|(at, variable)| {
+                let at = variable.alias_of.unwrap_or(at);
+                match path {
+                    [name, rest @ ..]
+                        if *name == variable.name
+                            && (rest.is_empty() || self.all[at].ty.is_record()) =>
+                    {
+                        Some((at, rest))
+                    }
+                    [label, name, rest @ ..]
+                        if variable.label.as_ref() == Some(label) && *name == variable.name =>
+                    {
+                        Some((at, rest))
+                    }
+                    _ => None,
                 }
-                [label, name, rest @ ..]
-                    if it.label.as_ref() == Some(label) && *name == it.name =>
-                {
-                    Some((at, rest))
-                }
-                _ => None,
-            }
-        });
+            });
         found.ok_or_else(|| {
             Error::new(
                 SqlState::SYNTAX_ERROR,
@@ -295,7 +302,10 @@ impl Variables {
             }
             [] => Ok((at, None)),
             [_] if variable.ty == Type::Record => Err(not_assigned(&variable.name)),
-            [field] => match fields(&variable.ty).iter().position(|it| it.0 == *field) {
+            [field] => match fields(&variable.ty)
+                .iter()
+                .position(|candidate| candidate.0 == *field)
+            {
                 None => Err(no_field(&variable.name, field)),
                 slot => Ok((at, slot)),
             },
@@ -313,7 +323,7 @@ impl Variables {
 }
 
 pub(super) fn fields(ty: &Type) -> &[(String, Type)] {
-    ty.fields().map_or(&[], |it| it)
+    ty.fields().map_or(&[], |fields| fields)
 }
 
 pub(super) fn field_at(row: &Value, at: usize) -> Value {

@@ -89,7 +89,7 @@ impl Translation {
 pub fn table<'a>(schema: &'a Schema, name: &str) -> Result<&'a Arc<Table>> {
     let found = schema.table_named(Namespace::Public, name);
     found
-        .filter(|it| !schema.is_importing(it.id.0))
+        .filter(|table| !schema.is_importing(table.id.0))
         .ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_TABLE,
@@ -161,11 +161,11 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
     };
     let rows = rows
         .iter()
-        .map(|it| given_values(table, it))
+        .map(|row| given_values(table, row))
         .collect::<Result<Vec<_>>>()?;
     let mut columns: Vec<&Column> = Vec::new();
     for (column, _) in rows.iter().flatten() {
-        if columns.iter().all(|it| it.id != column.id) {
+        if columns.iter().all(|other| other.id != column.id) {
             columns.push(column);
         }
     }
@@ -173,12 +173,12 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
     if columns.is_empty() && rows.len() == 1 {
         return Ok(Translation::of(format!("{head} DEFAULT VALUES")));
     } else if columns.is_empty() {
-        columns.extend(table.visible().map(|(_, it)| it).take(1));
+        columns.extend(table.visible().map(|(_, column)| column).take(1));
     }
     if rows.len() * columns.len().max(1) > INSERTED_VALUES_MAX {
         return Err(too_many());
     }
-    let names = Vec::from_iter(columns.iter().map(|it| quote(&it.name)));
+    let names = Vec::from_iter(columns.iter().map(|column| quote(&column.name)));
     let mut translation = Translation::of(format!("{head} ({}) VALUES ", names.join(", ")));
     for (number, row) in rows.iter().enumerate() {
         translation
@@ -188,7 +188,7 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
             translation
                 .sql
                 .push_str(if position == 0 { "" } else { ", " });
-            match row.iter().find(|it| it.0.id == column.id) {
+            match row.iter().find(|entry| entry.0.id == column.id) {
                 Some((_, value)) => translation
                     .push_parameter(convert(value, column, io)?, column.ty.without_modifier()),
                 None => {

@@ -24,8 +24,8 @@ impl Paging {
         Ok(Paging {
             order: items
                 .iter()
-                .map(|it| {
-                    sort_item(it).and_then(|(name, descends)| Ok((sql_name(name)?, descends)))
+                .map(|item| {
+                    sort_item(item).and_then(|(name, descends)| Ok((sql_name(name)?, descends)))
                 })
                 .collect::<Result<_>>()?,
             limit: number_of_rows(body, "limit", SqlState::INVALID_ROW_COUNT_IN_LIMIT)?,
@@ -51,7 +51,7 @@ impl Paging {
             sql.push_str(&order.join(", "));
         }
         // SQLite and MySQL have no OFFSET without LIMIT.
-        let limit = self.limit.or(self.offset.map(|it| i64::MAX - it));
+        let limit = self.limit.or(self.offset.map(|offset| i64::MAX - offset));
         let clauses = [(" LIMIT ", limit), (" OFFSET ", self.offset)];
         clauses
             .into_iter()
@@ -63,7 +63,7 @@ impl Paging {
 pub(super) fn counts(body: &Json) -> Result<bool> {
     let is_paged = ["order", "limit", "offset"]
         .iter()
-        .any(|it| body.get(it).is_some());
+        .any(|key| body.get(key).is_some());
     match body.get("count") {
         None | Some(Json::Bool(false)) => Ok(false),
         Some(Json::Bool(true)) if !is_paged => Ok(true),
@@ -91,7 +91,7 @@ fn sort_item(item: &Json) -> Result<(&str, bool)> {
 fn number_of_rows(body: &Json, member: &str, state: SqlState) -> Result<Option<i64>> {
     let number = match body.get(member) {
         None | Some(Json::Null) => return Ok(None),
-        Some(Json::Number(number)) => number.as_i64().filter(|it| *it >= 0),
+        Some(Json::Number(number)) => number.as_i64().filter(|count| *count >= 0),
         Some(_) => None,
     };
     let message = || format!("{member} must be a whole number that is not negative");

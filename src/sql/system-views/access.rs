@@ -63,9 +63,9 @@ impl CatalogView {
     pub(crate) fn own_roles(&self, user: UserId, actor: &Actor) -> BTreeSet<UserId> {
         let held = actor.held().iter().copied().filter_map(user_of);
         let all = self.catalog.users.values();
-        let created = all.filter(|it| it.options.creator == Some(user));
+        let created = all.filter(|role| role.options.creator == Some(user));
         held.chain(memberships(&self.catalog.users, user, false))
-            .chain(created.map(|it| it.id))
+            .chain(created.map(|role| role.id))
             .collect()
     }
 
@@ -74,7 +74,7 @@ impl CatalogView {
         let mut seen_by_each: Vec<BTreeSet<UserId>> = Vec::new();
         for id in self.context.calling.authors.iter() {
             let author = self.catalog.users.get(&id);
-            if author.is_some_and(|it| it.kind == UserKind::Admin) {
+            if author.is_some_and(|author| author.kind == UserKind::Admin) {
                 continue;
             }
             let actor = Actor::new(&self.context.actor.roles, Role::User(id), true);
@@ -116,10 +116,10 @@ pub(crate) fn items(view: &CatalogView, grants: &Grants) -> Value {
 /// The `datacl` of a data cluster. It is never NULL, which would mean that everybody can connect.
 pub(crate) fn database(view: &CatalogView, cluster: &Cluster) -> Value {
     let sharers = std::iter::once(&cluster.owner).chain(&cluster.access);
-    let sharers = sharers.map(|it| (it, &Privileges::OF_DATABASE));
+    let sharers = sharers.map(|sharer| (sharer, &Privileges::OF_DATABASE));
     let all = sharers.chain(&cluster.granted);
     let grants = Grants(
-        all.map(|(id, it)| Grant::by_owner(Role::User(*id), *it))
+        all.map(|(id, privileges)| Grant::by_owner(Role::User(*id), *privileges))
             .collect(),
     );
     items(
@@ -137,13 +137,15 @@ pub(crate) fn system_database(view: &CatalogView) -> Value {
 /// `relacl`, `nspacl` or `proacl`. NULL stands for the default privileges.
 pub(crate) fn object(view: &CatalogView, oid: u32) -> Value {
     let grants = view.schema.privileges_of(oid).grants.as_ref();
-    grants.map_or(Value::Null, |it| items(view, &view.resolved(oid, it)))
+    grants.map_or(Value::Null, |grants| {
+        items(view, &view.resolved(oid, grants))
+    })
 }
 
 /// The `attacl` of a column.
 pub(crate) fn column(view: &CatalogView, table: &Table, column: ColumnId) -> Value {
     let grants = view.schema.privileges_of(table.id.0).columns.get(&column);
-    grants.map_or(Value::Null, |it| {
-        items(view, &view.resolved(table.id.0, it))
+    grants.map_or(Value::Null, |grants| {
+        items(view, &view.resolved(table.id.0, grants))
     })
 }

@@ -257,7 +257,7 @@ fn each_from(statement: &mut Statement, visit: &mut dyn FnMut(&mut From)) {
                 expression_from(value, visit);
             }
             let from = update.from.iter_mut().chain(&mut update.visible);
-            from.for_each(|it| nested_from(it, visit));
+            from.for_each(|source| nested_from(source, visit));
             let filter = update.filter.iter_mut();
             filter.for_each(|filter| expression_from(filter, visit));
         }
@@ -269,7 +269,7 @@ fn each_from(statement: &mut Statement, visit: &mut dyn FnMut(&mut From)) {
                 .using
                 .iter_mut()
                 .chain(&mut delete.visible)
-                .for_each(|it| nested_from(it, visit));
+                .for_each(|source| nested_from(source, visit));
             let filter = delete.filter.iter_mut();
             filter.for_each(|filter| expression_from(filter, visit));
         }

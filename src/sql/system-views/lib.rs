@@ -275,8 +275,8 @@ impl CatalogView {
     /// Returns the query of a view as `pg_get_viewdef` does. System views have none.
     fn query_of(&self, heading: &Table) -> Value {
         let view = self.schema.views.get(&heading.id);
-        view.map_or(Value::Null, |it| {
-            Value::text(deparse_stored::view_query(it, &self.context, false, 0))
+        view.map_or(Value::Null, |view| {
+            Value::text(deparse_stored::view_query(view, &self.context, false, 0))
         })
     }
 
@@ -309,7 +309,7 @@ fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
     let columns = positions
         .iter()
         .filter_map(|position| table.columns.get(*position));
-    columns.map(|it| it.id).collect()
+    columns.map(|column| column.id).collect()
 }
 
 /// What the leader knows about a node, as `pyql.nodes` shows it.

@@ -49,11 +49,13 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = CatalogRelat
         kind: relation.kind,
         owner: SYSTEM_ROLE,
     });
-    tables(view).chain(system.filter(|it| is_wanted(view, it.table)))
+    tables(view).chain(system.filter(|relation| is_wanted(view, relation.table)))
 }
 
 fn is_wanted(view: &CatalogView, table: &Table) -> bool {
-    view.subjects.as_ref().is_none_or(|it| it.has(table))
+    view.subjects
+        .as_ref()
+        .is_none_or(|subjects| subjects.has(table))
 }
 
 /// The tables and views of the data cluster.
@@ -63,11 +65,11 @@ pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = CatalogRelation
         .visible_tables()
         .chain(view.schema.view_headings());
     tables
-        .filter(|it| is_wanted(view, it) && it.namespace.name() != large_object::STORAGE)
+        .filter(|table| is_wanted(view, table) && table.namespace.name() != large_object::STORAGE)
         .map(move |table| CatalogRelation {
             table,
             kind: match view.schema.views.get(&table.id) {
-                Some(it) if it.is_materialized() => 'm',
+                Some(definition) if definition.is_materialized() => 'm',
                 Some(_) => 'v',
                 None => 'r',
             },
@@ -156,7 +158,7 @@ impl CatalogIndex<'_> {
     /// The oid of its access method.
     pub(crate) fn method(&self) -> u32 {
         self.definition
-            .map(|it| it.options.method)
+            .map(|definition| definition.options.method)
             .unwrap_or_default()
             .oid()
     }
@@ -251,7 +253,7 @@ pub(crate) fn namespaces(view: &CatalogView) -> impl Iterator<Item = (Namespace,
     let listed = view
         .schema
         .namespaces()
-        .filter(|it| it.name() != large_object::STORAGE);
+        .filter(|namespace| namespace.name() != large_object::STORAGE);
     listed.map(|namespace| match namespace {
         _ if namespace.is_system() => (namespace, SYSTEM_ROLE),
         _ => (namespace, view.owner_of(namespace.oid())),

@@ -39,7 +39,10 @@ pub(super) fn amend(schema: &Schema, relation: &Table, rows: &mut [Row]) {
         .keys()
         .filter_map(|id| schema.table(*id))
     {
-        let triggers = schema.triggers_of(table.id).iter().map(|it| it.id);
+        let triggers = schema
+            .triggers_of(table.id)
+            .iter()
+            .map(|trigger| trigger.id);
         let objects = table
             .objects()
             .chain(triggers)
@@ -63,7 +66,10 @@ pub(super) fn amend(schema: &Schema, relation: &Table, rows: &mut [Row]) {
 
 /// The oid of the parent table's object from which an object of a partition is derived.
 fn origin(schema: &Schema, table: TableId, object: ObjectId) -> Option<u32> {
-    schema.object_lineage(table, object).nth(1).map(|it| it.1.0)
+    schema
+        .object_lineage(table, object)
+        .nth(1)
+        .map(|ancestor| ancestor.1.0)
 }
 
 fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
@@ -76,7 +82,7 @@ fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
     };
     let has_partitions = partitions
         .iter()
-        .any(|it| is_table || schema.heir(it.0, id).is_some());
+        .any(|partition| is_table || schema.heir(partition.0, id).is_some());
     let mut all = vec![
         (
             "relispartition",
@@ -99,16 +105,18 @@ fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
 }
 
 fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differences {
-    let parent = schema.table_above(table.id).and_then(|it| schema.table(it));
+    let parent = schema
+        .table_above(table.id)
+        .and_then(|parent| schema.table(parent));
     if let Value::Text(name) = &row[1]
         && let Some((_, column)) = table.column_named(name)
         && id.0 == table.id.0
-        && parent.is_some_and(|it| it.column_named(name).is_some())
+        && parent.is_some_and(|parent| parent.column_named(name).is_some())
     {
         let is_local = schema
             .partitioning
             .get(&table.id)
-            .is_some_and(|it| it.inheritance.merged.contains(&column.id));
+            .is_some_and(|partitioning| partitioning.inheritance.merged.contains(&column.id));
         vec![
             ("attislocal", Value::Bool(is_local)),
             ("attinhcount", int(1)),
@@ -120,16 +128,18 @@ fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differe
 
 fn constraint(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
     let origin = origin(schema, table.id, id);
-    let check = table.checks.iter().find(|it| it.id == id);
-    let parent = schema.table_above(table.id).and_then(|it| schema.table(it));
+    let check = table.checks.iter().find(|check| check.id == id);
+    let parent = schema
+        .table_above(table.id)
+        .and_then(|parent| schema.table(parent));
     let is_inherited = origin.is_some()
         || check.zip(parent).is_some_and(|(own, parent)| {
             parent
                 .checks
                 .iter()
-                .any(|it| it.name == own.name && !schema.is_no_inherit(it.id))
+                .any(|check| check.name == own.name && !schema.is_no_inherit(check.id))
         });
-    let is_foreign = table.foreign_keys.iter().any(|it| it.id == id);
+    let is_foreign = table.foreign_keys.iter().any(|key| key.id == id);
     let mut all = vec![
         ("conparentid", oid(origin.unwrap_or(0))),
         ("conislocal", Value::Bool(!is_inherited)),

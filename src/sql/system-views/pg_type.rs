@@ -86,10 +86,13 @@ pub(crate) fn described(ty: &Type) -> TypeDescription {
     let packed = ty
         .element()
         .kind()
-        .filter(|it| it.extension().is_some())
+        .filter(|kind| kind.extension().is_some())
         .map(Shape::Packed);
     let Some(shape) = ty.element().shape().or(packed.as_ref()) else {
-        return *TYPES.iter().find(|it| it.oid == oid).unwrap_or(&TYPES[0]);
+        return *TYPES
+            .iter()
+            .find(|entry| entry.oid == oid)
+            .unwrap_or(&TYPES[0]);
     };
     // Of a defined type, the name is not filled in.
     let like = match (ty, shape) {
@@ -260,7 +263,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
     let shown = user
         .default
         .as_ref()
-        .map(|it| view.deparse(it, &user.value_table()));
+        .map(|default| view.deparse(default, &user.value_table()));
     vec![
         Value::Int(over.map_or(-1, Type::modifier).into()),
         oid(user.relation().unwrap_or(0)),
@@ -274,5 +277,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
 
 /// The oid of the operator class by which an index orders a type; 0 if there is none.
 pub(crate) fn operator_class(ty: &Type) -> u32 {
-    IndexMethod::Btree.default_class(ty).map_or(0, |it| it.oid)
+    IndexMethod::Btree
+        .default_class(ty)
+        .map_or(0, |class| class.oid)
 }

@@ -150,7 +150,7 @@ fn sequences(view: &CatalogView) -> Vec<Row> {
         ]
     };
     let all = object::sequences(&view.schema);
-    all.filter(|it| view.may_see_position(it.id))
+    all.filter(|sequence| view.may_see_position(sequence.id))
         .map(row)
         .collect()
 }
@@ -184,7 +184,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
             let told = |read: fn(&ClusterSummary) -> u64| {
                 summary.as_ref().map(read).map_or(Value::Null, int)
             };
-            let leader = summary.as_ref().and_then(|it| it.leader);
+            let leader = summary.as_ref().and_then(|summary| summary.leader);
             let placement = &cluster.placement;
             let max_read_replicas = placement.read_replicas.maximum();
             let nodes = cluster
@@ -192,21 +192,21 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
                 .assignment
                 .members
                 .keys()
-                .map(|it| int(it.node.0));
+                .map(|member| int(member.node.0));
             vec![
                 Value::Uuid(*cluster.id.0.as_bytes()),
                 Value::text(&*cluster.name),
                 optional(owner(&cluster.owner).as_deref()),
                 Value::text(&*cluster.created),
-                told(|it| it.replicas),
-                told(|it| it.in_sync),
+                told(|summary| summary.replicas),
+                told(|summary| summary.in_sync),
                 list(Type::Text, access(view, cluster)),
-                leader.map_or(Value::Null, |it| int(it.0)),
+                leader.map_or(Value::Null, |leader| int(leader.0)),
                 list(Type::Int8, nodes),
                 int(placement.voters.into()),
                 Value::Int(placement.read_replicas.number()),
                 list(Type::Text, label_texts(&placement.labels).map(Value::text)),
-                max_read_replicas.map_or(Value::Null, |it| int(it.into())),
+                max_read_replicas.map_or(Value::Null, |count| int(count.into())),
             ]
         })
         .collect()
@@ -240,7 +240,9 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             Value::text(&*replica.cluster),
             Value::text(&*replica.address),
             replica.lease_seconds.map_or(Value::Null, Value::Float),
-            replica.weight.map_or(Value::Null, |it| int(it.into())),
+            replica
+                .weight
+                .map_or(Value::Null, |weight| int(weight.into())),
             int(replica.reads),
             int(replica.whole_reads),
         ]

@@ -31,7 +31,7 @@ fn members(view: &CatalogView) -> SparseRows {
             cluster
                 .group
                 .members()
-                .map(|it| row(view, cluster, it, summary.as_ref())),
+                .map(|member| row(view, cluster, member, summary.as_ref())),
         );
     }
     SparseRows::new(&[], rows)
@@ -58,8 +58,8 @@ fn row(
     vec![
         Value::text(&*cluster.name),
         int(member.node.0),
-        optional(node.and_then(|it| it.zone.as_deref())),
-        optional(role.map(|it| it.name())),
+        optional(node.and_then(|node| node.zone.as_deref())),
+        optional(role.map(|role| role.name())),
         Value::text(state),
         Value::text(&*cluster.group.reason),
         Value::Uuid(*cluster.id.0.as_bytes()),
@@ -87,7 +87,10 @@ fn decisions(view: &CatalogView) -> SparseRows {
                 Value::text(&*cluster.name),
                 Value::Timestamptz(decision.at + UNIX_EPOCH),
                 Value::text(decision.action.name()),
-                decision.action.node().map_or(Value::Null, |it| int(it.0)),
+                decision
+                    .action
+                    .node()
+                    .map_or(Value::Null, |node| int(node.0)),
                 int(decision.read_replicas.into()),
                 Value::text(&*decision.reason),
                 Value::Uuid(*cluster.id.0.as_bytes()),

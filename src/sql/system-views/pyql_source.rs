@@ -69,13 +69,14 @@ fn is_owner(view: &CatalogView) -> bool {
 
 fn source_rows(view: &CatalogView) -> SparseRows {
     let rows = view.live.replicas().into_iter().filter_map(|replica| {
-        let it = replica.source?;
+        let source = replica.source?;
         let count =
             |pair: Option<[u64; 2]>, at: usize| pair.map_or(Value::Null, |pair| int(pair[at]));
         let mut clusters = view.clusters();
-        let is_owner =
-            clusters.any(|it| it.name == replica.cluster && it.is_administered_by(&view.user));
-        let error = it.error.as_deref().map(|text| {
+        let is_owner = clusters.any(|cluster| {
+            cluster.name == replica.cluster && cluster.is_administered_by(&view.user)
+        });
+        let error = source.error.as_deref().map(|text| {
             if is_owner {
                 text
             } else {
@@ -85,17 +86,19 @@ fn source_rows(view: &CatalogView) -> SparseRows {
         Some(vec![
             Value::text(&*replica.cluster),
             Value::Uuid(*replica.endpoint.as_bytes()),
-            Value::text(&*it.location),
-            Value::text(&*it.phase),
-            optional(it.activity.as_deref()),
-            it.lag_seconds.map_or(Value::Null, Value::Float),
-            it.retained_bytes.map_or(Value::Null, int),
-            count(it.tables, 0),
-            count(it.tables, 1),
-            count(it.rows, 0),
-            count(it.rows, 1),
-            it.verified.map_or(Value::Null, |(at, _)| time(at)),
-            it.verified.map_or(Value::Null, |(_, unequal)| int(unequal)),
+            Value::text(&*source.location),
+            Value::text(&*source.phase),
+            optional(source.activity.as_deref()),
+            source.lag_seconds.map_or(Value::Null, Value::Float),
+            source.retained_bytes.map_or(Value::Null, int),
+            count(source.tables, 0),
+            count(source.tables, 1),
+            count(source.rows, 0),
+            count(source.rows, 1),
+            source.verified.map_or(Value::Null, |(at, _)| time(at)),
+            source
+                .verified
+                .map_or(Value::Null, |(_, unequal)| int(unequal)),
             optional(error),
         ])
     });
@@ -104,9 +107,11 @@ fn source_rows(view: &CatalogView) -> SparseRows {
 
 fn note_rows(view: &CatalogView) -> SparseRows {
     let replicas = view.live.replicas().into_iter();
-    let sources =
-        replicas.filter(|it| is_owner(view) && view.schema.source_in(it.endpoint).is_some());
-    let notes = sources.filter_map(|it| it.source).flat_map(|it| it.notes);
+    let sources = replicas
+        .filter(|replica| is_owner(view) && view.schema.source_in(replica.endpoint).is_some());
+    let notes = sources
+        .filter_map(|replica| replica.source)
+        .flat_map(|source| source.notes);
     let rows = notes.map(|(kind, note)| vec![Value::text(kind), Value::text(note)]);
     SparseRows::new(&[], rows.collect())
 }
@@ -117,18 +122,18 @@ fn verification_rows(view: &CatalogView) -> SparseRows {
     }
     let sources = view.schema.sources();
     let mut rows: Vec<Row> = Vec::new();
-    for verification in sources.filter_map(|it| it.verification.as_ref()) {
-        rows.extend(verification.tables.iter().map(|it| {
+    for verification in sources.filter_map(|source| source.verification.as_ref()) {
+        rows.extend(verification.tables.iter().map(|table| {
             vec![
-                Value::text(&*it.name),
-                Value::Bool(it.in_source == it.in_cluster),
-                int(it.in_source.rows),
-                int(it.in_cluster.rows),
-                Value::text(format!("{:032x}", it.in_source.hash)),
-                Value::text(format!("{:032x}", it.in_cluster.hash)),
+                Value::text(&*table.name),
+                Value::Bool(table.in_source == table.in_cluster),
+                int(table.in_source.rows),
+                int(table.in_cluster.rows),
+                Value::text(format!("{:032x}", table.in_source.hash)),
+                Value::text(format!("{:032x}", table.in_cluster.hash)),
                 optional(
-                    (!it.differences.is_empty())
-                        .then(|| it.differences.join("; "))
+                    (!table.differences.is_empty())
+                        .then(|| table.differences.join("; "))
                         .as_deref(),
                 ),
                 time(verification.time),
@@ -142,10 +147,10 @@ fn native_rows(view: &CatalogView) -> SparseRows {
     let profile = view.schema.native.profile();
     let row = vec![
         Value::Bool(profile.is_some()),
-        profile.map_or(Value::Null, |it| Value::Int(it.version.into())),
-        optional(profile.map(|it| it.provider.as_str())),
-        optional(profile.map(|it| it.locale.as_str())),
-        optional(profile.map(|it| it.collation_version.as_str())),
+        profile.map_or(Value::Null, |profile| Value::Int(profile.version.into())),
+        optional(profile.map(|profile| profile.provider.as_str())),
+        optional(profile.map(|profile| profile.locale.as_str())),
+        optional(profile.map(|profile| profile.collation_version.as_str())),
     ];
     SparseRows::new(&[], vec![row])
 }

@@ -20,7 +20,7 @@ pub(super) fn relations() -> [Relation; 3] {
         "applied",
         "default_voters",
     ]
-    .map(|it| (it, Type::Int8));
+    .map(|name| (name, Type::Int8));
     let of_transactions = [
         ("cluster", Type::Text),
         ("session", Type::Int8),
@@ -63,7 +63,7 @@ pub(super) fn relations() -> [Relation; 3] {
 
 fn quorum(view: &CatalogView) -> SparseRows {
     let quorum = view.live.quorum();
-    let mut row = vec![quorum.leader.map_or(Value::Null, |it| int(it.0))];
+    let mut row = vec![quorum.leader.map_or(Value::Null, |leader| int(leader.0))];
     row.extend(
         [
             quorum.term,
@@ -82,22 +82,23 @@ fn quorum(view: &CatalogView) -> SparseRows {
 fn transactions(view: &CatalogView) -> SparseRows {
     let row = |open: TransactionView| {
         let client = open.client.as_ref();
-        let visible = client
-            .filter(|it| view.may(|user| user.kind == UserKind::Admin || it.user == user.name));
+        let visible = client.filter(|client| {
+            view.may(|user| user.kind == UserKind::Admin || client.user == user.name)
+        });
         vec![
             optional(
                 view.catalog
                     .cluster(open.cluster)
-                    .map(|it| it.name.as_str()),
+                    .map(|cluster| cluster.name.as_str()),
             ),
             int(open.session),
-            visible.map_or(Value::Null, |it| int(it.id)),
-            optional(visible.map(|it| it.user.as_str())),
-            optional(visible.map(|it| it.application.as_str())),
+            visible.map_or(Value::Null, |client| int(client.id)),
+            optional(visible.map(|client| client.user.as_str())),
+            optional(visible.map(|client| client.application.as_str())),
             Value::text(if open.waits_for.is_some() {
                 "waiting"
             } else {
-                client.map_or("active", |it| &it.state)
+                client.map_or("active", |client| &client.state)
             }),
             open.seconds.map_or(Value::Null, Value::Float),
             int(open.locks),
@@ -115,13 +116,14 @@ fn jobs(view: &CatalogView) -> SparseRows {
         vec![
             Value::text(&*job.kind),
             optional(job.cluster.as_deref()),
-            job.replica.map_or(Value::Null, |it| int(it.0)),
+            job.replica.map_or(Value::Null, |replica| int(replica.0)),
             Value::text(&*job.state),
             job.done.map_or(Value::Null, int),
             job.total.map_or(Value::Null, int),
             optional(job.unit.as_deref()),
-            job.finished
-                .map_or(Value::Null, |it| Value::Timestamptz(it + UNIX_EPOCH)),
+            job.finished.map_or(Value::Null, |finished| {
+                Value::Timestamptz(finished + UNIX_EPOCH)
+            }),
             optional(job.note.as_deref()),
             job.seconds_left.map_or(Value::Null, Value::Float),
             optional(job.subject.as_deref()),

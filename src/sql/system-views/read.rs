@@ -109,8 +109,8 @@ impl System {
             if cached.relations.contains(&id) {
                 continue;
             }
-            let narrowed = subjects.remove(&id).map(|it| CatalogView {
-                subjects: Some(it),
+            let narrowed = subjects.remove(&id).map(|subjects| CatalogView {
+                subjects: Some(subjects),
                 ..view.clone()
             });
             let view = narrowed.as_ref().unwrap_or(view);

@@ -46,10 +46,10 @@ pub(crate) fn add(view: &CatalogView, relation: &Table, rows: &mut [Row]) {
         return;
     };
     let mut estimates = HashMap::new();
-    for table in object::tables(view).map(|it| it.table) {
+    for table in object::tables(view).map(|relation| relation.table) {
         let parts = view.schema.partition_tree(table.id).into_iter();
-        let sizes = Vec::from_iter(parts.filter_map(|it| view.live.estimate(it)));
-        let tuples: u64 = sizes.iter().map(|it| it.rows).sum();
+        let sizes = Vec::from_iter(parts.filter_map(|part| view.live.estimate(part)));
+        let tuples: u64 = sizes.iter().map(|size| size.rows).sum();
         let pages = match &sizes[..] {
             _ if tuples == 0 => continue,
             [only] => only.bytes.div_ceil(PAGE_BYTES).min(i32::MAX as u64) as i64,

@@ -52,7 +52,10 @@ impl Subjects {
             |oid: u32, name: &str| self.oids.contains(&oid.into()) || self.names.contains(name);
         has(table.id.0, &table.name)
             || matches!(&table.key, PrimaryKey::Declared { id, name, .. } if has(id.0, name))
-            || table.indexes.iter().any(|it| has(it.id.0, &it.name))
+            || table
+                .indexes
+                .iter()
+                .any(|index| has(index.id.0, &index.name))
     }
 }
 
@@ -90,7 +93,7 @@ pub(crate) fn subjects(
             });
     }
     all.into_iter()
-        .filter_map(|(id, it)| Some((id, it?)))
+        .filter_map(|(id, subjects)| Some((id, subjects?)))
         .collect()
 }
 
@@ -116,20 +119,26 @@ enum SubjectColumn {
 
 impl<'q> SubjectSearch<'q> {
     fn query(&mut self, query: &'q Query) {
-        query.with.iter().for_each(|it| self.query(&it.query));
-        visit::own_expressions(query, &mut |it| self.subqueries(it));
+        query
+            .with
+            .iter()
+            .for_each(|common| self.query(&common.query));
+        visit::own_expressions(query, &mut |expression| self.subqueries(expression));
         match &query.body {
             Body::Select(select) => {
                 let mut terms = Vec::new();
                 select
                     .filter
                     .iter()
-                    .for_each(|it| add_terms(it, &mut terms));
+                    .for_each(|filter| add_terms(filter, &mut terms));
                 terms.truncate(TERMS_MAX);
-                select.from.iter().for_each(|it| self.item(it, &terms));
+                select
+                    .from
+                    .iter()
+                    .for_each(|source| self.item(source, &terms));
             }
             Body::SetOperation { left, right, .. } => {
-                [left, right].into_iter().for_each(|it| self.query(it))
+                [left, right].into_iter().for_each(|side| self.query(side))
             }
             Body::Values(_) => {}
         }
@@ -138,8 +147,8 @@ impl<'q> SubjectSearch<'q> {
     fn subqueries(&mut self, expression: &'q Expression) {
         visit::subquery(expression)
             .into_iter()
-            .for_each(|it| self.query(it));
-        visit::children(expression, &mut |it| self.subqueries(it));
+            .for_each(|subquery| self.query(subquery));
+        visit::children(expression, &mut |child| self.subqueries(child));
     }
 
     fn item(&mut self, item: &'q From, terms: &[&'q Expression]) {
@@ -171,13 +180,13 @@ impl<'q> SubjectSearch<'q> {
         let mut open = self
             .items
             .iter()
-            .filter(|it| !self.found.contains_key(&it.relation));
+            .filter(|item| !self.found.contains_key(&item.relation));
         open.find_map(|item| {
             // A copied subquery repeats its relations, perhaps under other conditions.
             let is_single = self
                 .items
                 .iter()
-                .filter(|it| it.relation == item.relation)
+                .filter(|other| other.relation == item.relation)
                 .count()
                 == 1;
             if !is_single {
@@ -186,7 +195,7 @@ impl<'q> SubjectSearch<'q> {
             let mut terms = item.terms.iter();
             Some((
                 item.relation,
-                terms.find_map(|it| self.by_term(item.relation, it))?,
+                terms.find_map(|term| self.by_term(item.relation, term))?,
             ))
         })
     }
@@ -194,8 +203,8 @@ impl<'q> SubjectSearch<'q> {
     fn by_term(&self, relation: RelationId, term: &Expression) -> Option<Subjects> {
         let own = |operand| {
             self.column(operand)
-                .filter(|it| it.0 == relation)
-                .map(|it| it.1)
+                .filter(|column| column.0 == relation)
+                .map(|column| column.1)
         };
         match &term.kind {
             ExpressionKind::InList {
@@ -208,7 +217,7 @@ impl<'q> SubjectSearch<'q> {
                 of_values(
                     column,
                     list.iter()
-                        .map(|it| self.value(it))
+                        .map(|element| self.value(element))
                         .collect::<Option<_>>()?,
                 )
             }
@@ -224,7 +233,7 @@ impl<'q> SubjectSearch<'q> {
             _ => {
                 let (_, left, right) = term
                     .as_binary_call()
-                    .filter(|it| it.0.operator == Some("="))?;
+                    .filter(|call| call.0.operator == Some("="))?;
                 [[left, right], [right, left]]
                     .into_iter()
                     .find_map(|[operand, other]| {
@@ -248,9 +257,14 @@ impl<'q> SubjectSearch<'q> {
 
     /// Whether a relation has one column for subjects, so that they are that column's values.
     fn has_only_names(&self, relation: RelationId) -> bool {
-        let item = self.items.iter().find(|it| it.relation == relation);
+        let item = self.items.iter().find(|item| item.relation == relation);
         let columns = || OID_COLUMNS.iter().chain(&NAME_COLUMNS);
-        item.is_some_and(|item| columns().filter(|it| it.0 == item.table.name).count() == 1)
+        item.is_some_and(|item| {
+            columns()
+                .filter(|column| column.0 == item.table.name)
+                .count()
+                == 1
+        })
     }
 
     /// The column for subjects that an expression is, apart from casts that keep its value.
@@ -258,9 +272,13 @@ impl<'q> SubjectSearch<'q> {
         match &expression.kind {
             ExpressionKind::Cast { operand, .. } => self
                 .column(operand)
-                .filter(|it| kind_of(&expression.ty) == Some(it.1)),
+                .filter(|column| kind_of(&expression.ty) == Some(column.1)),
             ExpressionKind::Column { relation, column } => {
-                let table = self.items.iter().find(|it| it.relation == *relation)?.table;
+                let table = self
+                    .items
+                    .iter()
+                    .find(|item| item.relation == *relation)?
+                    .table;
                 let name = (
                     table.name.as_str(),
                     table.columns.get(*column)?.name.as_str(),
@@ -295,7 +313,7 @@ fn kind_of(ty: &Type) -> Option<SubjectColumn> {
 
 fn of_values(column: SubjectColumn, values: Vec<Value>) -> Option<Subjects> {
     let mut subjects = Subjects::default();
-    for value in values.into_iter().filter(|it| !it.is_null()) {
+    for value in values.into_iter().filter(|value| !value.is_null()) {
         match (column, value) {
             (SubjectColumn::Oid, Value::Int(oid @ 1..)) => subjects.oids.insert(oid),
             (SubjectColumn::Name, Value::Text(name)) => subjects.names.insert(name.to_string()),

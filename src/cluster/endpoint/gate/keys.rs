@@ -44,7 +44,7 @@ impl UnstableEntries {
 
     pub(super) fn add(&mut self, entry: &Delivery, schema: &Arc<Schema>) {
         // A delivery may be repeated.
-        if entry.index <= self.entries.back().map_or(self.after, |it| it.index) {
+        if entry.index <= self.entries.back().map_or(self.after, |entry| entry.index) {
             return;
         }
         match &entry.content {
@@ -63,7 +63,7 @@ impl UnstableEntries {
     }
 
     pub(super) fn forget_up_to(&mut self, stable: Index) {
-        while let Some(first) = self.entries.front().filter(|it| it.index <= stable) {
+        while let Some(first) = self.entries.front().filter(|entry| entry.index <= stable) {
             self.after = first.index;
             self.entries.pop_front();
         }
@@ -71,7 +71,7 @@ impl UnstableEntries {
 
     /// The entries after the stable index; `None` if some of them are not known.
     pub(super) fn since(&self, stable: Index) -> Option<Vec<Arc<UnstableEntry>>> {
-        let unstable = self.entries.iter().filter(|it| it.index > stable);
+        let unstable = self.entries.iter().filter(|entry| entry.index > stable);
         (self.after <= stable).then(|| unstable.cloned().collect())
     }
 }
@@ -81,16 +81,21 @@ impl UnstableEntry {
     pub(super) fn changes(&self, table: TableId, keys: &[Row]) -> bool {
         let changed = self.changed.get_or_init(|| {
             let mut changed = HashSet::new();
-            for write in self.batch.transactions.iter().flat_map(|it| &it.writes) {
+            for write in self
+                .batch
+                .transactions
+                .iter()
+                .flat_map(|transaction| &transaction.writes)
+            {
                 if add_keys(write, &self.schema, &mut changed).is_none() {
-                    changed.extend(write.tables().iter().map(|it| LockKey::table(*it)));
+                    changed.extend(write.tables().iter().map(|table| LockKey::table(*table)));
                 }
             }
             changed
         });
         let rows = keys.iter().map(|key| LockKey::primary(table, key));
         rows.chain([LockKey::table(table)])
-            .any(|it| changed.contains(&it))
+            .any(|key| changed.contains(&key))
     }
 }
 
@@ -98,8 +103,12 @@ impl UnstableEntry {
 fn add_keys(write: &Write, schema: &Schema, changed: &mut HashSet<LockKey>) -> Option<()> {
     let table = *write.tables().first()?;
     let positions = schema.table(table)?.key_positions();
-    let key_of =
-        |row: &Row| -> Option<Row> { positions.iter().map(|it| row.get(*it).cloned()).collect() };
+    let key_of = |row: &Row| -> Option<Row> {
+        positions
+            .iter()
+            .map(|position| row.get(*position).cloned())
+            .collect()
+    };
     let mut add = |key: &Row| changed.extend([LockKey::primary(table, key)]);
     match write {
         Write::Insert { rows, .. } => {
@@ -107,7 +116,11 @@ fn add_keys(write: &Write, schema: &Schema, changed: &mut HashSet<LockKey>) -> O
                 add(&key_of(row)?);
             }
         }
-        Write::Update { set, .. } if set.iter().any(|it| positions.contains(&it.column.into())) => {
+        Write::Update { set, .. }
+            if set
+                .iter()
+                .any(|assignment| positions.contains(&assignment.column.into())) =>
+        {
             return None;
         }
         Write::Update { key, .. } | Write::Delete { key, .. } => add(key),

@@ -197,7 +197,7 @@ impl Gate {
         if pyql_base::runtime::Rule::Attempt.is_off() {
             return Ok(());
         }
-        let Some(own) = request.attempt.map(|it| (request.term, it)) else {
+        let Some(own) = request.attempt.map(|attempt| (request.term, attempt)) else {
             return Ok(());
         };
         let mut latest = self.latest.lock();
@@ -254,7 +254,7 @@ impl Gate {
             return true;
         }
         let unstable = self.unstable.lock().since(self.stable.get());
-        unstable.is_some_and(|entries| !entries.iter().any(|it| it.changes(table, keys)))
+        unstable.is_some_and(|entries| !entries.iter().any(|entry| entry.changes(table, keys)))
     }
 
     /// Sets the applied index after a delivery, whether it succeeded or not.

@@ -39,8 +39,8 @@ impl Host {
         let files = self.files.lock();
         files
             .iter()
-            .filter(|it| *it.1 == cluster)
-            .map(|it| *it.0)
+            .filter(|file| *file.1 == cluster)
+            .map(|file| *file.0)
             .collect()
     }
 
@@ -51,11 +51,11 @@ impl Host {
         let disk = self.runtime.disk();
         for id in self.files_of(cluster) {
             disk.create_directory(target)?;
-            let paths =
-                [self.directory.as_path(), target].map(|it| replica_files::path(it, cluster, id));
+            let paths = [self.directory.as_path(), target]
+                .map(|directory| replica_files::path(directory, cluster, id));
             // The database comes last, so that an interrupted move is repeated.
             for extension in ["db.kept", "db-wal", "db"] {
-                let [from, to] = paths.each_ref().map(|it| it.with_extension(extension));
+                let [from, to] = paths.each_ref().map(|path| path.with_extension(extension));
                 if disk.exists(&from) {
                     disk.rename(&from, &to)?;
                 }

@@ -40,14 +40,14 @@ impl HostLink {
         cluster: ClusterId,
         load: &PlannedLoad,
     ) -> Result<Arc<dyn ChunkReader>, Fault> {
-        let log = self.logs.upgrade().and_then(|it| it.get(cluster));
+        let log = self.logs.upgrade().and_then(|logs| logs.get(cluster));
         let log = log.ok_or_else(not_open)?;
         let applied = *log.applied().borrow();
         let list = ChunkList {
             of: load.of,
             chunks: load.chunks.clone(),
         };
-        let has_all = list.chunks.iter().all(|it| it.index <= applied);
+        let has_all = list.chunks.iter().all(|chunk| chunk.index <= applied);
         let behind = || Fault::Unreachable("its node lacks chunks of a load".to_owned());
         log.chunks(has_all.then_some(&list)).ok_or_else(behind)
     }
@@ -58,16 +58,16 @@ impl HostLink {
         cluster: ClusterId,
         [after, upto]: [Index; 2],
     ) -> Result<(Vec<Delivery>, Index), Fault> {
-        let log = self.logs.upgrade().and_then(|it| it.get(cluster));
+        let log = self.logs.upgrade().and_then(|logs| logs.get(cluster));
         let log = log.ok_or_else(not_open)?;
         let read = log.entries(Index(after.0 + 1), DELIVERY_BYTES_MAX).await;
         let mut read = read.map_err(|error| Fault::Failed(error.to_string()))?;
-        read.retain(|it| it.index <= upto);
+        read.retain(|entry| entry.index <= upto);
         let missing = || Fault::Failed(format!("its node's log ends at entry {after}"));
         let last = read.last().ok_or_else(missing)?.index;
         let entries = read
             .into_iter()
-            .filter_map(|it| delivery(&log, cluster, it));
+            .filter_map(|entry| delivery(&log, cluster, entry));
         Ok((entries.collect(), last))
     }
 }

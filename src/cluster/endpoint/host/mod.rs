@@ -154,16 +154,19 @@ impl Host {
         let half = self
             .limits
             .get()
-            .map(|it| it.process_bytes / REPLICA_BYTES / 2);
-        self.replicas.len() > half.map_or(UNCROWDED_MAX, |it| it.min(UNCROWDED_MAX))
+            .map(|limits| limits.process_bytes / REPLICA_BYTES / 2);
+        self.replicas.len() > half.map_or(UNCROWDED_MAX, |half| half.min(UNCROWDED_MAX))
     }
 
     /// Whether the replicas that a hibernating data cluster has on this node are in sync, and have files.
     pub fn is_complete(&self, closure: &Hibernation) -> bool {
         let here = ReplicaLocation::Embedded(self.logs.node.id());
         let files = self.files.lock();
-        let mut own = closure.replicas.iter().filter(|it| it.location == here);
-        own.all(|it| it.state == ReplicaState::InSync && files.contains_key(&it.id))
+        let mut own = closure
+            .replicas
+            .iter()
+            .filter(|replica| replica.location == here);
+        own.all(|replica| replica.state == ReplicaState::InSync && files.contains_key(&replica.id))
     }
 
     /// Closes the replicas of a data cluster whose log stays closed until this returns.
@@ -195,7 +198,7 @@ impl Host {
             // left this node. The new file would then outlive its log, or be ahead of the empty log
             // of a later member, and look like lost entries at the next start.
             let current = self.logs.get(cluster.id).and_then(|log| log.cluster());
-            if !current.is_some_and(|it| it.replicas.contains_key(&replica.id)) {
+            if !current.is_some_and(|cluster| cluster.replicas.contains_key(&replica.id)) {
                 return Err(not_open());
             }
             self.files.lock().insert(replica.id, cluster.id);
@@ -235,7 +238,7 @@ impl Host {
         let is_done = |replica: &Replica| match replica.state {
             ReplicaState::InSync => self
                 .replica(replica.id)
-                .is_some_and(|it| it.incarnation() == replica.incarnation),
+                .is_some_and(|endpoint| endpoint.incarnation() == replica.incarnation),
             state => state == ReplicaState::Quarantined,
         };
         let here = ReplicaLocation::Embedded(own.id);
@@ -244,26 +247,28 @@ impl Host {
                 || state
                     .replicas
                     .values()
-                    .any(|it| it.location == here && is_done(it))
+                    .any(|replica| replica.location == here && is_done(replica))
         };
         // A data cluster without a majority cannot be waited for.
         let has_own = |log: Arc<Log>| {
             log.with_cluster(has_one) == Some(true) || log.connectivity().borrow().check().is_err()
         };
         let clusters = catalog.clusters.values();
-        let mut wanted =
-            clusters.filter(|it| own.replicas > 0 && it.group.assignment.on(own.id).is_some());
+        let mut wanted = clusters
+            .filter(|cluster| own.replicas > 0 && cluster.group.assignment.on(own.id).is_some());
         let is_closed = |cluster: &Cluster| {
             cluster
                 .group
                 .closure()
-                .is_some_and(|it| self.is_complete(it))
+                .is_some_and(|closure| self.is_complete(closure))
         };
         // It may need an operator, and must not keep clients from the other data clusters.
-        let is_damaged = |it: &Cluster| !self.logs.node.damaged_members(it).is_empty();
+        let is_damaged = |cluster: &Cluster| !self.logs.node.damaged_members(cluster).is_empty();
         let has_all = self.logs.node.lease.is_valid()
-            && wanted.all(|it| {
-                is_closed(it) || is_damaged(it) || self.logs.get(it.id).is_some_and(has_own)
+            && wanted.all(|cluster| {
+                is_closed(cluster)
+                    || is_damaged(cluster)
+                    || self.logs.get(cluster.id).is_some_and(has_own)
             });
         let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
         self.has_caught_up
@@ -274,7 +279,7 @@ impl Host {
     /// Deletes the files of the replicas whose removal is in the log of their data cluster.
     async fn sweep(&self) {
         let states = self.logs.all().into_iter().filter_map(|log| log.cluster());
-        let states: BTreeMap<_, _> = states.map(|it| (it.id, it)).collect();
+        let states: BTreeMap<_, _> = states.map(|cluster| (cluster.id, cluster)).collect();
         if states.is_empty() {
             return;
         }
@@ -282,8 +287,16 @@ impl Host {
         let is_removed = |id: ReplicaId, state: &Arc<ClusterState>| {
             id.0 < state.next_replica && !state.replicas.contains_key(&id)
         };
-        let is_gone = |id, cluster| states.get(&cluster).is_some_and(|it| is_removed(id, it));
-        let is_due = self.files.lock().iter().any(|it| is_gone(*it.0, *it.1));
+        let is_gone = |id, cluster| {
+            states
+                .get(&cluster)
+                .is_some_and(|cluster| is_removed(id, cluster))
+        };
+        let is_due = self
+            .files
+            .lock()
+            .iter()
+            .any(|file| is_gone(*file.0, *file.1));
         if is_due {
             self.delete(is_gone).await;
         }
@@ -293,7 +306,7 @@ impl Host {
     #[boxed_async]
     pub async fn delete_all(&self, cluster: ClusterId) -> bool {
         self.delete(|_, of| of == cluster).await;
-        self.files.lock().values().all(|it| *it != cluster)
+        self.files.lock().values().all(|owner| *owner != cluster)
     }
 
     async fn delete(&self, is_gone: impl Fn(ReplicaId, ClusterId) -> bool) {
@@ -324,7 +337,11 @@ impl Host {
     /// like after a crash.
     #[boxed_async]
     pub async fn close(&self) {
-        let replicas: Vec<_> = self.replicas.iter().map(|it| it.clone()).collect();
+        let replicas: Vec<_> = self
+            .replicas
+            .iter()
+            .map(|replica| replica.clone())
+            .collect();
         let closed = join_all(replicas.iter().map(|replica| replica.close()));
         let _ = self.runtime.timeout(CLOSE_MAX, closed).await;
     }
@@ -420,12 +437,18 @@ impl Host {
         }
         let known = || log.cluster();
         let mut applied = log.applied();
-        let created = applied.wait_for(|_| known().is_some_and(|it| it.replicas.contains_key(&id)));
+        let created =
+            applied.wait_for(|_| known().is_some_and(|cluster| cluster.replicas.contains_key(&id)));
         let _ = self.runtime.timeout(REACH_MAX.get(), created).await;
         let definition = known();
-        let replica = definition.as_ref().and_then(|it| it.replicas.get(&id));
+        let replica = definition
+            .as_ref()
+            .and_then(|cluster| cluster.replicas.get(&id));
         let here = ReplicaLocation::Embedded(log.node());
-        match (&definition, replica.filter(|it| it.location == here)) {
+        match (
+            &definition,
+            replica.filter(|replica| replica.location == here),
+        ) {
             (Some(definition), Some(replica)) => self.open(definition, replica).await,
             (Some(definition), None) if id.0 < definition.next_replica => {
                 Err(Fault::Failed(format!("replica {id} is not on this node")))
@@ -454,7 +477,7 @@ impl Host {
         let reached = async {
             tokio::select! {
                 biased;
-                reached = applied.wait_for(|it| *it >= index) => reached.is_ok(),
+                reached = applied.wait_for(|applied| *applied >= index) => reached.is_ok(),
                 never = learning => never,
             }
         };

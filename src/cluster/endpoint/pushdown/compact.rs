@@ -18,7 +18,7 @@ pub(super) fn serialize<S: Serializer>(rows: &[Row], to: S) -> Result<S::Ok, S::
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Row>, D::Error> {
     let rows = Vec::<Vec<ReceivedValue>>::deserialize(from)?;
-    let unwrap = |row: Vec<ReceivedValue>| row.into_iter().map(|it| it.0).collect();
+    let unwrap = |row: Vec<ReceivedValue>| row.into_iter().map(|compact| compact.0).collect();
     Ok(rows.into_iter().map(unwrap).collect())
 }
 
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn values_keep_their_form() {
         let numerics = ["-1.50", "0.000", "NaN", "12345678901234567890.1"];
-        let numerics = numerics.map(|it| Value::Numeric(Numeric::parse(it).unwrap()));
+        let numerics = numerics.map(|text| Value::Numeric(Numeric::parse(text).unwrap()));
         let others = vec![
             Value::Null,
             Value::Bool(true),

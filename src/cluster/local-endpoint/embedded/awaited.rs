@@ -45,7 +45,10 @@ impl<'a> AwaitedTables<'a> {
         let keys = self
             .keys
             .get_or_init(|| self.find_keys(&context()).unwrap_or_default());
-        tables.retain(|id| keys.get(id).is_none_or(|it| !gate.has_stable_rows(*id, it)));
+        tables.retain(|id| {
+            keys.get(id)
+                .is_none_or(|keys| !gate.has_stable_rows(*id, keys))
+        });
         tables
     }
 

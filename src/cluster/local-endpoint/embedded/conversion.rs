@@ -132,7 +132,7 @@ impl Embedded {
             !abandoned.is_cancelled()
                 && disk
                     .available(&path)
-                    .is_none_or(|it| it > COPY_RESERVE_BYTES)
+                    .is_none_or(|bytes| bytes > COPY_RESERVE_BYTES)
         };
         let path = self.path.clone();
         // Repairs and comparisons must not queue behind this.

@@ -58,7 +58,10 @@ impl WriterJob {
         let DeliveryContent::Batch(batch) = &entry.content else {
             return false;
         };
-        let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+        let writes = batch
+            .transactions
+            .iter()
+            .flat_map(|transaction| &transaction.writes);
         let rows = writes.map(|write| match write {
             Write::Insert { rows, .. } => rows.len(),
             Write::Rows { changes, .. } => changes.len(),

@@ -340,7 +340,7 @@ impl ApplyEndpoint for Embedded {
             }
             // Sorting for a new index does not increase the work counter for
             // seconds.
-            let computes = self.writer.busy_time().is_some_and(|it| it >= computed);
+            let computes = self.writer.busy_time().is_some_and(|time| time >= computed);
             if self.work_done() != before || self.gate.is_checkpointing() || computes {
                 return Ok(());
             }

@@ -57,7 +57,7 @@ impl Embedded {
 impl FileQueries {
     async fn schema(&self, version: SchemaVersion) -> Result<Arc<Schema>, QueryAnswer> {
         let known = self.schema.lock().clone();
-        if let Some(schema) = known.filter(|it| it.version == version) {
+        if let Some(schema) = known.filter(|schema| schema.version == version) {
             return Ok(schema);
         }
         let path = self.path.clone();

@@ -89,8 +89,8 @@ pub(super) async fn describe(
 ) -> Result<(SnapshotPosition, Arc<Schema>), StorageError> {
     let reader = reader.clone();
     let read = move || {
-        reader.with_snapshot(id, |it, reached| {
-            Ok((reached, FileSnapshot::on(it)?.schema))
+        reader.with_snapshot(id, |reader, reached| {
+            Ok((reached, FileSnapshot::on(reader)?.schema))
         })
     };
     runtime.blocking(read).await.map_err(unreadable)?
@@ -164,7 +164,10 @@ impl SourceSnapshot for OpenFileSnapshot {
     }
 
     async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
-        let asked = wanted.iter().filter(|it| it.or_all).map(|it| it.table);
+        let asked = wanted
+            .iter()
+            .filter(|lookup| lookup.or_all)
+            .map(|lookup| lookup.table);
         let asked: Vec<TableId> = asked.collect();
         if asked.is_empty() {
             return Ok(asked);
@@ -179,7 +182,10 @@ impl SourceSnapshot for OpenFileSnapshot {
             Ok(small)
         });
         let small = small.await?;
-        for wanted in wanted.iter_mut().filter(|it| small.contains(&it.table)) {
+        for wanted in wanted
+            .iter_mut()
+            .filter(|lookup| small.contains(&lookup.table))
+        {
             wanted.rows = RowFilter::All { after: None };
         }
         Ok(small)

@@ -115,7 +115,10 @@ impl WriterThread {
     }
 
     fn upkeep(&mut self) -> Option<Duration> {
-        let writer = self.writer.as_mut().filter(|it| it.needs_upkeep())?;
+        let writer = self
+            .writer
+            .as_mut()
+            .filter(|writer| writer.needs_upkeep())?;
         let began = self.runtime.now();
         if let Some(pause) = self.pace.pause(began, writer.has_speculative()) {
             return Some(pause);
@@ -170,11 +173,11 @@ impl WriterThread {
             WriterJob::NeedsConversion(reply) => {
                 let _ = reply.send(
                     self.writer()
-                        .and_then(|it| it.needs_conversion().map_err(failed)),
+                        .and_then(|writer| writer.needs_conversion().map_err(failed)),
                 );
             }
             WriterJob::IsBuilding(reply) => {
-                let _ = reply.send(self.writer().map(|it| it.is_building()));
+                let _ = reply.send(self.writer().map(|writer| writer.is_building()));
             }
             WriterJob::Adopt(new, reply) => {
                 let _ = reply.send(self.adopt(*new));
@@ -195,7 +198,11 @@ impl WriterThread {
             }
             WriterJob::Apply(request, reply) => {
                 // Nobody announces entries to a follower. A brief attempt shows whether they are short.
-                if self.writer.as_ref().is_some_and(|it| !it.has_speculative()) {
+                if self
+                    .writer
+                    .as_ref()
+                    .is_some_and(|writer| !writer.has_speculative())
+                {
                     drop(self.speculate(request.clone(), Writer::speculate_briefly));
                 }
                 if !self.has_only_to_commit(&request) {
@@ -209,12 +216,12 @@ impl WriterThread {
     }
 
     fn has_only_to_commit(&self, request: &Apply) -> bool {
-        let is_ready = |it: &Writer| it.has_speculative() && !it.must_bound_log();
+        let is_ready = |writer: &Writer| writer.has_speculative() && !writer.must_bound_log();
         self.writer.as_ref().is_some_and(is_ready)
             && self
                 .speculative
                 .as_ref()
-                .is_some_and(|it| it.is_same(request))
+                .is_some_and(|speculative| speculative.is_same(request))
             && self.pins.is_empty()
     }
 
@@ -372,8 +379,12 @@ impl WriterThread {
         let pins = self.pins.iter().map(|(pin, _)| pin.at);
         let pinned = pins.min().unwrap_or(request.upto);
         let speculative = self.speculative.take();
-        let speculative = speculative.filter(|it| request.begins_with(it) && it.upto <= pinned);
-        let writer = self.writer.as_mut().filter(|it| it.has_speculative());
+        let speculative = speculative
+            .filter(|speculative| request.begins_with(speculative) && speculative.upto <= pinned);
+        let writer = self
+            .writer
+            .as_mut()
+            .filter(|writer| writer.has_speculative());
         let (Some(speculative), Some(writer)) = (speculative, writer) else {
             return self.apply_and_pin(batch);
         };
@@ -447,12 +458,18 @@ impl WriterThread {
     /// applied.
     fn take_pins(&mut self, at: Index) {
         for (pin, reply) in self.pins.extract_if(.., |(pin, _)| pin.at <= at) {
-            let schema = self.writer.as_ref().map(|it| it.schema().clone());
-            let pinned = pin.waiting.pin().map(|it| it.with_schema(schema));
+            let schema = self.writer.as_ref().map(|writer| writer.schema().clone());
+            let pinned = pin
+                .waiting
+                .pin()
+                .map(|snapshot| snapshot.with_schema(schema));
             // A connection from before a conversion still reads the old file.
-            let applied = self.writer.as_ref().map(|it| it.log_position().applied);
+            let applied = self
+                .writer
+                .as_ref()
+                .map(|writer| writer.log_position().applied);
             let _ = reply.send(match pinned {
-                Ok(it) if Some(it.index()) < applied => {
+                Ok(snapshot) if Some(snapshot.index()) < applied => {
                     Err(Fault::Failed("its file was replaced".to_owned()))
                 }
                 pinned => pinned.map_err(unreadable),
@@ -513,7 +530,7 @@ impl WriterThread {
     /// Replaces the file with a converted one, in the same incarnation.
     fn adopt(&mut self, new: ConvertedFile) -> Result<(), Fault> {
         self.check()?;
-        let state = |it: LogPosition| (it.applied, it.checksum, it.schema);
+        let state = |position: LogPosition| (position.applied, position.checksum, position.schema);
         let own = state(self.writer()?.log_position());
         if new.incarnation != self.gate.incarnation() || state(new.writer.log_position()) != own {
             return Err(Fault::Failed("the converted file differs".to_owned()));
@@ -531,7 +548,9 @@ impl WriterThread {
         checksum::set_damaged(path, false);
         self.reader.connections().file_changed();
         let opened = replaced.and_then(|()| Writer::open(path, self.config.born));
-        let opened = opened.map_err(failed).and_then(|it| self.attach(it));
+        let opened = opened
+            .map_err(failed)
+            .and_then(|writer| self.attach(writer));
         self.writer = Some(opened.inspect_err(|_| self.close_file())?);
         Ok(())
     }

@@ -213,7 +213,10 @@ impl QueryJob<'_> {
         changed: Index,
     ) -> Result<(), QueryAnswer> {
         self.changed = changed;
-        self.applied = self.pinned.as_ref().map_or(applied, |it| it.applied);
+        self.applied = self
+            .pinned
+            .as_ref()
+            .map_or(applied, |position| position.applied);
         if self.pinned.is_some() && self.changed > self.applied {
             return Err(QueryAnswer::Unfinished(
                 "changes since its snapshot".to_owned(),

@@ -118,7 +118,7 @@ impl QueryService {
                 while let Some(Ok(())) = cancel.run_until_cancelled(kept()).await {}
                 cancel.cancel();
                 let mut open = open.lock();
-                if open.get(&id).is_some_and(|it| Arc::ptr_eq(it, &own)) {
+                if open.get(&id).is_some_and(|job| Arc::ptr_eq(job, &own)) {
                     open.remove(&id);
                 }
             };
@@ -160,7 +160,10 @@ impl QueryService {
             }
             refused => refused,
         };
-        checked.map_or_else(|it| Fetched::CannotServe(it.to_string()), |()| fetched)
+        checked.map_or_else(
+            |error| Fetched::CannotServe(error.to_string()),
+            |()| fetched,
+        )
     }
 
     /// Ends all queries.

@@ -105,9 +105,14 @@ mod tests {
             search: NthValue,
         ) -> Result<Option<Value>, StorageError> {
             let rows = self.0.iter();
-            let rows = rows.filter(|row| search.conditions.iter().all(|it| it.holds(row)));
+            let rows = rows.filter(|row| {
+                search
+                    .conditions
+                    .iter()
+                    .all(|condition| condition.holds(row))
+            });
             let mut values: Vec<Value> = rows.map(|row| row[search.position].clone()).collect();
-            values.retain(|it| it.is_null() == (search.among == Among::Nulls));
+            values.retain(|value| value.is_null() == (search.among == Among::Nulls));
             if let Among::Values { descending } = search.among {
                 values.sort_by(|a, b| {
                     if descending {
@@ -149,13 +154,13 @@ mod tests {
             _ if column.nulls == Nulls::First => i64::MIN,
             _ => i64::MAX,
         };
-        let ranks = |row| first.order.iter().map(move |it| rank(row, it));
+        let ranks = |row| first.order.iter().map(move |term| rank(row, term));
         ranks(a).cmp(ranks(b))
     }
 
     fn selects(filters: &[RowFilter], row: &Row) -> bool {
         filters.iter().any(|filter| match filter {
-            RowFilter::Where(conditions) => conditions.iter().all(|it| it.holds(row)),
+            RowFilter::Where(conditions) => conditions.iter().all(|condition| condition.holds(row)),
             other => *other == RowFilter::All { after: None },
         })
     }
@@ -200,7 +205,7 @@ mod tests {
     fn many_nulls_after_few_values_are_left_out() {
         let mut rows = Rows(vec![vec![Value::Null; 2]; 9]);
         rows.0.push(vec![Value::Int(1); 2]);
-        for first in orders(5).filter(|it| it.order[0].nulls == Nulls::Last) {
+        for first in orders(5).filter(|first| first.order[0].nulls == Nulls::Last) {
             let found = boundary(&mut rows, TableId(1), &first).now_or_never();
             assert_eq!(found.unwrap().unwrap(), [Value::Int(1)]);
         }

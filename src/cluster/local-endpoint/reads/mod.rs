@@ -198,7 +198,7 @@ impl ReadService {
         let schema = self
             .source
             .schema()
-            .filter(|it| it.version == reached.schema)?;
+            .filter(|schema| schema.version == reached.schema)?;
         let changes = SnapshotChanges::of(request, &schema, applied, recent);
         let all = || changes.wanted.iter().chain(&request.wanted);
         let look_ups = all().map(|wanted| match &wanted.rows {
@@ -206,12 +206,12 @@ impl ReadService {
             _ => None,
         });
         // Changes are recorded before they become visible.
-        let is_unchanged = || all().all(|it| recent.last_change(it.table) <= applied);
+        let is_unchanged = || all().all(|lookup| recent.last_change(lookup.table) <= applied);
         if look_ups.sum::<Option<usize>>()? > LOOK_UPS_MAX || !is_unchanged() {
             return None;
         }
         let mut wanted = Vec::new();
-        all().for_each(|it| it.clone().merge_into(&mut wanted));
+        all().for_each(|lookup| lookup.clone().merge_into(&mut wanted));
         let found = self.source.look_up(&wanted, reached).await?;
         let is_same_database = Arc::ptr_eq(recent, &self.source.recent().ok()?);
         (is_same_database && is_unchanged()).then(|| FetchedSnapshot {

@@ -74,7 +74,8 @@ impl PinnedSnapshots {
             PinStep::Close => {
                 let removed = self.open.lock().remove(&id);
                 // If a call still reads it, the connection is closed after that.
-                if let Some(search) = removed.and_then(|(it, _)| it.search.try_lock().ok()?.take())
+                if let Some(search) =
+                    removed.and_then(|(pinned, _)| pinned.search.try_lock().ok()?.take())
                 {
                     search.snapshot.end().await;
                 }
@@ -166,7 +167,9 @@ impl PinnedSnapshots {
 
     async fn fetch_more(&self, pinned: &Pinned, id: SnapshotId) -> CallResult {
         let mut slot = pinned.search.clone().lock_owned().await;
-        let mut search = slot.take_if(|it| it.id == Some(id)).ok_or_else(closed)?;
+        let mut search = slot
+            .take_if(|search| search.id == Some(id))
+            .ok_or_else(closed)?;
         let read = async move {
             let found = search.snapshot.find(&mut search.left).await;
             let fetched = FetchedMore {

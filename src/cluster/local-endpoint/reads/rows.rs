@@ -90,8 +90,12 @@ impl SnapshotChanges {
                 changes.add(*table, most, (request.since, applied), schema, recent);
             }
         }
-        let asked = request.wanted.iter().map(|it| it.table);
-        let tables = changes.wanted.iter().map(|it| it.table).chain(asked);
+        let asked = request.wanted.iter().map(|lookup| lookup.table);
+        let tables = changes
+            .wanted
+            .iter()
+            .map(|lookup| lookup.table)
+            .chain(asked);
         let last = |table| (table, recent.last_change(table).min(applied));
         changes.changed = tables.map(last).collect();
         changes

@@ -40,7 +40,7 @@ impl ServerEndpoint {
             None => IdleReader::connect(&*self.server, &self.runtime).await?,
         };
         let ended = reader.pushdown().end_blocking_readers().await;
-        *heartbeat = Some(reader).filter(|it| !it.is_closed());
+        *heartbeat = Some(reader).filter(|reader| !reader.is_closed());
         ended
     }
 }

@@ -74,7 +74,7 @@ impl IndexBuilds {
     /// Returns the state of a known build on a replica that has `applied`, and notes that it is wanted.
     pub(super) fn state(&self, id: BuildId, applied: Index) -> Option<BuildState> {
         let mut all = self.shared.all.lock();
-        let build = all.iter_mut().find(|it| it.id == id)?;
+        let build = all.iter_mut().find(|build| build.id == id)?;
         build.asked = self.shared.runtime.now();
         Some(match build.state {
             // The server keeps a finished index up to date.
@@ -98,8 +98,8 @@ impl IndexBuilds {
             .flatten();
         let now = shared.runtime.now();
         let mut all = shared.all.lock();
-        all.retain(|it| now.since(it.asked) < BUILD_UNWANTED);
-        if let Some(known) = all.iter().find(|it| it.id == id) {
+        all.retain(|build| now.since(build.asked) < BUILD_UNWANTED);
+        if let Some(known) = all.iter().find(|build| build.id == id) {
             return known.state;
         }
         let mut state = BuildState::Declined;
@@ -126,8 +126,8 @@ impl IndexBuilds {
     /// Ends a build. Its index is dropped unless a schema change has taken it over.
     pub(super) fn end(&self, id: BuildId) {
         let mut all = self.shared.all.lock();
-        all.extract_if(.., |it| it.id == id)
-            .for_each(|it| it.ended.cancel());
+        all.extract_if(.., |build| build.id == id)
+            .for_each(|build| build.ended.cancel());
     }
 
     /// Drops all provisional indexes if one of them may have caused an error that it must not cause.
@@ -139,7 +139,12 @@ impl IndexBuilds {
         }
         let is_unwanted = |name: &String| {
             name.starts_with(PROVISIONAL_PREFIX)
-                && !self.shared.all.lock().iter().any(|it| it.name == *name)
+                && !self
+                    .shared
+                    .all
+                    .lock()
+                    .iter()
+                    .any(|build| build.name == *name)
         };
         let is_in_the_way = match error {
             StorageError::Refused { failure, .. } => {
@@ -208,14 +213,14 @@ impl SharedBuilds {
         self.all
             .lock()
             .iter()
-            .any(|it| it.id == id && now.since(it.asked) < BUILD_UNWANTED)
+            .any(|build| build.id == id && now.since(build.asked) < BUILD_UNWANTED)
     }
 
     fn set_state(&self, id: BuildId, state: BuildState) {
         let mut all = self.all.lock();
         if let Some(build) = all
             .iter_mut()
-            .find(|it| it.id == id && !it.ended.is_cancelled())
+            .find(|build| build.id == id && !build.ended.is_cancelled())
         {
             build.state = state;
         }
@@ -227,10 +232,10 @@ impl SharedBuilds {
             let all = self.all.lock();
             let ready = all
                 .iter()
-                .filter(|it| matches!(it.state, BuildState::Ready { .. }));
+                .filter(|build| matches!(build.state, BuildState::Ready { .. }));
             ready
-                .map(|it| it.name.clone())
-                .filter(|it| it != stale)
+                .map(|build| build.name.clone())
+                .filter(|name| name != stale)
                 .collect()
         };
         self.builder.drop_except(&kept, &self.runtime).await

@@ -126,7 +126,7 @@ impl ServerEndpoint {
         ServerEndpoint {
             builds: server
                 .index_builder()
-                .map(|it| IndexBuilds::new(it, runtime)),
+                .map(|builder| IndexBuilds::new(builder, runtime)),
             reads: Arc::new(ReadService::new(Arc::new(readers.clone()), &gate, runtime)),
             readers,
             gate,
@@ -397,7 +397,7 @@ impl ApplyEndpoint for ServerEndpoint {
         // Only entries that are not applied yet count, since a repeated entry has older sequence
         // values.
         let reached = writer.log_position().applied;
-        for entry in request.entries.iter().filter(|it| it.index > reached) {
+        for entry in request.entries.iter().filter(|entry| entry.index > reached) {
             writer.note_sequences(moved_sequences(entry));
         }
 

@@ -208,7 +208,11 @@ impl Run<'_, '_> {
             ));
         }
         self.expect_unaltered()?;
-        let changed = self.tables.iter().map(|it| recent.last_change(*it)).max();
+        let changed = self
+            .tables
+            .iter()
+            .map(|table| recent.last_change(*table))
+            .max();
         self.job
             .set_snapshot(lower, changed.unwrap_or_default().min(upper))
     }

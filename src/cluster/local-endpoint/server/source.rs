@@ -53,7 +53,9 @@ impl Readers {
     ) -> Result<(), StorageError> {
         if self.engine != EngineKind::Sqlite
             && let Ok(recent) = self.recent()
-            && tables.into_iter().any(|it| recent.is_altered(it, version))
+            && tables
+                .into_iter()
+                .any(|table| recent.is_altered(table, version))
         {
             return Err(StorageError::failed("a table was altered during the read"));
         }
@@ -105,7 +107,7 @@ impl SnapshotSource for Readers {
         // is opened instead reports it.
         let found = reader.look_up(wanted, reached.applied).await.ok()?;
         self.pool.keep(reader);
-        self.expect_unaltered(reached.schema, wanted.iter().map(|it| it.table))
+        self.expect_unaltered(reached.schema, wanted.iter().map(|lookup| lookup.table))
             .ok()?;
         if schema.version == reached.schema {
             found
@@ -149,7 +151,7 @@ impl SourceSnapshot for OpenServerSnapshot {
         wanted: &mut Vec<RowRequest>,
     ) -> Result<Vec<FetchedRows>, StorageError> {
         let found = self.snapshot.find(wanted).await?;
-        let tables = found.iter().map(|it| it.table);
+        let tables = found.iter().map(|lookup| lookup.table);
         self.readers
             .expect_unaltered(self.snapshot.schema.version, tables)?;
         Ok(found)

@@ -59,8 +59,8 @@ impl Readers {
             .schema
             .tables
             .values()
-            .map(|it| it.columns.len())
-            .ne(schema.tables.values().map(|it| it.columns.len()))
+            .map(|table| table.columns.len())
+            .ne(schema.tables.values().map(|table| table.columns.len()))
         {
             return Err(Fault::Failed("the copy has other tables".to_owned()));
         }
@@ -107,7 +107,7 @@ impl Readers {
                         .scan(table_of(&schema, id)?, None, i64::MAX as u64)
                         .await?;
                     let mut next = pages.try_next().await?;
-                    while let Some(page) = next.filter(|it| !it.is_empty()) {
+                    while let Some(page) = next.filter(|page| !page.is_empty()) {
                         let _ = reply.send(page);
                         next = pages.try_next().await?;
                         let Some(Request::More(more)) = requests.recv().await else {
@@ -132,7 +132,7 @@ impl StreamedRows {
             let reason = self
                 .failure
                 .recv()
-                .map_or("it was stopped".to_owned(), |it| it.to_string());
+                .map_or("it was stopped".to_owned(), |error| error.to_string());
             StorageError::failed(format!("the copy broke off: {reason}"))
         })
     }

@@ -23,11 +23,11 @@ pub(super) fn best_transfer(
             continue;
         };
         let voters = cluster.group.assignment.voters().into_iter();
-        let able = voters.filter(|it| loads.keeps_rows(*it) >= loads.keeps_rows(leader));
+        let able = voters.filter(|voter| loads.keeps_rows(*voter) >= loads.keeps_rows(leader));
         transfers
             .entry(leader)
             .or_default()
-            .extend(able.map(|it| (it, at)));
+            .extend(able.map(|voter| (voter, at)));
     }
     let mut best = None;
     for &start in transfers.keys() {

@@ -44,7 +44,10 @@ pub(super) fn weight(cluster: &Cluster) -> u64 {
 }
 
 pub(super) fn nodes_with(roles: &Roles, role: MemberRole) -> impl Iterator<Item = NodeId> {
-    roles.iter().filter(move |it| *it.1 == role).map(|it| *it.0)
+    roles
+        .iter()
+        .filter(move |entry| *entry.1 == role)
+        .map(|entry| *entry.0)
 }
 
 /// The newest read replicas, beyond the minimum of a range.
@@ -54,7 +57,11 @@ pub(super) fn added_for_load(cluster: &Cluster, roles: &Roles) -> Vec<NodeId> {
     };
     let assignment = &cluster.group.assignment;
     let mut nodes = Vec::from_iter(nodes_with(roles, MemberRole::ReadReplica));
-    nodes.sort_by_key(|it| assignment.on(*it).map_or(u64::MAX, |it| it.0.number));
+    nodes.sort_by_key(|node| {
+        assignment
+            .on(*node)
+            .map_or(u64::MAX, |entry| entry.0.number)
+    });
     nodes.into_iter().skip(min as usize).collect()
 }
 
@@ -81,18 +88,18 @@ impl<'a> Loads<'a> {
     pub(super) fn reassign(&mut self, cluster: &Cluster, from: &Roles, to: &Roles) {
         // If temporary replicas counted, each peak would move other data clusters away and back.
         let stays = |roles: &Roles, node: NodeId| !added_for_load(cluster, roles).contains(&node);
-        for node in to.keys().filter(|it| stays(to, **it)) {
+        for node in to.keys().filter(|node| stays(to, **node)) {
             let bytes = self.bytes.entry(*node).or_default();
             *bytes = bytes.saturating_add(weight(cluster));
         }
-        for node in from.keys().filter(|it| stays(from, **it)) {
+        for node in from.keys().filter(|node| stays(from, **node)) {
             let bytes = self.bytes.entry(*node).or_default();
             *bytes = bytes.saturating_sub(weight(cluster));
         }
     }
 
     pub(super) fn move_leader(&mut self, from: Option<NodeId>, to: Option<NodeId>) {
-        if let Some(count) = from.and_then(|it| self.leaders.get_mut(&it)) {
+        if let Some(count) = from.and_then(|node| self.leaders.get_mut(&node)) {
             *count -= 1;
         }
         if let Some(node) = to {
@@ -117,22 +124,31 @@ impl<'a> Loads<'a> {
         self.catalog
             .nodes
             .get(&node)
-            .is_some_and(|it| it.replicas > 0)
+            .is_some_and(|node| node.replicas > 0)
     }
 
     /// The number of voters other than `node` in its zone. A node without a zone is alone.
     pub(super) fn crowd(&self, roles: &Roles, node: NodeId) -> usize {
-        let zone = |id: NodeId| self.catalog.nodes.get(&id).and_then(|it| it.zone.as_ref());
-        let others = nodes_with(roles, MemberRole::Voter).filter(|it| *it != node);
+        let zone = |id: NodeId| {
+            self.catalog
+                .nodes
+                .get(&id)
+                .and_then(|node| node.zone.as_ref())
+        };
+        let others = nodes_with(roles, MemberRole::Voter).filter(|voter| *voter != node);
         others
-            .filter(|it| zone(node).is_some() && zone(*it) == zone(node))
+            .filter(|voter| zone(node).is_some() && zone(*voter) == zone(node))
             .count()
     }
 
     /// The nodes that may get a member by these rules.
     pub(super) fn open_nodes(&self, placement: &Placement) -> impl Iterator<Item = NodeId> {
-        let is_open = |it: &&Node| placement.admits(it) && self.health(it.id) > Health::Down;
-        self.catalog.nodes.values().filter(is_open).map(|it| it.id)
+        let is_open = |node: &&Node| placement.admits(node) && self.health(node.id) > Health::Down;
+        self.catalog
+            .nodes
+            .values()
+            .filter(is_open)
+            .map(|node| node.id)
     }
 
     /// The best of these nodes for another member: one that keeps rows, in the emptiest zone,
@@ -143,23 +159,23 @@ impl<'a> Loads<'a> {
         role: MemberRole,
         nodes: impl Iterator<Item = NodeId>,
     ) -> Option<NodeId> {
-        let lacks_role = |it: &NodeId| {
+        let lacks_role = |node: &NodeId| {
             roles
-                .get(it)
+                .get(node)
                 .is_none_or(|own| *own != role && role == MemberRole::Voter)
         };
-        nodes.filter(lacks_role).min_by_key(|it| {
+        nodes.filter(lacks_role).min_by_key(|node| {
             let crowd = if role == MemberRole::Voter {
-                self.crowd(roles, *it)
+                self.crowd(roles, *node)
             } else {
                 0
             };
             (
-                !self.keeps_rows(*it),
+                !self.keeps_rows(*node),
                 crowd,
-                self.health(*it) == Health::Impaired,
-                !roles.contains_key(it),
-                self.bytes(*it),
+                self.health(*node) == Health::Impaired,
+                !roles.contains_key(node),
+                self.bytes(*node),
             )
         })
     }
@@ -171,15 +187,15 @@ impl<'a> Loads<'a> {
         roles: &Roles,
         role: MemberRole,
     ) -> Option<NodeId> {
-        nodes_with(roles, role).min_by_key(|it| {
-            let leads = cluster.group.expected_leader() == Some(*it);
-            let is_up = self.health(*it) > Health::Down;
+        nodes_with(roles, role).min_by_key(|node| {
+            let leads = cluster.group.expected_leader() == Some(*node);
+            let is_up = self.health(*node) > Health::Down;
             (
                 is_up,
-                self.keeps_rows(*it),
-                Reverse(self.crowd(roles, *it)),
+                self.keeps_rows(*node),
+                Reverse(self.crowd(roles, *node)),
                 leads,
-                Reverse(self.bytes(*it)),
+                Reverse(self.bytes(*node)),
             )
         })
     }

@@ -56,14 +56,17 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
         let catalog = group.catalog();
         let mut health = health(&group);
         answers_since.retain(|node, _| health.get(node) == Some(&Health::Answers));
-        for (node, health) in health.iter_mut().filter(|it| *it.1 == Health::Answers) {
+        for (node, health) in health
+            .iter_mut()
+            .filter(|entry| *entry.1 == Health::Answers)
+        {
             if now.since(*answers_since.entry(*node).or_insert(now)) >= steady_after {
                 *health = Health::Steady;
             }
         }
         begun.retain(|id, since| {
-            let record = catalog.cluster(*id).map(|it| &it.group);
-            record.is_some_and(|it| it.has_orders()) && now.since(*since) < MOVE_AWAITED_MAX
+            let record = catalog.cluster(*id).map(|cluster| &cluster.group);
+            record.is_some_and(|record| record.has_orders()) && now.since(*since) < MOVE_AWAITED_MAX
         });
         let in_flight = Vec::from_iter(begun.keys().copied());
         let mut commands = usage.map_or_else(Vec::new, |usage| {
@@ -88,7 +91,9 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
             else {
                 continue;
             };
-            let database = catalog.cluster(cluster).map(|it| it.name.as_str());
+            let database = catalog
+                .cluster(cluster)
+                .map(|cluster| cluster.name.as_str());
             tracing::info!(database, ?command, "the balancer has decided");
             let command = unless_changed(command, cluster, &catalog);
             if group.agree(command).await.is_ok() {

@@ -40,22 +40,24 @@ pub(super) fn next_moves(
     let mut loads = Loads::of(catalog, health);
     let mut moves = Vec::new();
     let mut resting = Vec::new();
-    let mut clusters = Vec::from_iter(catalog.clusters.values().map(|it| &**it));
+    let mut clusters = Vec::from_iter(catalog.clusters.values().map(|cluster| &**cluster));
     // Those with the fewest voters that answer are in the greatest danger.
-    clusters.sort_by_cached_key(|it| {
-        let roles = it.group.assignment.roles();
-        let answering = nodes_with(&roles, Voter).filter(|it| loads.health(*it) > Health::Down);
-        (answering.count(), it.created_at)
+    clusters.sort_by_cached_key(|cluster| {
+        let roles = cluster.group.assignment.roles();
+        let answering =
+            nodes_with(&roles, Voter).filter(|voter| loads.health(*voter) > Health::Down);
+        (answering.count(), cluster.created_at)
     });
     let mut owners = Vec::from_iter(
         in_flight
             .iter()
-            .filter_map(|it| Some(catalog.cluster(*it)?.owner)),
+            .filter_map(|id| Some(catalog.cluster(*id)?.owner)),
     );
     for cluster in clusters {
         let record = &cluster.group;
         // A node may have been elected while its move was logged, and then reports nothing new.
-        let is_void = |it| loads.health(it) <= Health::Down || record.report.leader == Some(it);
+        let is_void =
+            |node| loads.health(node) <= Health::Down || record.report.leader == Some(node);
         if record.successor.is_some_and(is_void) {
             moves.push(CatalogCommand::MoveLeader {
                 cluster: cluster.id,
@@ -65,7 +67,10 @@ pub(super) fn next_moves(
         if needs_recovery(&loads, cluster) {
             continue;
         }
-        let own = owners.iter().filter(|it| **it == cluster.owner).count();
+        let own = owners
+            .iter()
+            .filter(|owner| **owner == cluster.owner)
+            .count();
         let has_room = if needs_repair(&loads, cluster) {
             owners.len() < MOVES_MAX
         } else {
@@ -101,26 +106,26 @@ pub(crate) fn founders(
     let loads = Loads::of(catalog, health);
     let placement = catalog.default_placement();
     let first = first.or_else(|| {
-        let rank = |it: &NodeId| {
+        let rank = |node: &NodeId| {
             (
-                !loads.keeps_rows(*it),
-                loads.health(*it) == Health::Impaired,
-                loads.leaders(*it),
-                loads.bytes(*it),
-                Some(*it) != near,
+                !loads.keeps_rows(*node),
+                loads.health(*node) == Health::Impaired,
+                loads.leaders(*node),
+                loads.bytes(*node),
+                Some(*node) != near,
             )
         };
         loads.open_nodes(&placement).min_by_key(rank)
     });
     let mut nodes = Vec::from_iter(first.or(near));
-    let mut roles = Roles::from_iter(nodes.iter().map(|it| (*it, Voter)));
+    let mut roles = Roles::from_iter(nodes.iter().map(|node| (*node, Voter)));
     while nodes.len() < placement.voters as usize
         && let Some(next) = loads.best(&roles, Voter, loads.open_nodes(&placement))
     {
         roles.insert(next, Voter);
         nodes.push(next);
     }
-    let replicas = |node: &NodeId| catalog.nodes.get(node).map_or(1, |it| it.replicas);
+    let replicas = |node: &NodeId| catalog.nodes.get(node).map_or(1, |node| node.replicas);
     // The rows need a place until a database has joined, even if no node wants them.
     let counted = |(at, node): (usize, NodeId)| (node, replicas(&node).max(u32::from(at == 0)));
     nodes.into_iter().enumerate().map(counted).collect()
@@ -140,10 +145,10 @@ fn assign(loads: &mut Loads, cluster: &Cluster, (roles, reason): Change) -> Cata
 fn needs_repair(loads: &Loads, cluster: &Cluster) -> bool {
     let catalog = loads.catalog;
     let mut members = cluster.group.assignment.members.keys();
-    members.any(|it| {
-        loads.health(it.node) == Health::Lost
-            || catalog.is_leaving(it.node)
-            || !catalog.is_usable(*it)
+    members.any(|member| {
+        loads.health(member.node) == Health::Lost
+            || catalog.is_leaving(member.node)
+            || !catalog.is_usable(*member)
     })
 }
 
@@ -183,7 +188,7 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         .catalog
         .nodes
         .values()
-        .filter(|it| cluster.placement.admits(it))
+        .filter(|node| cluster.placement.admits(node))
         .count();
     let read_replicas = match cluster.placement.read_replicas {
         ReadReplicas::Count(count) => count as usize,
@@ -222,9 +227,10 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         }
     }
     let members = cluster.group.assignment.members.keys();
+    let barred = members
+        .filter(|member| !loads.catalog.is_usable(**member) && roles.contains_key(&member.node));
     let barred =
-        members.filter(|it| !loads.catalog.is_usable(**it) && roles.contains_key(&it.node));
-    let barred = Vec::from_iter(barred.map(|it| format!("node {} has lost state", it.node)));
+        Vec::from_iter(barred.map(|member| format!("node {} has lost state", member.node)));
     if current.is_empty() || roles == current && barred.is_empty() {
         return None;
     }
@@ -238,16 +244,16 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
 /// Whether a data cluster may move for the sake of balance.
 fn is_resting(loads: &Loads, cluster: &Cluster) -> bool {
     let record = &cluster.group;
-    let mut nodes = record.assignment.members.keys().map(|it| it.node);
+    let mut nodes = record.assignment.members.keys().map(|member| member.node);
     !record.has_orders()
         && record.report.leader.is_some()
-        && nodes.all(|it| loads.health(it) == Health::Steady)
+        && nodes.all(|node| loads.health(node) == Health::Steady)
 }
 
 /// Returns the move that helps most, and the position of its data cluster.
 fn improve(loads: &mut Loads, clusters: &[&Cluster]) -> Option<(usize, CatalogCommand)> {
     let numbered = || clusters.iter().enumerate();
-    let swaps = numbered().filter_map(|(at, it)| Some((best_swap(loads, it)?, at)));
+    let swaps = numbered().filter_map(|(at, cluster)| Some((best_swap(loads, cluster)?, at)));
     if let Some((swap, at)) = swaps.max_by_key(|(swap, _)| swap.gain) {
         let mut roles = clusters[at].group.assignment.roles();
         let role = roles.remove(&swap.from)?;
@@ -278,7 +284,7 @@ struct Swap {
 fn best_swap(loads: &Loads, cluster: &Cluster) -> Option<Swap> {
     let roles = cluster.group.assignment.roles();
     let mut targets = candidates(loads, cluster);
-    targets.retain(|it| !roles.contains_key(it) && loads.health(*it) == Health::Steady);
+    targets.retain(|target| !roles.contains_key(target) && loads.health(*target) == Health::Steady);
     let swap = |from: NodeId, to: NodeId| {
         let mut rest = roles.clone();
         let is_voter = rest.remove(&from) == Some(Voter);
@@ -305,7 +311,7 @@ fn best_swap(loads: &Loads, cluster: &Cluster) -> Option<Swap> {
     let is_scaled_out = !added_for_load(cluster, &roles).is_empty();
     let swaps = roles
         .keys()
-        .filter(|it| !is_scaled_out || roles[*it] == Voter)
+        .filter(|node| !is_scaled_out || roles[*node] == Voter)
         .flat_map(|from| targets.iter().filter_map(|to| swap(*from, *to)));
-    swaps.max_by_key(|it| it.gain)
+    swaps.max_by_key(|swap| swap.gain)
 }

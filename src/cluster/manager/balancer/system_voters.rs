@@ -19,11 +19,11 @@ pub(crate) fn weakest(
 ) -> Option<NodeId> {
     let loads = Loads::empty(catalog, health);
     let roles = roles(voters);
-    let weakness = |it: &NodeId| {
+    let weakness = |voter: &NodeId| {
         (
-            Reverse(loads.health(*it)),
-            loads.crowd(&roles, *it),
-            *it != leader,
+            Reverse(loads.health(*voter)),
+            loads.crowd(&roles, *voter),
+            *voter != leader,
         )
     };
     voters.iter().copied().max_by_key(weakness)
@@ -43,12 +43,15 @@ pub(crate) fn better(
     let anywhere = Placement::default();
     let learners = loads
         .open_nodes(&anywhere)
-        .filter(|it| !voters.contains(it));
-    let best = learners.min_by_key(|it| loads.crowd(&rest, *it))?;
+        .filter(|node| !voters.contains(node));
+    let best = learners.min_by_key(|learner| loads.crowd(&rest, *learner))?;
     let spreads = loads.crowd(&rest, best) < loads.crowd(&rest, weakest);
     (spreads || loads.health(weakest) == Health::Lost).then_some(best)
 }
 
 fn roles(voters: &BTreeSet<NodeId>) -> Roles {
-    voters.iter().map(|it| (*it, MemberRole::Voter)).collect()
+    voters
+        .iter()
+        .map(|voter| (*voter, MemberRole::Voter))
+        .collect()
 }

@@ -50,7 +50,7 @@ impl World {
         let id = self.health.len() as u64 + 1;
         let mut command = add_node(id, &id.to_string(), "a:1");
         if let CatalogCommand::AddNode { zone, labels, .. } = &mut command {
-            *zone = Some(name.to_owned()).filter(|it| !it.is_empty());
+            *zone = Some(name.to_owned()).filter(|zone| !zone.is_empty());
             *labels = parse_labels([["disk=ssd", "disk=hdd"][id as usize % 2]]).unwrap();
         }
         self.apply(&command);
@@ -60,7 +60,9 @@ impl World {
     fn report(&mut self, cluster: ClusterId) {
         let group = &self.catalog.clusters[&cluster].group;
         let voters = group.assignment.voters();
-        let leader = group.expected_leader().filter(|it| voters.contains(it));
+        let leader = group
+            .expected_leader()
+            .filter(|leader| voters.contains(leader));
         let report = GroupReport {
             leader: leader.or(voters.first().copied()),
             ..GroupReport::default()
@@ -88,13 +90,13 @@ impl World {
 
     /// The numbers of members and of leaderships of each node.
     fn loads(&self) -> Vec<(usize, usize)> {
-        let groups = || self.catalog.clusters.values().map(|it| &it.group);
+        let groups = || self.catalog.clusters.values().map(|cluster| &cluster.group);
         let load = |node: &NodeId| {
-            let members = groups().filter(|it| it.assignment.on(*node).is_some());
+            let members = groups().filter(|group| group.assignment.on(*node).is_some());
             (
                 members.count(),
                 groups()
-                    .filter(|it| it.report.leader == Some(*node))
+                    .filter(|group| group.report.leader == Some(*node))
                     .count(),
             )
         };
@@ -121,7 +123,7 @@ impl World {
         self.catalog.clusters[&FIRST]
             .group
             .members()
-            .map(|it| it.node.0)
+            .map(|member| member.node.0)
             .collect()
     }
 }
@@ -147,7 +149,7 @@ fn voters_spread_over_zones() {
         let zones = cluster
             .group
             .members()
-            .map(|it| &world.catalog.nodes[&it.node].zone);
+            .map(|member| &world.catalog.nodes[&member.node].zone);
         assert_eq!(BTreeSet::from_iter(zones).len(), 3);
     }
 }
@@ -224,7 +226,7 @@ fn no_order_waits_for_nodes_that_are_lost() {
     world.apply(&order(Some(NodeId(2))));
     world
         .health
-        .extend([2, 3].map(|it| (NodeId(it), Health::Lost)));
+        .extend([2, 3].map(|number| (NodeId(number), Health::Lost)));
     assert_eq!(
         next_moves(&world.catalog, &world.health, &[]),
         [order(None)]
@@ -248,7 +250,7 @@ fn an_impaired_node_votes_in_a_new_database_but_does_not_lead_it() {
     let mut world = World::new(&[""; 3], 0);
     world.health.insert(NodeId(1), Health::Impaired);
     let nodes = founders(&world.catalog, &world.health, None, Some(NodeId(1)));
-    assert_eq!(Vec::from_iter(nodes.iter().map(|it| it.0.0)), [2, 3, 1]);
+    assert_eq!(Vec::from_iter(nodes.iter().map(|node| node.0.0)), [2, 3, 1]);
 }
 
 #[test]

@@ -46,15 +46,15 @@ impl Meter {
     pub(super) async fn measure_if_due(&mut self, services: &NodeServices) -> Option<Usage> {
         let parts = &services.parts;
         let now = parts.runtime.now();
-        let then = self.last.as_ref().map(|it| it.0);
-        if then.is_some_and(|it| now.since(it) < parts.scaling.sample_every()) {
+        let then = self.last.as_ref().map(|sample| sample.0);
+        if then.is_some_and(|then| now.since(then) < parts.scaling.sample_every()) {
             return None;
         }
         let catalog = parts.logs.node.catalog();
         let has_range = catalog
             .clusters
             .values()
-            .any(|it| it.placement.read_replicas.maximum().is_some());
+            .any(|cluster| cluster.placement.read_replicas.maximum().is_some());
         let asked = if has_range {
             catalog.nodes.keys().copied().collect()
         } else {
@@ -62,14 +62,14 @@ impl Meter {
         };
         let calls = Vec::from_iter(asked.iter().map(|id| services.ask_load(*id)));
         let answers = join_all(calls).await;
-        let before = self.last.take().map(|it| it.1).unwrap_or_default();
+        let before = self.last.take().map(|sample| sample.1).unwrap_or_default();
         let (mut counters, mut nodes) = (BTreeMap::new(), BTreeMap::new());
         for (id, answer) in asked.into_iter().zip(answers) {
             let Some(new) = answer else { continue };
             let usage = before
                 .get(&id)
                 .and_then(|old| NodeUsage::between(old, &new));
-            nodes.extend(usage.map(|it| (id, it)));
+            nodes.extend(usage.map(|usage| (id, usage)));
             counters.insert(id, new);
         }
         self.last = Some((now, counters));
@@ -84,7 +84,7 @@ impl NodeUsage {
         let elapsed = new
             .uptime
             .checked_sub(old.uptime)
-            .filter(|it| !it.is_zero())?;
+            .filter(|elapsed| !elapsed.is_zero())?;
         let capacity = elapsed.as_secs_f64() * new.cores;
         let cpu = new.cpu_time.checked_sub(old.cpu_time)?.as_secs_f64();
         let mut changes = Vec::new();
@@ -104,18 +104,22 @@ impl NodeUsage {
             changes.push((*id, change));
         }
         // The overhead counts only as far as the node has really used its CPUs.
-        let timed: f64 = changes.iter().map(|it| it.1.read_time.as_secs_f64()).sum();
-        let reads: u64 = changes.iter().map(|it| it.1.reads).sum();
+        let timed: f64 = changes
+            .iter()
+            .map(|change| change.1.read_time.as_secs_f64())
+            .sum();
+        let reads: u64 = changes.iter().map(|change| change.1.reads).sum();
         let overhead = ((cpu - timed) / reads.max(1) as f64).clamp(0.0, READ_OVERHEAD);
         // A limit below one CPU pauses each long read, even on an idle node. The capacity
         // excludes these pauses, so the time of the reads must exclude them too.
         let unpaused = (cpu / timed).max(new.cores).min(1.0);
-        let clusters = changes.into_iter().map(|(id, it)| {
-            let seconds = it.read_time.as_secs_f64() * unpaused + it.reads as f64 * overhead;
+        let clusters = changes.into_iter().map(|(id, change)| {
+            let seconds =
+                change.read_time.as_secs_f64() * unpaused + change.reads as f64 * overhead;
             let usage = ClusterUsage {
-                busy: it.serves_reads.then_some((seconds / capacity).min(1.0)),
-                reads: it.reads,
-                writes: it.writes,
+                busy: change.serves_reads.then_some((seconds / capacity).min(1.0)),
+                reads: change.reads,
+                writes: change.writes,
             };
             (id, usage)
         });

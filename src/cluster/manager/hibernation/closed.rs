@@ -79,11 +79,11 @@ pub(crate) fn report(
     if !record.damaged.is_empty()
         || !record
             .assignment
-            .has_majority(|it| !neighbours.is_missing(it))
+            .has_majority(|node| !neighbours.is_missing(node))
     {
         return None;
     }
-    let replicas = closure.current_replicas(|it| neighbours.is_missing(it));
+    let replicas = closure.current_replicas(|node| neighbours.is_missing(node));
     let view = |replica: &Replica| ReplicaView {
         id: Some(replica.id),
         cluster: cluster.name.clone(),
@@ -97,7 +97,7 @@ pub(crate) fn report(
     };
     let in_sync = replicas
         .iter()
-        .filter(|it| it.state == ReplicaState::InSync);
+        .filter(|replica| replica.state == ReplicaState::InSync);
     Some(ClusterReport {
         fencing_index: record.report.fencing_index,
         summary: ClusterSummary {

@@ -36,7 +36,8 @@ pub(super) async fn watch_use(group: Arc<GroupHandle>, cluster: Arc<DataCluster>
     loop {
         ticker.next().await;
         let state = replicas.definition();
-        let state = state.filter(|it| !replicas.health.is_stalled() && !can_repair(&group, it));
+        let state =
+            state.filter(|state| !replicas.health.is_stalled() && !can_repair(&group, state));
         replicas.idle.consider(state, group.runtime.now());
     }
 }
@@ -79,9 +80,14 @@ fn is_due(group: &GroupHandle, cluster: &DataCluster, compactor: &Compactor) -> 
         && compactor
             .archive
             .iter()
-            .all(|it| it.is_complete(state.last_write))
-        && group.log.with_signals(|it| it.prepared.all().is_empty())
-        && state.replicas.values().all(|it| !it.location.is_remote())
+            .all(|archive| archive.is_complete(state.last_write))
+        && group
+            .log
+            .with_signals(|signals| signals.prepared.all().is_empty())
+        && state
+            .replicas
+            .values()
+            .all(|replica| !replica.location.is_remote())
 }
 
 /// Whether a replica is not in sync, other than one whose node is missing.
@@ -92,5 +98,5 @@ fn can_repair(group: &GroupHandle, state: &ClusterState) -> bool {
         ReplicaLocation::Remote(_) => false,
     };
     let mut replicas = state.replicas.values();
-    replicas.any(|it| it.state.needs_repair() && !is_away(it))
+    replicas.any(|replica| replica.state.needs_repair() && !is_away(replica))
 }

@@ -65,8 +65,8 @@ pub(crate) async fn prepare_creation(
         return Ok(());
     }
     let damaged = logs.node.damaged.all();
-    let damaged = damaged.iter().rfind(|it| it.1.cluster == cluster);
-    let has_predecessor = logs.stored().iter().any(|it| it.0 == cluster);
+    let damaged = damaged.iter().rfind(|entry| entry.1.cluster == cluster);
+    let has_predecessor = logs.stored().iter().any(|stored| stored.0 == cluster);
     // The new member takes over the replicas of its predecessor only if that one's log reaches them.
     let owner = match damaged {
         Some((earlier, damage)) if damage.lost_entry.is_some() || !has_predecessor => *earlier,
@@ -122,7 +122,7 @@ pub(crate) async fn keep_reporting(parts: &NodeParts, system: &Serving) {
 async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u64>) -> bool {
     let logs = &parts.logs;
     let (catalog, damaged) = (logs.node.catalog(), logs.node.damaged.all());
-    announced.retain(|it| damaged.contains_key(it));
+    announced.retain(|number| damaged.contains_key(number));
     let mut is_done = true;
     for entry in catalog.clusters.values() {
         if damaged.is_empty() && entry.group.damaged.is_empty() {
@@ -143,7 +143,7 @@ async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u6
         }
         is_done = false;
         // A member is reported once it is closed, and the report is withdrawn once it has opened.
-        if is_damaged != logs.get(cluster).is_some_and(|it| it.member() == member) {
+        if is_damaged != logs.get(cluster).is_some_and(|log| log.member() == member) {
             let command = CatalogCommand::ReportDamage {
                 cluster,
                 member,
@@ -159,7 +159,9 @@ async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u6
 
 async fn announce(parts: &NodeParts, entry: &Cluster, number: u64, damage: &Damage) {
     let summary = parts.logs.node.damage_summary(entry.id);
-    let next_step = summary.filter(|it| it.is_stopped).map(|it| it.way_out);
+    let next_step = summary
+        .filter(|summary| summary.is_stopped)
+        .map(|summary| summary.way_out);
     tracing::error!(
         database = entry.name,
         reason = damage.reason,

@@ -90,8 +90,8 @@ impl Leaders {
             .parts()
             .logs
             .node
-            .with_catalog(|it| it.system_cluster);
-        let group = cluster.filter(|it| Some(*it) != system);
+            .with_catalog(|catalog| catalog.system_cluster);
+        let group = cluster.filter(|id| Some(*id) != system);
         let new = || {
             let finder = LeaderFinder {
                 groups: self.groups.clone(),
@@ -118,13 +118,13 @@ impl Leaders {
             for cluster in parts
                 .all_led()
                 .iter()
-                .filter(|it| used.contains(&it.id.oid()))
+                .filter(|cluster| used.contains(&cluster.id.oid()))
             {
                 parts.logs.demand.note(cluster.id);
             }
             let mut finders = self.finders.lock();
-            finders.retain(|_, it| Arc::strong_count(it) > 1);
-            finders.values().for_each(|it| it.note_demand());
+            finders.retain(|_, finder| Arc::strong_count(finder) > 1);
+            finders.values().for_each(|finder| finder.note_demand());
         }
     }
 
@@ -133,8 +133,8 @@ impl Leaders {
         loop {
             self.groups.parts().runtime.sleep(RENEW_EVERY).await;
             let finders = Vec::from_iter(self.finders.lock().values().cloned());
-            let foreign = finders.iter().filter(|it| it.member().is_none());
-            join_all(foreign.map(|it| it.seek())).await;
+            let foreign = finders.iter().filter(|finder| finder.member().is_none());
+            join_all(foreign.map(|finder| finder.seek())).await;
         }
     }
 }
@@ -167,8 +167,13 @@ impl LeaderFinder {
         let serving = self.groups.serving(self.group)?;
         let here = ReplicaLocation::Embedded(self.node().id());
         let can_read = serving.log.with_cluster(|cluster| {
-            cluster.replicas.values().any(|it| it.location == here)
-                || cluster.in_sync().all(|it| it.location.is_remote())
+            cluster
+                .replicas
+                .values()
+                .any(|replica| replica.location == here)
+                || cluster
+                    .in_sync()
+                    .all(|replica| replica.location.is_remote())
         })?;
         can_read.then(|| serving.following().clone())
     }
@@ -177,13 +182,20 @@ impl LeaderFinder {
     pub fn readers(&self) -> Vec<NodeId> {
         let node = self.node();
         let catalog = node.catalog();
-        let cluster = self.group.and_then(|it| catalog.cluster(it));
+        let cluster = self.group.and_then(|id| catalog.cluster(id));
         let Some(cluster) = cluster else {
             return Vec::new();
         };
-        let mut nodes = Vec::from_iter(cluster.group.assignment.members.keys().map(|it| it.node));
-        nodes.retain(|it| *it != node.id() && !node.neighbours.is_quiet(*it));
-        let keeps_rows = |id: &NodeId| catalog.nodes.get(id).is_some_and(|it| it.replicas > 0);
+        let mut nodes = Vec::from_iter(
+            cluster
+                .group
+                .assignment
+                .members
+                .keys()
+                .map(|member| member.node),
+        );
+        nodes.retain(|reader| *reader != node.id() && !node.neighbours.is_quiet(*reader));
+        let keeps_rows = |id: &NodeId| catalog.nodes.get(id).is_some_and(|node| node.replicas > 0);
         if nodes.iter().any(keeps_rows) {
             nodes.retain(keeps_rows);
         }
@@ -231,7 +243,7 @@ impl LeaderFinder {
 
     /// Notes that a node has not accepted a client as the leader.
     pub fn refused(&self, node: NodeId) {
-        self.hint.lock().leader.take_if(|it| *it == node);
+        self.hint.lock().leader.take_if(|leader| *leader == node);
         if let Some(member) = self.member() {
             member.log.suspect_leader();
         }
@@ -244,8 +256,11 @@ impl LeaderFinder {
             return member.log.position();
         }
         let hinted = self.hint.lock().position;
-        let own = self.groups.serving(self.group).map(|it| it.log.position());
-        own.filter(|it| it.applied >= hinted.applied)
+        let own = self
+            .groups
+            .serving(self.group)
+            .map(|serving| serving.log.position());
+        own.filter(|position| position.applied >= hinted.applied)
             .unwrap_or(hinted)
     }
 
@@ -258,7 +273,7 @@ impl LeaderFinder {
         let fenced = self
             .position()
             .fencing_entry
-            .map_or(Index(0), |it| it.index);
+            .map_or(Index(0), |entry| entry.index);
         let known = self
             .reported()
             .map_or(fenced, |(index, _)| index.max(fenced));
@@ -266,17 +281,19 @@ impl LeaderFinder {
         let is_lost = |_: &()| member.is_none() && node.neighbours.is_missing(leader);
         tokio::select! {
             biased;
-            Some(()) = OptionFuture::from(member.as_ref().map(|it| it.replaced(leader, self.hibernates()))) => {}
+            Some(()) = OptionFuture::from(member.as_ref().map(|member| member.replaced(leader, self.hibernates()))) => {}
             true = async { applied.wait_for(|_| self.reported().is_some_and(is_later)).await.is_ok() } => {}
             true = async { neighbours.wait_for(is_lost).await.is_ok() } => {}
             else => std::future::pending().await,
         }
-        self.hint.lock().leader.take_if(|it| *it == leader);
+        self.hint.lock().leader.take_if(|hinted| *hinted == leader);
     }
 
     fn hibernates(&self) -> bool {
         let is_closed = |catalog: &Catalog| catalog.cluster(self.group?)?.group.closure().map(drop);
-        self.node().with_catalog(|it| is_closed(it)).is_some()
+        self.node()
+            .with_catalog(|catalog| is_closed(catalog))
+            .is_some()
     }
 
     fn damage(&self) -> Option<DamageSummary> {
@@ -311,7 +328,7 @@ impl LeaderFinder {
         let is_assigned = self.node().with_catalog(|catalog| {
             catalog
                 .cluster(cluster)
-                .is_some_and(|it| it.group.assignment.members.contains_key(&member))
+                .is_some_and(|cluster| cluster.group.assignment.members.contains_key(&member))
         });
         (is_assigned && serving.log.members().contains_key(&member)).then_some(serving)
     }
@@ -355,7 +372,7 @@ impl LeaderFinder {
             self.hint
                 .lock()
                 .leader
-                .filter(|it| !neighbours.is_quiet(*it))
+                .filter(|leader| !neighbours.is_quiet(*leader))
         };
         if hinted().is_none() {
             let _alone = self.seeking.lock().await;
@@ -366,7 +383,7 @@ impl LeaderFinder {
         // The member of this node may have opened again, and be about to withdraw its report.
         if hinted().is_none()
             && self.member().is_none()
-            && let Some(damage) = self.damage().filter(|it| it.is_stopped)
+            && let Some(damage) = self.damage().filter(|damage| damage.is_stopped)
         {
             return Err(damage.error());
         }
@@ -376,7 +393,7 @@ impl LeaderFinder {
         });
         let has_no_member =
             |catalog: &Catalog| Some(catalog.cluster(self.group?)?.group.members().count() == 0);
-        if self.node().with_catalog(|it| has_no_member(it)) == Some(true) {
+        if self.node().with_catalog(|catalog| has_no_member(catalog)) == Some(true) {
             let error = Error::unavailable("the nodes of the database were given up in a recovery");
             return Err(error.hint("Drop it, and restore it from a backup."));
         }
@@ -386,7 +403,7 @@ impl LeaderFinder {
         };
         let reached = voters
             .iter()
-            .filter(|it| !neighbours.is_missing(**it))
+            .filter(|voter| !neighbours.is_missing(**voter))
             .count();
         if !voters.is_empty() && reached < majority_of(voters.len()) {
             let (own, all) = (self.node().id(), voters.len());

@@ -79,22 +79,22 @@ impl Groups {
             "follow elections",
             async move { system.follow(prepare).await },
         );
-        groups.spawn("renew the lease", |it| async move {
-            it.parts().link.renew_lease().await
+        groups.spawn("renew the lease", |groups| async move {
+            groups.parts().link.renew_lease().await
         });
-        groups.spawn("measure storage", |it| async move {
-            budget::keep_measuring(it.parts()).await
+        groups.spawn("measure storage", |groups| async move {
+            budget::keep_measuring(groups.parts()).await
         });
         groups.spawn("follow the directory", Groups::follow_directory);
         groups.spawn("forget members", Groups::forget_members);
-        groups.spawn("report damage", |it| async move {
-            damage::keep_reporting(it.parts(), &it.system).await
+        groups.spawn("report damage", |groups| async move {
+            damage::keep_reporting(groups.parts(), &groups.system).await
         });
-        groups.spawn("note long work", |it| async move {
-            keep_noting_long_work(&it.node_services).await
+        groups.spawn("note long work", |groups| async move {
+            keep_noting_long_work(&groups.node_services).await
         });
-        groups.spawn("check closed data clusters", |it| async move {
-            closed::keep_checking(it.parts()).await
+        groups.spawn("check closed data clusters", |groups| async move {
+            closed::keep_checking(groups.parts()).await
         });
         groups
     }
@@ -137,9 +137,10 @@ impl Groups {
         self.system.begun().await?;
         let node = &self.parts().logs.node;
         let mut followed = self.followed.subscribe();
-        let is_current = |it: &Option<Arc<Catalog>>| {
-            it.as_ref()
-                .is_some_and(|it| Arc::ptr_eq(it, &node.catalog()))
+        let is_current = |followed: &Option<Arc<Catalog>>| {
+            followed
+                .as_ref()
+                .is_some_and(|catalog| Arc::ptr_eq(catalog, &node.catalog()))
         };
         // This object has the sender.
         drop(followed.wait_for(is_current).await);
@@ -149,7 +150,7 @@ impl Groups {
                 tokio::select! {
                     biased;
                     _ = serving.begun() => {}
-                    _ = node.damaged.wait_for(|it| Some(it.cluster) == cluster) => {}
+                    _ = node.damaged.wait_for(|damage| Some(damage.cluster) == cluster) => {}
                 }
             }
         }
@@ -158,7 +159,7 @@ impl Groups {
 
     /// Ends the terms of this node, after it has stopped.
     pub async fn close(&self) {
-        join_all(self.all().iter().map(|it| it.close())).await;
+        join_all(self.all().iter().map(|serving| serving.close())).await;
     }
 
     /// Starts a task that ends when the node stops.
@@ -187,7 +188,7 @@ impl Groups {
             let is_current = logs.system.position().applied >= logs.system.found_end();
             let catalog = logs.node.catalog();
             let pause = self.follow(&catalog, is_current, &mut buried_at).await;
-            let pause = pause.map(|it| runtime.sleep(it));
+            let pause = pause.map(|pause| runtime.sleep(pause));
             self.followed.send_replace(Some(catalog));
             tokio::select! {
                 biased;
@@ -216,11 +217,13 @@ impl Groups {
         for (number, wish) in wishes(self.parts(), catalog) {
             match wish {
                 Wish::Open(entry) => {
-                    let known = before.as_ref().and_then(|it| it.cluster(entry.id));
-                    let has_changed = known.is_none_or(|it| !Arc::ptr_eq(it, entry));
+                    let known = before
+                        .as_ref()
+                        .and_then(|catalog| catalog.cluster(entry.id));
+                    let has_changed = known.is_none_or(|known| !Arc::ptr_eq(known, entry));
                     let opening = self.open(number, entry, has_changed, is_current);
                     damage::confine(self.parts(), (entry.id, number), opening).await;
-                    if known.is_some_and(|it| it.group.damaged != entry.group.damaged)
+                    if known.is_some_and(|known| known.group.damaged != entry.group.damaged)
                         && let Some(serving) = self.serving(Some(entry.id))
                     {
                         // The member may have lost its leader or its majority, or have them back.
@@ -246,7 +249,7 @@ impl Groups {
         }
         self.close_barred(catalog).await;
         if self.closing.borrow().is_none() {
-            let _ = unused.iter().find(|it| self.begin_closing(it));
+            let _ = unused.iter().find(|entry| self.begin_closing(entry));
         }
         pauses.extend(unused.first().map(|_| RETRY));
         pauses.into_iter().min()
@@ -256,11 +259,11 @@ impl Groups {
     /// used since its hibernation was reported.
     fn begin_closing(self: &Arc<Self>, entry: &Cluster) -> bool {
         let logs = &self.parts().logs;
-        let closed_at = entry.group.closure().map(|it| it.index);
+        let closed_at = entry.group.closure().map(|closure| closure.index);
         let is_unused = |serving: &Arc<Serving>| {
             let led = self.parts().led(entry.id);
             Some(serving.log.position().applied) <= closed_at
-                && led.is_none_or(|it| it.replicas.idle.is_hibernating())
+                && led.is_none_or(|cluster| cluster.replicas.idle.is_hibernating())
                 && !logs.demand.has(entry.id)
         };
         let mut closed = None;
@@ -272,7 +275,8 @@ impl Groups {
         let Some(serving) = closed else { return false };
         let id = entry.id;
         // Only its end is signalled.
-        self.closing.send_if_modified(|it| it.replace(id).is_some());
+        self.closing
+            .send_if_modified(|closing| closing.replace(id).is_some());
         self.spawn("close a data cluster", |groups| async move {
             let NodeParts { logs, host, .. } = &**groups.parts();
             serving.close().await;
@@ -288,7 +292,7 @@ impl Groups {
         drop(
             self.closing
                 .subscribe()
-                .wait_for(|it| *it != Some(cluster))
+                .wait_for(|closing| *closing != Some(cluster))
                 .await,
         );
     }
@@ -360,7 +364,7 @@ impl Groups {
         self.finish_closing(cluster).await;
         if let Some(serving) = self
             .serving(Some(cluster))
-            .filter(|it| it.log.member().number == number)
+            .filter(|serving| serving.log.member().number == number)
         {
             if dropped_at.is_some()
                 && let Some(led) = self.parts().led(cluster)
@@ -372,7 +376,12 @@ impl Groups {
             self.stop_serving(&serving.log).await;
         }
         let age = log_retention.after_drop();
-        let is_recent = |at| logs.node.clock.older_than(age).is_none_or(|it| at > it);
+        let is_recent = |at| {
+            logs.node
+                .clock
+                .older_than(age)
+                .is_none_or(|cutoff| at > cutoff)
+        };
         let is_kept = !age.is_zero() && dropped_at.is_some_and(is_recent);
         if !is_kept {
             logs.close_member(number).await;
@@ -386,12 +395,12 @@ impl Groups {
         };
         let has_heir = catalog
             .cluster(cluster)
-            .is_some_and(|it| catalog.member_on(it, member.node).is_some());
+            .is_some_and(|entry| catalog.member_on(entry, member.node).is_some());
         // After a restart the directory may be older than the members.
         let has_later = logs
             .stored()
             .iter()
-            .any(|it| it.0 == cluster && it.1 > number);
+            .any(|stored| stored.0 == cluster && stored.1 > number);
         let is_replaced = has_heir && !catalog.is_usable(member) || has_later;
         if !(is_replaced || damage::discard_replicas(self.parts(), (cluster, number)).await)
             || is_kept
@@ -408,7 +417,7 @@ impl Groups {
             self.finish_closing(damage.cluster).await;
             if let Some(log) = logs
                 .get(damage.cluster)
-                .filter(|it| it.member().number == number)
+                .filter(|log| log.member().number == number)
             {
                 self.close_member(&log).await;
                 host.close_cluster(damage.cluster).await;
@@ -423,7 +432,7 @@ impl Groups {
             for (_, number) in logs
                 .stored()
                 .iter()
-                .filter(|it| catalog.cluster(it.0).is_none())
+                .filter(|stored| catalog.cluster(stored.0).is_none())
             {
                 drop(logs.delete_member(*number).await);
             }
@@ -431,11 +440,11 @@ impl Groups {
         let barred_below = catalog
             .nodes
             .get(&logs.node.id())
-            .map_or(0, |it| it.barred_below);
+            .map_or(0, |node| node.barred_below);
         for log in logs
             .all()
             .iter()
-            .filter(|it| it.member().number < barred_below)
+            .filter(|log| log.member().number < barred_below)
         {
             self.close_member(log).await;
         }
@@ -468,11 +477,11 @@ impl Groups {
                 .nodes
                 .get(&node)
                 .into_iter()
-                .flat_map(|it| &it.tombstones);
+                .flat_map(|node| &node.tombstones);
             let numbers = Vec::from_iter(
                 tombstones
-                    .map(|it| it.number)
-                    .filter(|it| logs.was_deleted(*it))
+                    .map(|tombstone| tombstone.number)
+                    .filter(|number| logs.was_deleted(*number))
                     .take(FORGOTTEN_MAX),
             );
             if !numbers.is_empty() {
@@ -491,7 +500,10 @@ fn wishes<'a>(parts: &NodeParts, catalog: &'a Catalog) -> BTreeMap<u64, Wish<'a>
     let node = logs.node.id();
     let assigned = catalog.clusters.values().filter_map(|entry| {
         let number = catalog.member_on(entry, node)?.number;
-        let is_unused = entry.group.closure().is_some_and(|it| host.is_complete(it))
+        let is_unused = entry
+            .group
+            .closure()
+            .is_some_and(|closure| host.is_complete(closure))
             && logs.has(number)
             && !logs.demand.has(entry.id);
         let wish = if is_unused { Wish::Close } else { Wish::Open };
@@ -501,8 +513,8 @@ fn wishes<'a>(parts: &NodeParts, catalog: &'a Catalog) -> BTreeMap<u64, Wish<'a>
         .nodes
         .get(&node)
         .into_iter()
-        .flat_map(|it| &it.tombstones);
+        .flat_map(|node| &node.tombstones);
     assigned
-        .chain(tombstones.map(|it| (it.number, Wish::Delete(*it))))
+        .chain(tombstones.map(|tombstone| (tombstone.number, Wish::Delete(*tombstone))))
         .collect()
 }

@@ -307,8 +307,9 @@ async fn ready_for_transfer(services: &GroupServices) {
         let limit = services.group.drain_timeout(services.node());
         let cluster = services.group.log.cluster_id();
         let would_disturb = Arc::strong_count(&services.bound_sessions) > 1
-            || cluster
-                .is_some_and(|it| is_long_work(oldest_work(&services.node_services, it), waited));
+            || cluster.is_some_and(|cluster| {
+                is_long_work(oldest_work(&services.node_services, cluster), waited)
+            });
         if !would_disturb || waited >= limit {
             return;
         }
@@ -323,10 +324,10 @@ pub(crate) async fn keep_noting_long_work(node_services: &NodeServices) {
     loop {
         let catalog = logs.node.catalog();
         for log in logs.all() {
-            let entry = log.cluster_id().and_then(|it| catalog.cluster(it));
-            let moving = entry.filter(|it| it.group.is_moving());
+            let entry = log.cluster_id().and_then(|id| catalog.cluster(id));
+            let moving = entry.filter(|entry| entry.group.is_moving());
             log.note_oldest_work(
-                moving.map_or(Duration::ZERO, |it| oldest_work(node_services, it.id)),
+                moving.map_or(Duration::ZERO, |entry| oldest_work(node_services, entry.id)),
             );
         }
         drop(
@@ -345,15 +346,16 @@ fn oldest_work(node_services: &NodeServices, cluster: ClusterId) -> Duration {
     let registries = [&node_services.sessions, &node_services.reads];
     let starts = registries
         .iter()
-        .filter_map(|it| it.oldest_work(cluster.oid()));
+        .filter_map(|registry| registry.oldest_work(cluster.oid()));
     Duration::from_micros(now.abs_diff(starts.fold(now, i64::min)))
 }
 
 /// Waits briefly for the sessions that were asked to leave, and then transfers leadership.
 async fn resign(services: &GroupServices) {
     let deadline = services.group.runtime.now() + FINISH_MAX.get();
-    let database = services.cluster.opened().map(|it| it.id.oid());
-    let has_sessions = || database.is_some_and(|it| services.registry().has_database(it));
+    let database = services.cluster.opened().map(|cluster| cluster.id.oid());
+    let has_sessions =
+        || database.is_some_and(|database| services.registry().has_database(database));
     while has_sessions() && services.group.runtime.now() < deadline {
         services.group.runtime.sleep(FINISH_POLL).await;
     }

@@ -70,13 +70,15 @@ fn running_reads(services: &NodeServices, cluster: ClusterId, replica: ReplicaId
     let following = services.following.lock().get(&Some(cluster)).cloned();
     let roles = [
         services.leading(Some(cluster)),
-        following.and_then(|it| it.upgrade()),
+        following.and_then(|following| following.upgrade()),
     ];
     let handles = roles
         .iter()
         .flatten()
-        .filter_map(|it| it.cluster.opened()?.replicas.handle(replica));
-    let queries: usize = handles.map(|it| it.in_flight.load(Ordering::Relaxed)).sum();
+        .filter_map(|services| services.cluster.opened()?.replicas.handle(replica));
+    let queries: usize = handles
+        .map(|handle| handle.in_flight.load(Ordering::Relaxed))
+        .sum();
     // The queries include those that evaluate writes.
     queries.min(services.parts.metrics.read_load.running()) as u64
 }

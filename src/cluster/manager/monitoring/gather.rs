@@ -74,17 +74,16 @@ impl GroupServices {
                 report
                     .sessions
                     .into_iter()
-                    .filter(|it| !is_listed(it.process)),
+                    .filter(|session| !is_listed(session.process)),
             );
             gathered.add(report.clusters, report.system);
         }
         self.registry().learn_reads(asked_at, reads, sessions);
         let catalog = self.catalog();
         let neighbours = &self.group.log.node.neighbours;
-        let closed = catalog
-            .clusters
-            .values()
-            .filter_map(|it| Some((it.id, closed::report(&catalog, it, neighbours)?)));
+        let closed = catalog.clusters.values().filter_map(|cluster| {
+            Some((cluster.id, closed::report(&catalog, cluster, neighbours)?))
+        });
         gathered.add(closed.collect(), None);
         self.node_services.count_reads(&mut gathered);
         let gathered = Arc::new(gathered);
@@ -123,8 +122,11 @@ impl GroupServices {
             },
             counts: cluster
                 .statistics
-                .counts(|it| state.schema.table(it).is_some()),
-            prepared_transactions: self.group.log.with_signals(|it| it.prepared.all().len()),
+                .counts(|table| state.schema.table(table).is_some()),
+            prepared_transactions: self
+                .group
+                .log
+                .with_signals(|signals| signals.prepared.all().len()),
             details: has_details.then(details),
         };
         Some((cluster.id, report))
@@ -150,8 +152,8 @@ impl NodeServices {
         let told = others.flat_map(|(_, report)| report.states);
         let mut states = Vec::from_iter(own.chain(told));
         states.extend(self.states(scope, identity).await);
-        states.sort_by_key(|it| it.defined_at);
-        states.into_iter().map(|it| (it.id, it)).collect()
+        states.sort_by_key(|state| state.defined_at);
+        states.into_iter().map(|state| (state.id, state)).collect()
     }
 
     /// Returns for each data cluster whose leader answers whether its definitions name a role.
@@ -176,7 +178,7 @@ impl NodeServices {
 
     /// Interrupts a session that runs on another node, or whose reads do.
     pub async fn interrupt_elsewhere(&self, process: i32, session: &SessionEntry, how: Interrupt) {
-        let host = session.elsewhere.as_ref().map(|it| it.node);
+        let host = session.elsewhere.as_ref().map(|elsewhere| elsewhere.node);
         let mut nodes = Vec::from_iter(host.into_iter().chain(session.reader));
         if session.reader.is_some() {
             // A node without a replica sends the session's reads to the members.
@@ -185,10 +187,10 @@ impl NodeServices {
             if let Some(cluster) = catalog
                 .clusters
                 .values()
-                .find(|it| it.id.oid() == session.database)
+                .find(|cluster| cluster.id.oid() == session.database)
             {
-                let members = cluster.group.members().map(|it| it.node);
-                nodes.extend(members.filter(|it| !node.neighbours.is_quiet(*it)));
+                let members = cluster.group.members().map(|member| member.node);
+                nodes.extend(members.filter(|member| !node.neighbours.is_quiet(*member)));
             }
         }
         nodes.sort();
@@ -214,13 +216,13 @@ impl NodeServices {
         let led = self.parts.all_led().into_iter();
         let mut clusters = led.chain(
             self.leading(None)
-                .and_then(|it| it.cluster.opened().cloned()),
+                .and_then(|services| services.cluster.opened().cloned()),
         );
-        let cluster = clusters.find(|it| it.id.oid() == session.database);
-        let owners = cluster.map(|it| it.locks.blockers_of(Owner(session.owner)));
-        let process = |it: Owner| {
+        let cluster = clusters.find(|cluster| cluster.id.oid() == session.database);
+        let owners = cluster.map(|cluster| cluster.locks.blockers_of(Owner(session.owner)));
+        let process = |owner: Owner| {
             self.sessions
-                .process_of(session.database, it.0)
+                .process_of(session.database, owner.0)
                 .unwrap_or(0)
         };
         owners.into_iter().flatten().map(process).collect()
@@ -252,8 +254,8 @@ impl NodeServices {
     async fn ask_others(&self, request: ReportRequest) -> Vec<(NodeId, NodeReport)> {
         let node = &self.parts.logs.node;
         let catalog = node.catalog();
-        let others = catalog.nodes.keys().filter(|it| **it != node.id());
-        let answers = join_all(others.map(async |it| Some((*it, self.ask(*it, request).await?))));
+        let others = catalog.nodes.keys().filter(|id| **id != node.id());
+        let answers = join_all(others.map(async |id| Some((*id, self.ask(*id, request).await?))));
         answers.await.into_iter().flatten().collect()
     }
 
@@ -312,7 +314,11 @@ impl NodeServices {
         read: impl Fn(Arc<ClusterState>) -> T,
     ) -> Vec<T> {
         let led = self.parts.all_led();
-        let mut all = Vec::from_iter(led.iter().filter_map(|it| it.definition().ok()).map(&read));
+        let mut all = Vec::from_iter(
+            led.iter()
+                .filter_map(|cluster| cluster.definition().ok())
+                .map(&read),
+        );
         if scope == ClusterScope::All {
             all.extend(closed::read_states(&self.parts, read).await);
         }
@@ -320,22 +326,32 @@ impl NodeServices {
     }
 
     async fn dependents(&self, role: UserId) -> Vec<(ClusterId, bool)> {
-        let names_it = |it: &ClusterState| it.schema.named_roles().any(|it| it == Role::User(role));
-        self.states(ClusterScope::All, |it| (it.id, names_it(&it)))
+        let names_it = |state: &ClusterState| {
+            state
+                .schema
+                .named_roles()
+                .any(|named| named == Role::User(role))
+        };
+        self.states(ClusterScope::All, |state| (state.id, names_it(&state)))
             .await
     }
 
     fn activity(&self, asking: GroupId) -> NodeReport {
         let node = self.parts.logs.node.id();
-        let mut sessions = self.sessions.report(node, |it| Some(self.blockers(it)));
+        let mut sessions = self
+            .sessions
+            .report(node, |session| Some(self.blockers(session)));
         // The others mirror a session at a leader.
-        sessions.extend(self.reads.report(node, |it| it.reader.map(|_| Vec::new())));
-        let report = |it: &Arc<GroupServices>| {
-            it.report(asking.is_none() || it.group.log.cluster_id() == asking)
+        sessions.extend(
+            self.reads
+                .report(node, |session| session.reader.map(|_| Vec::new())),
+        );
+        let report = |services: &Arc<GroupServices>| {
+            services.report(asking.is_none() || services.group.log.cluster_id() == asking)
         };
         let system = self
             .leading(None)
-            .filter(|it| it.group.check_term().is_ok());
+            .filter(|services| services.group.check_term().is_ok());
         NodeReport {
             reads: self.take_reads(asking),
             sessions,
@@ -357,16 +373,16 @@ impl NodeServices {
             .following
             .lock()
             .get(&group)
-            .and_then(|it| it.upgrade());
+            .and_then(|following| following.upgrade());
         let statistics = following
             .as_ref()
-            .and_then(|it| it.cluster.opened())
-            .map(|it| &it.statistics);
+            .and_then(|services| services.cluster.opened())
+            .map(|cluster| &cluster.statistics);
         FollowerReads {
             sessions: self.reads.with_statements(),
-            ends: ENDS.map(|event| statistics.map_or(0, |it| it.take(event))),
+            ends: ENDS.map(|event| statistics.map_or(0, |statistics| statistics.take(event))),
             statements: statistics
-                .map(|it| it.statements.take())
+                .map(|statistics| statistics.statements.take())
                 .unwrap_or_default(),
             replicas: self.parts.metrics.reads.of_this_node(),
         }
@@ -377,8 +393,8 @@ impl NodeServices {
         let details = gathered
             .clusters
             .values_mut()
-            .filter_map(|it| it.details.as_mut());
-        for replica in details.flat_map(|it| &mut it.replicas) {
+            .filter_map(|cluster| cluster.details.as_mut());
+        for replica in details.flat_map(|details| &mut details.replicas) {
             if let Some(id) = replica.id {
                 let reads = self.parts.metrics.reads.of_all_nodes(id.0);
                 (replica.reads, replica.whole_reads) = (reads.whole + reads.fetched, reads.whole);

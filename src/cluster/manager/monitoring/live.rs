@@ -55,12 +55,18 @@ impl NodeLiveState {
     /// The data clusters whose replicas the session sees: its own, or in the system cluster all
     /// that its user may access. There are no details of those whose leader has not answered.
     fn shown(&self) -> impl Iterator<Item = (&Cluster, Option<&ClusterDetails>)> {
-        let is_shown = |it: &&Cluster| {
-            it.id == self.own.id || self.own.is_system() && it.is_visible_to(&self.user)
+        let is_shown = |cluster: &&Cluster| {
+            cluster.id == self.own.id || self.own.is_system() && cluster.is_visible_to(&self.user)
         };
-        let all = self.context.catalog.clusters.values().map(|it| &**it);
+        let all = self
+            .context
+            .catalog
+            .clusters
+            .values()
+            .map(|cluster| &**cluster);
         let details = |id| self.gathered.clusters.get(&id)?.details.as_ref();
-        all.filter(is_shown).map(move |it| (it, details(it.id)))
+        all.filter(is_shown)
+            .map(move |cluster| (cluster, details(cluster.id)))
     }
 
     fn details(&self) -> impl Iterator<Item = &ClusterDetails> {
@@ -82,7 +88,7 @@ impl LiveState for NodeLiveState {
     }
 
     fn jobs(&self) -> Vec<JobView> {
-        let of_clusters = self.details().flat_map(|it| &it.jobs);
+        let of_clusters = self.details().flat_map(|details| &details.jobs);
         of_clusters
             .chain(&self.gathered.system.jobs)
             .cloned()
@@ -117,18 +123,19 @@ impl LiveState for NodeLiveState {
     fn differences(&self) -> Vec<(ReplicaId, Difference)> {
         // They are rows of any table, whatever its privileges and policies are.
         let actor = &self.context.actor;
-        let is_shared = |it: &Cluster| {
+        let is_shared = |cluster: &Cluster| {
             actor
                 .user
                 .as_ref()
-                .is_some_and(|user| it.is_shared_with(user.id))
+                .is_some_and(|user| cluster.is_shared_with(user.id))
         };
         let shared = self
             .shown()
             .filter(|(cluster, _)| is_shared(cluster))
             .filter_map(|(_, details)| details);
-        let open = shared.filter(|it| !it.has_privileges || actor.is_superuser);
-        open.flat_map(|it| it.differences.clone()).collect()
+        let open = shared.filter(|details| !details.has_privileges || actor.is_superuser);
+        open.flat_map(|details| details.differences.clone())
+            .collect()
     }
 
     fn sessions(&self) -> Vec<SessionView> {
@@ -139,7 +146,7 @@ impl LiveState for NodeLiveState {
         if self.own.is_system() {
             return self
                 .details()
-                .flat_map(|it| it.transactions.clone())
+                .flat_map(|details| details.transactions.clone())
                 .collect();
         }
         // Transactions that a follower runs have no locks, and its last report may be old.
@@ -156,7 +163,7 @@ impl LiveState for NodeLiveState {
     }
 
     fn prepared(&self) -> Vec<Arc<PreparedTransaction>> {
-        self.own.log.with_signals(|it| it.prepared.all())
+        self.own.log.with_signals(|signals| signals.prepared.all())
     }
 
     fn database(&self, id: ClusterId) -> Option<DatabaseCounts> {
@@ -164,7 +171,11 @@ impl LiveState for NodeLiveState {
             return Some(self.gathered.clusters.get(&id)?.counts.clone());
         }
         let schema = self.own.definition().ok()?.schema.clone();
-        Some(self.own.statistics.counts(|it| schema.table(it).is_some()))
+        Some(
+            self.own
+                .statistics
+                .counts(|table| schema.table(table).is_some()),
+        )
     }
 
     fn statements(&self) -> Vec<StatementCounts> {

@@ -109,8 +109,8 @@ impl SessionRegistry {
     /// Returns the process id of the session with this lock owner id in a data cluster.
     pub(crate) fn process_of(&self, database: u32, owner: u64) -> Option<i32> {
         let mut all = self.all.iter();
-        all.find(|it| (it.database, it.owner) == (database, owner))
-            .map(|it| *it.key())
+        all.find(|session| (session.database, session.owner) == (database, owner))
+            .map(|session| *session.key())
     }
 
     /// Lists a session until the result is dropped. It replaces an entry with the same process id.
@@ -126,15 +126,18 @@ impl SessionRegistry {
 
     /// Whether a session of the data cluster with this oid runs on this node.
     pub(crate) fn has_database(&self, database: u32) -> bool {
-        self.all.iter().any(|it| it.database == database)
+        self.all.iter().any(|session| session.database == database)
     }
 
     /// When the oldest open transaction or statement of a data cluster began, in microseconds since
     /// 2000-01-01 UTC.
     pub(crate) fn oldest_work(&self, database: u32) -> Option<i64> {
-        let sessions = self.all.iter().filter(|it| it.database == database);
-        let starts = sessions.filter_map(|it| {
-            let activity = it.activity.lock();
+        let sessions = self
+            .all
+            .iter()
+            .filter(|session| session.database == database);
+        let starts = sessions.filter_map(|session| {
+            let activity = session.activity.lock();
             let statement = activity.is_active.then_some(activity.changed_at);
             activity.block.map(|(began, _)| began).or(statement)
         });
@@ -143,12 +146,12 @@ impl SessionRegistry {
 
     /// The oids of the data clusters that have a session on this node.
     pub(crate) fn databases(&self) -> HashSet<u32> {
-        self.all.iter().map(|it| it.database).collect()
+        self.all.iter().map(|session| session.database).collect()
     }
 
     /// Returns a session that runs on this node.
     pub(crate) fn local(&self, process: i32) -> Option<Arc<SessionEntry>> {
-        self.all.get(&process).map(|it| it.clone())
+        self.all.get(&process).map(|session| session.clone())
     }
 
     /// Forgets a session of another node, because it has ended.
@@ -182,7 +185,11 @@ impl SessionRegistry {
                 activity: entry.activity.lock().clone(),
             })
         };
-        let all = Vec::from_iter(self.all.iter().map(|it| (*it.key(), it.value().clone())));
+        let all = Vec::from_iter(
+            self.all
+                .iter()
+                .map(|session| (*session.key(), session.value().clone())),
+        );
         all.into_iter().filter_map(reported).collect()
     }
 
@@ -191,8 +198,8 @@ impl SessionRegistry {
         let all = self
             .all
             .iter()
-            .map(|it| (*it.key(), it.activity.lock().clone()));
-        all.filter(|it| it.1.statement_at.is_some()).collect()
+            .map(|session| (*session.key(), session.activity.lock().clone()));
+        all.filter(|entry| entry.1.statement_at.is_some()).collect()
     }
 
     /// Stores the reads and sessions that the nodes have reported, unless a later poll has finished
@@ -255,11 +262,11 @@ impl SessionRegistry {
         let mut views: Vec<SessionView> = self
             .all
             .iter()
-            .map(|it| view(*it.key(), it.value()))
+            .map(|session| view(*session.key(), session.value()))
             .chain(
                 remote
                     .iter()
-                    .filter(|it| !self.all.contains_key(it.0))
+                    .filter(|entry| !self.all.contains_key(entry.0))
                     .map(|(process, entry)| view(*process, entry)),
             )
             .collect();

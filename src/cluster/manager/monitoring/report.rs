@@ -141,12 +141,14 @@ impl Gathered {
             if self
                 .clusters
                 .get(&id)
-                .is_none_or(|it| it.fencing_index < report.fencing_index)
+                .is_none_or(|known| known.fencing_index < report.fencing_index)
             {
                 self.clusters.insert(id, report);
             }
         }
-        if let Some(system) = system.filter(|it| it.fencing_index > self.system.fencing_index) {
+        if let Some(system) =
+            system.filter(|system| system.fencing_index > self.system.fencing_index)
+        {
             self.system = system;
         }
     }

@@ -15,7 +15,7 @@ pub fn open_transactions(
 ) -> Vec<TransactionView> {
     clusters
         .iter()
-        .flat_map(|it| of_cluster(it, sessions))
+        .flat_map(|cluster| of_cluster(cluster, sessions))
         .collect()
 }
 
@@ -24,13 +24,22 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
         return Vec::new();
     };
     let tables = definition.schema.visible_tables();
-    let tables: BTreeMap<_, _> = tables.map(|it| (LockKey::table(it.id), it)).collect();
-    let name = |key: &LockKey| tables.get(key).map(|it| String::from(&*it.flat_name()));
+    let tables: BTreeMap<_, _> = tables
+        .map(|table| (LockKey::table(table.id), table))
+        .collect();
+    let name = |key: &LockKey| {
+        tables
+            .get(key)
+            .map(|table| String::from(&*table.flat_name()))
+    };
     let mut locks_by_session = cluster
         .locks
         .overview(&tables.keys().copied().collect::<Vec<_>>());
     let mut clients = BTreeMap::new();
-    for session in sessions.iter().filter(|it| it.database == cluster.id.oid()) {
+    for session in sessions
+        .iter()
+        .filter(|session| session.database == cluster.id.oid())
+    {
         clients.insert(Owner(session.owner), session);
         if session.began.is_some() {
             locks_by_session.entry(Owner(session.owner)).or_default();
@@ -56,7 +65,7 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
         let client = clients.get(&owner).copied();
         let wait = session_locks.wait.as_ref();
         let of_block = client
-            .and_then(|it| it.began)
+            .and_then(|client| client.began)
             .map(|at| (micros - at).max(0) as f64 / 1e6);
         let held = || session_locks.tables.iter();
         let names: BTreeSet<String> = held().filter_map(|(key, _)| name(key)).collect();
@@ -72,11 +81,11 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
                 .collect(),
             awaited: wait.map(awaited),
             waits_for: wait.map(described),
-            waiting_seconds: wait.map(|it| now.since(it.since).as_secs_f64()),
+            waiting_seconds: wait.map(|wait| now.since(wait.since).as_secs_f64()),
             blocked_by: wait
                 .iter()
-                .flat_map(|it| &it.blockers)
-                .map(|it| it.0)
+                .flat_map(|wait| &wait.blockers)
+                .map(|blocker| blocker.0)
                 .collect(),
         }
     };

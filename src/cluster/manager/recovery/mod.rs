@@ -59,12 +59,14 @@ impl Remains<'_> {
             return RecoverySource::Replayed;
         };
         let own = replicas_on(cluster, self.node()).next();
-        let path = own.map(|it| replica_files::path(self.directory, cluster.id, it.id));
-        let applied = path.and_then(|it| applied_in_file(&it));
+        let path = own.map(|replica| replica_files::path(self.directory, cluster.id, replica.id));
+        let applied = path.and_then(|path| applied_in_file(&path));
         let applied = applied.unwrap_or(cluster.created_at);
         let is_complete = applied >= cluster.last_write || applied.0 + 1 >= self.first_index.0;
-        let has_joined = cluster.in_sync().any(|it| it.location.is_remote());
-        match own.map(|it| it.state) {
+        let has_joined = cluster
+            .in_sync()
+            .any(|replica| replica.location.is_remote());
+        match own.map(|replica| replica.state) {
             Some(ReplicaState::InSync) if is_complete => RecoverySource::InSync,
             None | Some(ReplicaState::Quarantined) if has_joined => RecoverySource::Joined,
             _ if is_complete => RecoverySource::Replayed,

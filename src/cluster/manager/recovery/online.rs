@@ -43,21 +43,25 @@ impl GroupServices {
     ) -> Result<ClusterRecovery> {
         self.system_manager()?;
         let left = self.remaining_members(cluster).await?;
-        let latest = left.iter().max_by_key(|it| it.end);
+        let latest = left.iter().max_by_key(|report| report.end);
         let latest =
             latest.ok_or_else(|| no_source("none of its nodes answers with an intact log"))?;
-        let is_left = |voter: MemberId| left.iter().any(|it| it.member == voter);
+        let is_left = |voter: MemberId| left.iter().any(|report| report.member == voter);
         let mut sets = latest.quorum_sets.iter();
         if !latest.quorum_sets.is_empty() && sets.all(|set| has_majority(set, is_left)) {
             return Err(refused("the majority is not lost: most voters answer"));
         }
         let complete = left
             .iter()
-            .filter(|it| it.source != RecoverySource::Nothing);
+            .filter(|report| report.source != RecoverySource::Nothing);
         let voters = cluster.group.assignment.voters();
-        let best = complete.max_by_key(|it| {
-            let is_voter = voters.contains(&it.member.node);
-            (it.end, it.source == RecoverySource::InSync, is_voter)
+        let best = complete.max_by_key(|report| {
+            let is_voter = voters.contains(&report.member.node);
+            (
+                report.end,
+                report.source == RecoverySource::InSync,
+                is_voter,
+            )
         });
         let best = best.ok_or_else(|| no_source("the nodes that answer lack rows"))?;
         if !is_dry_run {
@@ -69,32 +73,38 @@ impl GroupServices {
             admin.change(command).await?;
             tracing::warn!(database = cluster.name, node = %best.member.node, "a data cluster is recovered");
         }
-        let others = cluster.group.members().filter(|it| *it != best.member);
+        let others = cluster
+            .group
+            .members()
+            .filter(|member| *member != best.member);
         Ok(ClusterRecovery {
             survivor: best.member.node,
             source: best.source,
-            removed: others.map(|it| it.node).collect(),
+            removed: others.map(|member| member.node).collect(),
         })
     }
 
     /// Asks the members that are not lost. Fails with 57P03 if one of them does not answer.
     async fn remaining_members(&self, cluster: &Cluster) -> Result<Vec<MemberReport>> {
         let (catalog, missing) = (self.catalog(), self.group.log.node.neighbours.missing());
-        let is_lost = |it: &MemberId| {
-            let silence = missing.get(&it.node);
-            !catalog.is_usable(*it)
-                || cluster.group.damaged.contains(it)
-                || silence.is_some_and(|it| *it >= LOST_AFTER.get())
+        let is_lost = |member: &MemberId| {
+            let silence = missing.get(&member.node);
+            !catalog.is_usable(*member)
+                || cluster.group.damaged.contains(member)
+                || silence.is_some_and(|silence| *silence >= LOST_AFTER.get())
         };
         let reports = self.node_services.gather_members(cluster.id).await;
         let report_of = |member: MemberId| {
-            let found = reports.iter().find(|it| it.member == member).cloned();
+            let found = reports
+                .iter()
+                .find(|report| report.member == member)
+                .cloned();
             found.ok_or_else(|| {
                 let node = member.node;
                 Error::unavailable(format!("node {node} does not answer, but is not lost yet"))
             })
         };
-        let left = cluster.group.members().filter(|it| !is_lost(it));
+        let left = cluster.group.members().filter(|member| !is_lost(member));
         left.map(report_of).collect()
     }
 }
@@ -112,7 +122,7 @@ pub(crate) async fn continue_alone(
     let log = parts.logs.stopped().load(number).await?;
     let state = log.state().cluster.clone();
     // After a restart the node's directory may be older than the member's log.
-    let is_past = |it: &ClusterState| it.assignment.version > recovery.version;
+    let is_past = |state: &ClusterState| state.assignment.version > recovery.version;
     if log.is_alone() || state.as_deref().is_some_and(is_past) {
         return Ok(());
     }

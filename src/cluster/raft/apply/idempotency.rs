@@ -118,7 +118,7 @@ impl IdempotencyTable {
     pub(super) fn note_skipped(&mut self, transaction: TransactionId) {
         self.signals.note_skipped(transaction);
         let mut records = self.clients.by_key.iter();
-        if let Some((key, _)) = records.find(|(_, it)| it.transaction == transaction) {
+        if let Some((key, _)) = records.find(|(_, record)| record.transaction == transaction) {
             self.clients.remove(*key);
         }
     }

@@ -188,7 +188,7 @@ impl CommandMachine {
         if let (Some(Command::Batch(batch)), Some(cluster)) = (command, &self.cluster)
             && cluster.skipped_versions.contains(&batch.schema)
         {
-            skipped.extend(batch.transactions.iter().map(|it| it.id));
+            skipped.extend(batch.transactions.iter().map(|transaction| transaction.id));
         }
         skipped
     }
@@ -219,7 +219,11 @@ impl CommandMachine {
     /// Refuses a command that was proposed under an outdated fencing entry.
     fn refuse_late(&mut self, index: Index, command: &Command) -> Error {
         let transactions = match command {
-            Command::Batch(batch) => batch.transactions.iter().map(|it| it.id).collect(),
+            Command::Batch(batch) => batch
+                .transactions
+                .iter()
+                .map(|transaction| transaction.id)
+                .collect(),
             Command::Schema(entry) => vec![entry.id],
             _ => Vec::new(),
         };
@@ -230,7 +234,11 @@ impl CommandMachine {
     }
 
     fn batch(&mut self, index: Index, batch: &Batch) -> Answer {
-        let ids: Vec<TransactionId> = batch.transactions.iter().map(|it| it.id).collect();
+        let ids: Vec<TransactionId> = batch
+            .transactions
+            .iter()
+            .map(|transaction| transaction.id)
+            .collect();
         let mut answer = self.check_ids(&ids);
         if let Err(error) = self.check_batch(batch, &ids) {
             self.ineffective.insert(index, ids);
@@ -440,14 +448,14 @@ impl CommandMachine {
     }
 
     fn cluster(&self, id: ClusterId) -> Result<&Arc<ClusterState>> {
-        let cluster = self.cluster.as_ref().filter(|it| it.id == id);
+        let cluster = self.cluster.as_ref().filter(|cluster| cluster.id == id);
         cluster.ok_or_else(no_cluster)
     }
 
     /// Returns the data cluster for modification. If a reader still has the last snapshot, this
     /// copies its fields, but never a schema.
     fn cluster_mut(&mut self, id: ClusterId) -> Option<&mut ClusterState> {
-        let cluster = self.cluster.as_mut().filter(|it| it.id == id);
+        let cluster = self.cluster.as_mut().filter(|cluster| cluster.id == id);
         cluster.map(Arc::make_mut)
     }
 }

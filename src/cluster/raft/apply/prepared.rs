@@ -27,23 +27,33 @@ struct FinishedTransaction {
 impl PreparedTransactions {
     /// Finds an open transaction by the name given in PREPARE TRANSACTION.
     pub fn get(&self, name: &str) -> Option<Arc<PreparedTransaction>> {
-        self.open.get(name).map(|(_, it)| it.clone())
+        self.open.get(name).map(|(_, prepared)| prepared.clone())
     }
 
     /// The open transactions, ordered by name.
     pub fn all(&self) -> Vec<Arc<PreparedTransaction>> {
-        self.open.values().map(|(_, it)| it.clone()).collect()
+        self.open
+            .values()
+            .map(|(_, prepared)| prepared.clone())
+            .collect()
     }
 
     /// The estimated bytes that they add to a replica when they commit.
     pub fn growth(&self) -> u64 {
-        self.open.values().map(|(_, it)| it.growth).sum()
+        self.open
+            .values()
+            .map(|(_, prepared)| prepared.growth)
+            .sum()
     }
 
     pub(super) fn note(&mut self, index: Index, by: TransactionId, phase: &TwoPhaseRecord) {
-        self.finished.retain(|it| it.index > phase.stable);
+        self.finished
+            .retain(|finished| finished.index > phase.stable);
         match &phase.step {
-            TwoPhaseStep::Prepare(it) => drop(self.open.insert(it.name.clone(), (by, it.clone()))),
+            TwoPhaseStep::Prepare(prepared) => drop(
+                self.open
+                    .insert(prepared.name.clone(), (by, prepared.clone())),
+            ),
             TwoPhaseStep::Finish(name) => {
                 let before = self.open.remove(name);
                 self.finished
@@ -54,7 +64,10 @@ impl PreparedTransactions {
 
     pub(super) fn note_skipped(&mut self, transaction: TransactionId) {
         self.open.retain(|_, (by, _)| *by != transaction);
-        for undone in self.finished.extract_if(.., |it| it.by == transaction) {
+        for undone in self
+            .finished
+            .extract_if(.., |finished| finished.by == transaction)
+        {
             self.open
                 .insert(undone.before.1.name.clone(), undone.before);
         }

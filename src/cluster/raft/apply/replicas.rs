@@ -106,13 +106,13 @@ impl CommandMachine {
     ) -> Result<()> {
         let cluster = Arc::make_mut(self.cluster.as_mut().ok_or_else(no_cluster)?);
         cluster.epoch = Some(Epoch {
-            number: cluster.epoch.map_or(1, |it| it.number + 1),
+            number: cluster.epoch.map_or(1, |epoch| epoch.number + 1),
             after: Index(index.0.saturating_sub(1)),
             term: self.term,
         });
         cluster.assignment = assignment.clone();
         let mut replicas = std::mem::take(&mut cluster.replicas);
-        replicas.retain(|_, it| !cluster.is_retiring(&it.location));
+        replicas.retain(|_, replica| !cluster.is_retiring(&replica.location));
         if let Some((id, endpoint, node)) = source {
             let new = || empty_replica(id, endpoint, &ReplicaLocation::Embedded(node), index);
             replicas.entry(id).or_insert_with(new);
@@ -199,7 +199,7 @@ impl CommandMachine {
         check_stays(self.cluster(cluster)?, &new.location)?;
         let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
         let mut replicas = cluster.replicas.values_mut();
-        if let Some(known) = replicas.find(|it| it.endpoint == new.endpoint) {
+        if let Some(known) = replicas.find(|replica| replica.endpoint == new.endpoint) {
             known.location = new.location;
             return Ok(());
         }
@@ -221,7 +221,7 @@ impl CommandMachine {
     ) -> Result<()> {
         let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
         let replica = cluster.replicas.get_mut(&id);
-        let replica = replica.filter(|it| it.state == ReplicaState::Followed);
+        let replica = replica.filter(|replica| replica.state == ReplicaState::Followed);
         let replica = replica.ok_or_else(|| no_replica(id))?;
         (replica.state, replica.since) = (ReplicaState::InSync, index);
         (replica.incarnation, replica.reason) = (None, None);
@@ -245,7 +245,7 @@ impl CommandMachine {
         let replica = replicas.get(&id).ok_or_else(|| no_replica(id))?;
         let mut in_sync = replicas
             .values()
-            .filter(|it| it.state == ReplicaState::InSync);
+            .filter(|replica| replica.state == ReplicaState::InSync);
         if replica.state == ReplicaState::InSync && in_sync.nth(1).is_none() {
             return Err(last_in_sync(id));
         }

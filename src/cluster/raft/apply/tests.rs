@@ -59,7 +59,13 @@ impl Run {
     fn ready() -> Run {
         let mut run = Run::default();
         run.0.apply(Index(1), Term(1), None, None);
-        let replica = |it: u64| (ReplicaId(it), uuid::Uuid::from_u128(it.into()), NodeId(1));
+        let replica = |number: u64| {
+            (
+                ReplicaId(number),
+                uuid::Uuid::from_u128(number.into()),
+                NodeId(1),
+            )
+        };
         let found = Command::Found {
             cluster: CLUSTER,
             replicas: (0..3).map(replica).collect(),
@@ -151,7 +157,7 @@ fn a_repeated_transaction_is_reported_and_skipped() {
     let stale = write(stale);
     let answer = run.apply(&stale);
     assert_eq!(answer.repeated, [id(3)]);
-    assert_eq!(answer.check().map_err(|it| it.state()), {
+    assert_eq!(answer.check().map_err(|error| error.state()), {
         Err(SqlState::SERIALIZATION_FAILURE)
     });
     assert_eq!(run.skipped(5, &stale), [id(3), id(4)]);
@@ -399,7 +405,7 @@ fn old_spans_of_skips_are_merged() {
     }
     let spans = run.cluster().skip_spans.clone();
     assert_eq!(spans.len(), super::SKIP_SPANS_MAX);
-    let is_covered = |index| spans.iter().any(|it| it.contains(&Index(index)));
+    let is_covered = |index| spans.iter().any(|span| span.contains(&Index(index)));
     assert!((1..=100).all(|number| is_covered(1 + 2 * number)));
     assert!(!is_covered(2) && !is_covered(202));
 }

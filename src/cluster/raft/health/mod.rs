@@ -123,7 +123,7 @@ impl NodeHealth {
     pub(super) fn can_serve(&self, voters: &BTreeSet<NodeId>, kind: GroupKind) -> bool {
         (self.has_lease || kind == GroupKind::System)
             && self.disk_latency < HANGING_DISK.get()
-            && has_majority(voters, |it| self.links.contains(&it))
+            && has_majority(voters, |voter| self.links.contains(&voter))
     }
 }
 
@@ -148,12 +148,16 @@ impl HealthComparison {
             let mut kinds = KINDS.into_iter();
             kinds.any(|kind| own.weakness_against(other, kind).is_some())
         });
-        count_round(&mut self.better_rounds, better.map(|it| *it.0).collect());
-        let unlinked = others.values().flat_map(|it| &it.links - &own.links);
+        count_round(
+            &mut self.better_rounds,
+            better.map(|entry| *entry.0).collect(),
+        );
+        let unlinked = others.values().flat_map(|other| &other.links - &own.links);
         count_round(&mut self.unlinked_rounds, unlinked.collect());
         (self.own, self.others) = (own, others);
         let nodes = self.others.keys();
-        let weaknesses = nodes.flat_map(|it| KINDS.map(|kind| self.lasting_weakness(*it, kind)));
+        let weaknesses =
+            nodes.flat_map(|node| KINDS.map(|kind| self.lasting_weakness(*node, kind)));
         self.own.weakness = weaknesses.flatten().min();
         self.probation_rounds = match self.probation_rounds {
             0 => 0,
@@ -184,7 +188,7 @@ impl HealthComparison {
     /// Whether another node is a worse leader than this node at the moment.
     pub(super) fn is_worse(&self, node: NodeId, kind: GroupKind) -> bool {
         let other = self.others.get(&node);
-        other.is_some_and(|it| it.weakness_against(&self.own, kind).is_some())
+        other.is_some_and(|other| other.weakness_against(&self.own, kind).is_some())
     }
 
     /// The voters that should lead instead of this node, the best first, each with the reason.
@@ -203,11 +207,11 @@ impl HealthComparison {
         };
         let mut better = Vec::from_iter(voters.iter().filter_map(|node| {
             let weakness = self.lasting_weakness(*node, kind)?;
-            let candidate = self.others.get(node).filter(|it| !it.declines)?;
+            let candidate = self.others.get(node).filter(|health| !health.declines)?;
             // That candidate would pass the leadership on because of its disk, possibly in a circle.
             // Between two slow disks the links still decide. That cannot close a circle, because a disk
             // that is slower than a slow disk exceeds `VOTE_MAX`, and so is no candidate.
-            let is_slow = |it: &NodeHealth| it.weakness == Some(Weakness::SlowDisk);
+            let is_slow = |health: &NodeHealth| health.weakness == Some(Weakness::SlowDisk);
             if weakness == Weakness::BrokenLinks && is_slow(candidate) && !is_slow(&self.own) {
                 return None;
             }
@@ -216,16 +220,17 @@ impl HealthComparison {
                 let gains = is_slower(self.own.disk_latency, latency(voter));
                 latency(voter) < VOTE_MAX.get() && (gains || weakness != Weakness::SlowDisk)
             };
-            let can_commit =
-                has_majority(voters, |it| candidate.links.contains(&it) && is_fast(it));
+            let can_commit = has_majority(voters, |voter| {
+                candidate.links.contains(&voter) && is_fast(voter)
+            });
             (can_commit && is_fast(*node)).then_some((*node, weakness))
         }));
         better.sort_by_key(|(node, _)| {
-            let it = self.others.get(node)?;
+            let health = self.others.get(node)?;
             Some((
-                it.weakness.is_some(),
-                Reverse(it.links.len()),
-                it.is_on_probation,
+                health.weakness.is_some(),
+                Reverse(health.links.len()),
+                health.is_on_probation,
             ))
         });
         better
@@ -233,7 +238,9 @@ impl HealthComparison {
 
     /// Whether this node has lacked a link for a while that another node has.
     pub(super) fn lacks_links(&self) -> bool {
-        self.unlinked_rounds.values().any(|it| *it >= LINK_PATIENCE)
+        self.unlinked_rounds
+            .values()
+            .any(|rounds| *rounds >= LINK_PATIENCE)
     }
 
     /// Whether clients should use another node, because that node reaches more of these leaders.
@@ -242,8 +249,8 @@ impl HealthComparison {
         let reached = |node: &NodeHealth| node.links.intersection(leaders).count();
         let mut missed = leaders.difference(&self.own.links);
         let mut others = self.others.values();
-        missed.any(|it| self.unlinked_rounds.get(it) >= Some(&LINK_PATIENCE))
-            && others.any(|it| it.has_lease && reached(it) > reached(&self.own))
+        missed.any(|leader| self.unlinked_rounds.get(leader) >= Some(&LINK_PATIENCE))
+            && others.any(|other| other.has_lease && reached(other) > reached(&self.own))
     }
 }
 

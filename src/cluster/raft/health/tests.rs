@@ -11,7 +11,7 @@ fn nodes(latencies_ms: &[u64], cut: &[(u64, u64)]) -> Nodes {
     let ids = || 0..latencies_ms.len() as u64;
     let health = |id: u64| NodeHealth {
         links: ids()
-            .filter(|it| !cut.contains(&(id, *it)) && !cut.contains(&(*it, id)))
+            .filter(|other| !cut.contains(&(id, *other)) && !cut.contains(&(*other, id)))
             .map(NodeId)
             .collect(),
         disk_latency: Duration::from_millis(latencies_ms[id as usize]),
@@ -59,8 +59,8 @@ fn all_cuts() -> impl Iterator<Item = Vec<(u64, u64)>> {
     (0..64_usize).map(|bits| {
         Vec::from_iter(
             (0..6_usize)
-                .filter(|it| (bits >> it) & 1 == 1)
-                .map(|it| LINKS[it]),
+                .filter(|bit| (bits >> bit) & 1 == 1)
+                .map(|bit| LINKS[bit]),
         )
     })
 }
@@ -97,7 +97,7 @@ fn links_decide_between_equally_slow_voters() {
 
 #[test]
 fn after_any_single_cut_the_leader_reaches_every_node() {
-    for cut in all_cuts().filter(|it| it.len() == 1) {
+    for cut in all_cuts().filter(|cut| cut.len() == 1) {
         let nodes = nodes(&[1; 4], &cut);
         assert_eq!(nodes[&final_leader(&nodes, GroupKind::Data)].links.len(), 4);
     }
@@ -105,7 +105,8 @@ fn after_any_single_cut_the_leader_reaches_every_node() {
 
 #[test]
 fn a_slow_leader_is_replaced_only_if_a_majority_is_much_faster() {
-    let moves = |it: [u64; 3]| final_leader(&nodes(&it, &[]), GroupKind::Data) != NodeId(0);
+    let moves =
+        |latencies: [u64; 3]| final_leader(&nodes(&latencies, &[]), GroupKind::Data) != NodeId(0);
     assert!(moves([3000, 1, 1]) && moves([3000, 600, 600]));
     for latencies in [[400, 1, 1], [3000; 3], [1800, 900, 900], [3000, 1, 3000]] {
         assert!(!moves(latencies), "{latencies:?}");
@@ -156,7 +157,7 @@ fn probation_runs_from_the_end_of_the_fault() {
 #[test]
 fn exactly_the_nodes_that_reach_most_leaders_stay_ready() {
     let leaders = BTreeSet::from([NodeId(0), NodeId(1)]);
-    let reached = |it: &NodeHealth| it.links.intersection(&leaders).count();
+    let reached = |health: &NodeHealth| health.links.intersection(&leaders).count();
     for cut in all_cuts() {
         let nodes = nodes(&[1; 4], &cut);
         let most = nodes.values().map(reached).max().unwrap();

@@ -34,7 +34,8 @@ const COPY_RESERVE_BYTES: u64 = 256 << 20;
 /// database is not opened for this, since that would delete the files beside
 /// it.
 pub(crate) fn exists(disk: &Disk, directory: &Path) -> bool {
-    disk.length(&directory.join(FILE)).is_ok_and(|it| it > 0)
+    disk.length(&directory.join(FILE))
+        .is_ok_and(|length| length > 0)
 }
 
 /// The identity of a file: its group of nodes and its node.
@@ -146,7 +147,8 @@ impl LogFile {
 
     /// See [`Logs::advance_generation`](crate::Logs::advance_generation).
     pub(crate) async fn generation(&self) -> Result<u64, String> {
-        let read = |it: &Connection| database::meta(it, Slot::SYSTEM, MetaKey::Generation);
+        let read =
+            |connection: &Connection| database::meta(connection, Slot::SYSTEM, MetaKey::Generation);
         Ok(self.read_checked(read).await?.unwrap_or(0))
     }
 
@@ -180,7 +182,7 @@ impl LogFile {
     /// For how long the running transaction has been waiting for the disk.
     pub(crate) fn write_time(&self) -> Duration {
         let since = *self.0.state.writes_since.lock();
-        since.map_or(Duration::ZERO, |it| self.0.runtime.now().since(it))
+        since.map_or(Duration::ZERO, |since| self.0.runtime.now().since(since))
     }
 
     /// Makes a small write, and waits until it is on disk.
@@ -199,7 +201,8 @@ impl LogFile {
     pub(crate) async fn witness<T: DeserializeOwned + Send + 'static>(
         &self,
     ) -> Result<Option<T>, String> {
-        let read = |it: &Connection| database::meta(it, Slot::SYSTEM, MetaKey::Witness);
+        let read =
+            |connection: &Connection| database::meta(connection, Slot::SYSTEM, MetaKey::Witness);
         self.read_checked(read).await
     }
 
@@ -228,10 +231,10 @@ impl LogFile {
     /// then reports the damage.
     pub(crate) async fn ends(&self) -> Result<BTreeMap<ClusterId, u64>, String> {
         let members = self.0.members.lock().by_number.clone();
-        let read = move |it: &Connection| {
+        let read = move |connection: &Connection| {
             let mut ends = BTreeMap::new();
             for (slot, cluster) in members.into_values() {
-                let end = end_of(it, slot).unwrap_or(u64::MAX);
+                let end = end_of(connection, slot).unwrap_or(u64::MAX);
                 let highest = ends.entry(cluster).or_default();
                 *highest = end.max(*highest);
             }
@@ -261,7 +264,10 @@ impl LogFile {
         let slot = self.free_slot().ok_or("the log has too many groups")?;
         // A damaged page may have hidden the entries of a deleted member from the inventory.
         if self.has_damaged_slots()
-            && self.read_checked(move |it| database::range(it, slot)).await != Ok(None)
+            && self
+                .read_checked(move |connection| database::range(connection, slot))
+                .await
+                != Ok(None)
         {
             self.0.state.damaged_slots.lock().insert(slot);
             return Err(
@@ -295,7 +301,10 @@ impl LogFile {
             return Ok(());
         };
         let stored = match self.write(slot, vec![StoreChange::Forget]).await {
-            Ok(()) => self.read_checked(move |it| database::range(it, slot)).await,
+            Ok(()) => {
+                self.read_checked(move |connection| database::range(connection, slot))
+                    .await
+            }
             Err(error) => Err(error),
         };
         self.0.state.removals.lock().remove(&slot);
@@ -460,7 +469,7 @@ fn open(
             meta(MetaKey::LastMember, &inventory.members.last)?,
         ];
         let transaction = FileChanges {
-            changes: changes.iter().map(|it| (Slot::SYSTEM, it)),
+            changes: changes.iter().map(|change| (Slot::SYSTEM, change)),
             removed: None,
             released_pages: 0,
             progress: inventory.progress,

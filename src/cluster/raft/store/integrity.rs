@@ -44,7 +44,7 @@ impl Store {
     pub(crate) async fn scrub(&self, runtime: &Runtime) {
         let last = self
             .committed()
-            .map_or(0, |it| it.index)
+            .map_or(0, |committed| committed.index)
             .min(self.durable());
         if let Err(error) = self.snapshot().await {
             return self.note_unreadable(last, &error);

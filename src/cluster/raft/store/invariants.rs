@@ -38,10 +38,10 @@ impl Store {
         if self.0.member.get().is_none() {
             return Ok(());
         }
-        let committed = || self.committed().map(|it| it.index);
+        let committed = || self.committed().map(|committed| committed.index);
         match step {
             Step::Vote(vote) => {
-                let term = self.vote().map_or(0, |it| it.leader_id.term);
+                let term = self.vote().map_or(0, |vote| vote.leader_id.term);
                 invariant!(
                     term <= vote.leader_id.term,
                     "vote {vote} follows term {term}"
@@ -61,7 +61,7 @@ impl Store {
                 )
             }
             Step::Commit(id) => {
-                let index = id.map(|it| it.index);
+                let index = id.map(|id| id.index);
                 invariant!(
                     committed() <= index,
                     "the commit index goes back to {index:?}"
@@ -92,11 +92,13 @@ impl Store {
             .last
             .into_iter()
             .chain(marks.purged)
-            .max_by_key(|it| it.index)
+            .max_by_key(|log_id| log_id.index)
     }
 }
 
 /// Whether `next` has the next index, and no earlier term.
 fn follows(after: Option<LogId>, next: LogId) -> bool {
-    after.is_none_or(|it| it.index + 1 == next.index && it.leader_id.term <= next.leader_id.term)
+    after.is_none_or(|previous| {
+        previous.index + 1 == next.index && previous.leader_id.term <= next.leader_id.term
+    })
 }

@@ -140,8 +140,8 @@ impl Store {
     /// Fails if the vote is older than the last entry. A member stores the vote of a leader before
     /// that leader's entries, so it has lost a vote then, and could vote twice in a term.
     pub(super) fn check_vote(&self) -> Result<(), String> {
-        let voted = self.vote().map_or(0, |it| it.leader_id.term);
-        if self.last().is_some_and(|it| it.leader_id.term > voted) {
+        let voted = self.vote().map_or(0, |vote| vote.leader_id.term);
+        if self.last().is_some_and(|last| last.leader_id.term > voted) {
             return Err("the log has lost its vote".to_owned());
         }
         Ok(())
@@ -149,7 +149,11 @@ impl Store {
 
     /// Reports that reading from an entry has failed, unless that entry need not exist.
     pub(super) fn note_unreadable(&self, index: u64, error: &str) {
-        if index >= self.first() && self.committed().is_some_and(|it| index <= it.index) {
+        if index >= self.first()
+            && self
+                .committed()
+                .is_some_and(|committed| index <= committed.index)
+        {
             self.0.unreadable.send_replace(error.to_owned());
         }
     }
@@ -263,7 +267,7 @@ impl Store {
         let uncounted = self.0.sizes.lock().uncounted(first);
         if !uncounted.is_empty() {
             let ends = (first, uncounted.end - 1);
-            let read = move |it: &Connection| database::sizes(it, slot, ends);
+            let read = move |connection: &Connection| database::sizes(connection, slot, ends);
             let stored = self.0.file.read(read).await?;
             self.0.sizes.lock().prepend(uncounted, stored);
         }
@@ -286,7 +290,7 @@ impl Store {
     pub(super) async fn synced(&self, index: u64) -> Result<u64, String> {
         let index = index.min(*self.0.appended.borrow());
         let mut durable = self.0.durable.subscribe();
-        let ended = durable.wait_for(|it| !matches!(it, Ok(last) if *last < index));
+        let ended = durable.wait_for(|durable| !matches!(durable, Ok(last) if *last < index));
         ended.await.map_err(|error| error.to_string())?.clone()
     }
 
@@ -302,7 +306,8 @@ impl Store {
         if let Some(entry) = recent.and_then(|entries| entries.into_iter().next()) {
             return Ok(entry);
         }
-        let read = |it: &Connection| database::entries(it, self.0.slot, (index, index), 0);
+        let read =
+            |connection: &Connection| database::entries(connection, self.0.slot, (index, index), 0);
         let stored = self.0.file.read_now(read)?;
         match stored.get(&index) {
             Some(bytes) => decode_entry(index, bytes),
@@ -381,7 +386,7 @@ impl Store {
     /// The metadata and the encoded state of the stored snapshot.
     pub(super) async fn snapshot(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, String> {
         let slot = self.0.slot;
-        let read = move |it: &Connection| database::snapshot(it, slot);
+        let read = move |connection: &Connection| database::snapshot(connection, slot);
         match self.0.file.read(read).await? {
             Some((meta, state)) => {
                 let meta = codec::decode(&meta)

@@ -100,7 +100,9 @@ impl RaftLogStorage<Group> for Store {
         // The winner of an election has stored its vote as a candidate, which is enough: a node that
         // restarts never continues its term. It could reuse the ids of entries that it had not synced.
         let has_won = self.0.member.get() == Some(&vote.leader_id.node_id)
-            && self.vote().is_some_and(|it| it.leader_id == vote.leader_id);
+            && self
+                .vote()
+                .is_some_and(|stored| stored.leader_id == vote.leader_id);
         if !has_won {
             let change = meta(MetaKey::Vote, vote).map_err(io::Error::other)?;
             self.write(vec![change]).await.map_err(io::Error::other)?;
@@ -186,7 +188,7 @@ impl RaftLogStorage<Group> for Store {
     }
 
     async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
-        let since = kept.map_or(0, |it| it.index + 1);
+        let since = kept.map_or(0, |last_kept| last_kept.index + 1);
         self.check(Step::Truncate(since)).map_err(violated)?;
         if since >= self.end() {
             return Ok(());
@@ -201,7 +203,7 @@ impl RaftLogStorage<Group> for Store {
         self.0.tail.lock().truncate(since).map_err(violated)?;
         let last = since.saturating_sub(1);
         self.0.appended.send_replace(last);
-        self.0.durable.send_modify(|it| *it = Ok(last));
+        self.0.durable.send_modify(|durable| *durable = Ok(last));
         let change = StoreChange::Truncate { since };
         self.write(vec![change]).await.map_err(io::Error::other)
     }

@@ -54,7 +54,12 @@ impl EntrySizes {
     pub(crate) fn bytes_after(&self, bytes: u64, entries: u64) -> u64 {
         let oldest = self.counted.end.saturating_sub(entries);
         let mut sum = 0;
-        for (last, size) in self.blocks.iter().rev().take_while(|it| it.0 >= oldest) {
+        for (last, size) in self
+            .blocks
+            .iter()
+            .rev()
+            .take_while(|block| block.0 >= oldest)
+        {
             sum += size;
             if sum > bytes {
                 return *last;

@@ -40,7 +40,10 @@ impl KeptEntry {
     pub(super) fn new(entry: Entry, encoded_bytes: usize) -> KeptEntry {
         let of_writes: usize = match crate::raft::command(&entry).map(Arc::as_ref) {
             Some(Command::Batch(batch)) => {
-                let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+                let writes = batch
+                    .transactions
+                    .iter()
+                    .flat_map(|transaction| &transaction.writes);
                 writes.map(Write::memory_bytes).sum()
             }
             Some(Command::Schema(change)) => change.all_writes().map(Write::memory_bytes).sum(),
@@ -128,8 +131,10 @@ impl Tail {
 
     /// Returns `false` if there is no entry that is on disk.
     fn drop_oldest(&mut self) -> bool {
-        let dropped = self.entries.pop_front_if(|it| it.index() <= self.flushed);
-        dropped.map(|it| self.subtract(&it)).is_some()
+        let dropped = self
+            .entries
+            .pop_front_if(|entry| entry.index() <= self.flushed);
+        dropped.map(|entry| self.subtract(&entry)).is_some()
     }
 
     fn subtract(&mut self, dropped: &KeptEntry) {
@@ -139,7 +144,7 @@ impl Tail {
     }
 
     pub(super) fn truncate(&mut self, since: u64) -> Result<(), Violation> {
-        while let Some(dropped) = self.entries.pop_back_if(|it| it.index() >= since) {
+        while let Some(dropped) = self.entries.pop_back_if(|entry| entry.index() >= since) {
             self.subtract(&dropped);
         }
         self.flushed = self.flushed.min(since.saturating_sub(1));

@@ -120,7 +120,13 @@ fn entries_survive_reopening_and_are_deleted_in_steps() {
                 .forget_before(1001)
                 .await
                 .expect("the log can be written");
-            assert_eq!(store.entries(1001, 1001, 0).await.map(|it| it.len()), Ok(1));
+            assert_eq!(
+                store
+                    .entries(1001, 1001, 0)
+                    .await
+                    .map(|entries| entries.len()),
+                Ok(1)
+            );
             assert!(rows(&path.join(FILE)) > 1000, "not all at once");
             inner.sleep(Duration::from_secs(1)).await;
             assert_eq!(rows(&path.join(FILE)), 999);

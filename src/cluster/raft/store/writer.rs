@@ -90,7 +90,9 @@ impl JobCompletion {
                     tail.lock().flushed(last.index);
                 }
                 // A later append may succeed after a failure, but leaves a gap.
-                durable.send_modify(|it| *it = it.clone().and(result.clone()).and(Ok(last.index)));
+                durable.send_modify(|durable| {
+                    *durable = durable.clone().and(result.clone()).and(Ok(last.index))
+                });
                 flushed.io_completed(result.clone().map_err(std::io::Error::other));
             }
             // The receiver may have been dropped.
@@ -239,11 +241,11 @@ impl LogWriter {
         }
         let changes = jobs
             .iter()
-            .flat_map(|job| job.changes.iter().map(|it| (job.slot, it)));
+            .flat_map(|job| job.changes.iter().map(|change| (job.slot, change)));
         // Otherwise two nodes would for ever store that the other one has stored something.
-        let is_bookkeeping = |it: &_| {
+        let is_bookkeeping = |change: &_| {
             matches!(
-                it,
+                change,
                 StoreChange::Meta {
                     key: MetaKey::Witness | MetaKey::Generation | MetaKey::Probe,
                     ..
@@ -301,7 +303,7 @@ impl LogWriter {
 }
 
 fn surplus_pages(connection: &Connection) -> u64 {
-    database::free_pages(connection).map_or(0, |it| it.saturating_sub(FREE_PAGES_KEPT))
+    database::free_pages(connection).map_or(0, |pages| pages.saturating_sub(FREE_PAGES_KEPT))
 }
 
 fn is_full(error: &rusqlite::Error) -> bool {

@@ -22,7 +22,7 @@ const PARTS: [(&[u8], &[u8]); 7] = [
 fn expand(sample: &[u8]) -> Vec<u8> {
     let mut bytes = sample.to_vec();
     for (name, part) in PARTS {
-        while let Some(at) = bytes.windows(name.len()).position(|it| it == name) {
+        while let Some(at) = bytes.windows(name.len()).position(|window| window == name) {
             bytes.splice(at..at + name.len(), part.iter().copied());
         }
     }

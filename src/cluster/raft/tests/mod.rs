@@ -63,7 +63,7 @@ async fn numbers(log: &Log) -> Vec<u64> {
         from = Index(last.index.0 + 1);
         for entry in entries {
             if let Some(Command::Batch(batch)) = entry.command.as_deref() {
-                let ids = batch.transactions.iter().map(|it| it.id);
+                let ids = batch.transactions.iter().map(|transaction| transaction.id);
                 let ids = ids.filter(|id| !entry.skip.contains(id));
                 found.extend(ids.map(|id| id.number));
             }

@@ -46,7 +46,7 @@ fn a_single_node_leads_and_restores_its_state() {
         assert!(message.contains("in use"), "{message}");
         logs.shutdown().await;
         assert_eq!(
-            log.propose(write(1)).await.map_err(|it| it.kind()),
+            log.propose(write(1)).await.map_err(|error| error.kind()),
             Err(pyql_base::error::Kind::Unavailable)
         );
         drop((logs, log));
@@ -54,7 +54,10 @@ fn a_single_node_leads_and_restores_its_state() {
         let begun = runtime.now();
         let (logs, log) = open(&path, &runtime).await;
         assert!(runtime.now() - begun < Duration::from_secs(3));
-        assert_eq!(log.state().fencing_entry.map(|it| it.boot), Some(boot));
+        assert_eq!(
+            log.state().fencing_entry.map(|entry| entry.boot),
+            Some(boot)
+        );
         assert_ne!(log.node.boot(), boot);
         let mut other = LogConfig::alone(&path);
         other.node = NodeId(2);
@@ -84,7 +87,7 @@ fn a_deleted_member_is_never_created_again() {
             Ok(None)
         ));
         let next = logs.open_member(CLUSTER, number + 1, &[]).await;
-        assert!(next.is_ok_and(|it| it.is_some_and(|log| log.state().cluster.is_none())));
+        assert!(next.is_ok_and(|opened| opened.is_some_and(|log| log.state().cluster.is_none())));
         logs.shutdown().await;
     });
 }
@@ -102,9 +105,12 @@ fn compaction_deletes_entries_up_to_the_truncation_index() {
         assert_eq!(log.state().truncation_index, truncation_index);
         assert_eq!(log.first_index(), Index(truncation_index.0 + 1));
         assert_eq!(numbers(&log).await, (30..40).collect::<Vec<_>>());
-        let early = log.entries(truncation_index, 0).await.map(|it| it.len());
+        let early = log
+            .entries(truncation_index, 0)
+            .await
+            .map(|entries| entries.len());
         assert_eq!(
-            early.map_err(|it| it.state()),
+            early.map_err(|error| error.state()),
             Err(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE)
         );
         logs.shutdown().await;
@@ -135,7 +141,9 @@ fn the_size_of_an_entry_is_limited() {
             }];
             log.propose(Command::Batch(Arc::new(batch)))
         };
-        let large = insert(MAX_COMMAND_BYTES).await.map_err(|it| it.state());
+        let large = insert(MAX_COMMAND_BYTES)
+            .await
+            .map_err(|error| error.state());
         assert_eq!(large, Err(SqlState::PROGRAM_LIMIT_EXCEEDED));
         let done = insert(MAX_COMMAND_BYTES / 2).await.expect("it leads");
         let read = log.entries(done.index, 0).await.expect("it is there");
@@ -149,7 +157,7 @@ fn a_log_that_cannot_write_stops_and_reports_it() {
     run(async |path, runtime| {
         let (logs, log) = open(&path, &runtime).await;
         crate::store::tests::break_writes(&path);
-        let kind = |result: Result<Proposed>| result.map(|_| ()).map_err(|it| it.kind());
+        let kind = |result: Result<Proposed>| result.map(|_| ()).map_err(|error| error.kind());
         let unknown = kind(log.propose(write(1)).await);
         assert_eq!(unknown, Err(pyql_base::error::Kind::OutcomeUnknown));
         let failed = runtime
@@ -297,7 +305,11 @@ fn violated_invariant_stops_only_that_member() {
         log.propose(write(1)).await.unwrap();
         log.machine.replace(earlier);
         assert!(log.propose(write(2)).await.is_err());
-        let damage = logs.node.damaged.wait_for(|it| it.cluster == CLUSTER).await;
+        let damage = logs
+            .node
+            .damaged
+            .wait_for(|damage| damage.cluster == CLUSTER)
+            .await;
         assert!(damage.reason.contains("is applied after"), "{damage:?}");
         assert!(pyql_base::invariant::violations().is_some());
         let user = crate::testing::create_user(2, "ann", None);

@@ -98,7 +98,7 @@ impl RowCacheState {
     /// Whether the replica is known not to have a table, which a query may name nevertheless.
     pub(super) fn is_unknown(&self, table: TableId) -> bool {
         let schema = self.schema.as_ref();
-        schema.is_some_and(|it| it.table(table).is_none())
+        schema.is_some_and(|schema| schema.table(table).is_none())
     }
 
     /// Whether the cached rows are fresh enough for a read of this level that began at the given

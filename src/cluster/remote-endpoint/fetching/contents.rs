@@ -44,7 +44,7 @@ impl CachedTables {
         let partial = self
             .0
             .iter()
-            .filter(|(_, it)| !matches!(it, CachedExtent::All));
+            .filter(|(_, extent)| !matches!(extent, CachedExtent::All));
         partial.map(|(table, _)| *table).collect()
     }
 
@@ -130,7 +130,10 @@ impl CachedSearches {
                 (!values.is_empty()).then_some(RowFilter::With { positions, values })
             }
             RowFilter::Where(conditions) => {
-                let is_known = self.conditions.iter().any(|it| implies(conditions, it));
+                let is_known = self
+                    .conditions
+                    .iter()
+                    .any(|condition| implies(conditions, condition));
                 (!is_known).then(|| rows.clone())
             }
             RowFilter::All { .. } | RowFilter::First(_) => Some(rows.clone()),
@@ -140,7 +143,7 @@ impl CachedSearches {
 
 /// Whether every row that satisfies all of `narrow` satisfies all of `wide`.
 fn implies(narrow: &[Condition], wide: &[Condition]) -> bool {
-    let follows = |term| narrow.iter().any(|it| it.implies(term));
+    let follows = |term| narrow.iter().any(|condition| condition.implies(term));
     wide.iter().all(follows)
 }
 

@@ -161,7 +161,7 @@ impl RowFetcher {
                 .await;
         }
         let filled = self.fill(pinned, &request, &read).await?;
-        read.snapshot = filled.snapshot.as_ref().map(|it| it.id);
+        read.snapshot = filled.snapshot.as_ref().map(|snapshot| snapshot.id);
         self.run(
             filled.admit,
             &filled.cache,
@@ -363,7 +363,10 @@ impl RowFetcher {
 
     async fn discard(&self, useless: &Arc<SharedRowCache>) {
         let mut current = self.current.lock().await;
-        if current.as_ref().is_some_and(|it| Arc::ptr_eq(it, useless)) {
+        if current
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, useless))
+        {
             *current = None;
         }
     }

@@ -54,7 +54,9 @@ impl LookupQueue {
         for ((planned, table, positions), values) in queued.values {
             if planned == schema && contents.has_some(table) {
                 let missing = contents.missing(table, &[RowFilter::With { positions, values }]);
-                missing.into_iter().for_each(|it| it.merge_into(wanted));
+                missing
+                    .into_iter()
+                    .for_each(|fetch| fetch.merge_into(wanted));
             }
         }
     }

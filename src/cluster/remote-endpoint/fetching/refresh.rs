@@ -197,8 +197,8 @@ impl Refresh<'_> {
         }));
         let mut more = snapshot.more;
         loop {
-            let keys: usize = outdated.iter().map(|it| it.keys.len()).sum();
-            let rows: usize = found.iter().map(|it| it.rows.len()).sum();
+            let keys: usize = outdated.iter().map(|fetch| fetch.keys.len()).sum();
+            let rows: usize = found.iter().map(|fetched| fetched.rows.len()).sum();
             let rows_of = cache.clone();
             let change = move || rows_of.rows.change(changing, &outdated, &found);
             let size = if keys + rows <= INLINE_ROWS {

@@ -31,7 +31,10 @@ impl FetchSpec<'_> {
     /// The rows that the query needs and the cache lacks, without joined and limited ones.
     pub(super) fn missing(&self, state: &RowCacheState) -> Vec<RowRequest> {
         let contents = &state.contents;
-        let schema = state.schema.as_ref().filter(|it| it.version == self.schema);
+        let schema = state
+            .schema
+            .as_ref()
+            .filter(|schema| schema.version == self.schema);
         let Some(needed) = &self.rows else {
             let tables = schema.iter().flat_map(|schema| schema.tables.values());
             let unknown = tables.filter(|table| !contents.has_some(table.id));
@@ -53,7 +56,8 @@ impl FetchSpec<'_> {
         if !missing.is_empty() {
             // If their tables are small, joined rows come with the others.
             let joined = needed.joined.iter();
-            let joined = joined.filter(|it| is_stored(it.table) && !contents.has_some(it.table));
+            let joined =
+                joined.filter(|join| is_stored(join.table) && !contents.has_some(join.table));
             missing.extend(joined.map(|joined| RowRequest {
                 table: joined.table,
                 rows: joined.with(Vec::new()),
@@ -106,10 +110,12 @@ impl FetchSpec<'_> {
     /// The rows that the cache lacks of all that joins and limited scans could ever need.
     pub(super) fn unlimited(&self, state: &RowCacheState) -> Vec<RowRequest> {
         let joined = self.joined().iter();
-        let joined = joined.map(|it| (it.table, RowFilter::All { after: None }));
+        let joined = joined.map(|join| (join.table, RowFilter::All { after: None }));
         let limited = self.limited().iter();
-        let limited = limited.map(|it| (it.table, it.first.unlimited()));
-        let stored = joined.chain(limited).filter(|it| !state.is_unknown(it.0));
+        let limited = limited.map(|limited| (limited.table, limited.first.unlimited()));
+        let stored = joined
+            .chain(limited)
+            .filter(|entry| !state.is_unknown(entry.0));
         let mut missing = Vec::new();
         for request in stored.flat_map(|(table, rows)| state.contents.missing(table, &[rows])) {
             if !missing.contains(&request) {
@@ -131,7 +137,7 @@ impl FetchSpec<'_> {
 /// The rows that a query needs of the tables that the replica has.
 pub(super) fn stored_rows(read: &ReadRequest) -> Pushdown {
     let overlay = read.overlay.as_ref();
-    let is_hidden = |id: TableId| overlay.and_then(|it| it.table(id)) == Some(true);
+    let is_hidden = |id: TableId| overlay.and_then(|overlay| overlay.table(id)) == Some(true);
     let mut needed = required_rows(&read.query, &read.parameters, &read.context);
     needed.rows.retain(|id, _| !is_hidden(*id));
     needed.limited.retain(|scan| !is_hidden(scan.table));

@@ -158,18 +158,21 @@ impl RemoteCopies {
             || !runtime
                 .blocking(has_heaps)
                 .await
-                .map_err(|it| failed(&it))?
+                .map_err(|error| failed(&error))?
         {
             return Ok(None);
         }
         let disk = runtime.disk();
         disk.create_directory(&self.directory)
-            .map_err(|it| failed(&it))?;
-        self.check_room(disk.length(copy).map_err(|it| failed(&it))?)?;
+            .map_err(|error| failed(&error))?;
+        self.check_room(disk.length(copy).map_err(|error| failed(&error))?)?;
         let (path, target) = (copy.to_owned(), self.new_file());
         let write =
             move || transfer::copy_out(&path, target.path(), &|_, _| {}).map(|_| Some(target));
-        runtime.blocking(write).await.map_err(|it| failed(&it))
+        runtime
+            .blocking(write)
+            .await
+            .map_err(|error| failed(&error))
     }
 
     async fn part(&self, path: &Path, offset: u64) -> Result<Vec<u8>, Fault> {
@@ -189,7 +192,9 @@ impl RemoteCopies {
     ) -> Result<(CopyFile, Arc<Schema>), Fault> {
         let refused = |reason: &str| Fault::Failed(format!("a copy is not used: {reason}"));
         let mut candidates = before.into_iter().chain(self.expected());
-        let Some(expected) = candidates.find(|it| it.schema.version == head.schema.version) else {
+        let Some(expected) =
+            candidates.find(|candidate| candidate.schema.version == head.schema.version)
+        else {
             return Err(refused("it has another schema than the data cluster"));
         };
         if head.length > expected.bytes_max {

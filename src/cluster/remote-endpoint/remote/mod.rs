@@ -496,7 +496,7 @@ impl ReadEndpoint for Remote {
         let is_native = self
             .copies
             .expected()
-            .is_some_and(|it| it.schema.native.is_on());
+            .is_some_and(|expected| expected.schema.native.is_on());
         self.reads.open_snapshot(request, user, is_native).await
     }
 

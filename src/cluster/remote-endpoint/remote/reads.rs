@@ -116,7 +116,7 @@ impl RemoteReads {
         let by_key = self
             .point_reads
             .as_ref()
-            .and_then(|it| it.recognise(request));
+            .and_then(|point_reads| point_reads.recognise(request));
         let sent = if let Some(query) = by_key {
             Ok(format!(
                 "Lookup by primary key in {}",
@@ -204,7 +204,7 @@ fn log_fetch(read: &Read, reason: &dyn Display) {
     let stored = tables(&read.query)
         .into_iter()
         .filter_map(|id| schema.table(id));
-    let names = Vec::from_iter(stored.map(|it| it.flat_name()));
+    let names = Vec::from_iter(stored.map(|table| table.flat_name()));
     if !names.is_empty() {
         tracing::debug!(target: "pyql::fetch", tables = ?names, %reason, "not pushed down");
     }

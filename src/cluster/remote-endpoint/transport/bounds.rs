@@ -72,16 +72,16 @@ pub(crate) fn with_short_fault(mut outcome: CallResult) -> CallResult {
         *text = shortened(text);
     }
     if let Err(Fault::Poisoned { refusal, .. }) = &mut outcome {
-        refusal.take_if(|it| !it.state.iter().all(u8::is_ascii_alphanumeric));
-        if let Some(it) = refusal.as_deref_mut() {
+        refusal.take_if(|error| !error.state.iter().all(u8::is_ascii_alphanumeric));
+        if let Some(error) = refusal.as_deref_mut() {
             let texts = [
-                &mut it.detail,
-                &mut it.table,
-                &mut it.schema,
-                &mut it.column,
-                &mut it.constraint,
+                &mut error.detail,
+                &mut error.table,
+                &mut error.schema,
+                &mut error.column,
+                &mut error.constraint,
             ];
-            for text in texts.into_iter().flatten().chain([&mut it.message]) {
+            for text in texts.into_iter().flatten().chain([&mut error.message]) {
                 *text = shortened(text);
             }
         }

@@ -59,8 +59,8 @@ impl Transport {
     /// Sends a call and returns the answer.
     pub(super) async fn call(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
         #[cfg(debug_assertions)]
-        if let Some(answer) =
-            pyql_base::runtime::scheduler::carrier().map(|it| it(&self.location(), bytes.clone()))
+        if let Some(answer) = pyql_base::runtime::scheduler::carrier()
+            .map(|carrier| carrier(&self.location(), bytes.clone()))
         {
             return answer
                 .await

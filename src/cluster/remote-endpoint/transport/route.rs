@@ -103,8 +103,8 @@ impl AgentRoute {
         });
         let working = join_all(tried).await.into_iter().flatten();
         let chosen = working
-            .min_by_key(|it| (it.is_some(), *it != present))
-            .unwrap_or(present.filter(|it| nodes.contains(it)));
+            .min_by_key(|route| (route.is_some(), *route != present))
+            .unwrap_or(present.filter(|node| nodes.contains(node)));
         if self.through.send_replace(chosen) != chosen {
             match chosen {
                 Some(node) => {

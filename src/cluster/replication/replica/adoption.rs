@@ -34,8 +34,8 @@ impl Adoption {
         while searched < end.0 && !self.is_found() {
             let entries = log.entries(Index(searched + 1), DELIVERY_BYTES_MAX).await?;
             let Some(last) = entries.last() else { break };
-            let mut commands = entries.iter().filter_map(|it| it.command.as_deref());
-            if commands.any(|it| matches!(it, Command::Adopt { is_alone: true, .. })) {
+            let mut commands = entries.iter().filter_map(|entry| entry.command.as_deref());
+            if commands.any(|command| matches!(command, Command::Adopt { is_alone: true, .. })) {
                 self.is_found.store(true, SeqCst);
             }
             searched = last.index.0;

@@ -80,8 +80,9 @@ mod tests {
         agreed.note(one, Some(&key), chunk(5, 51));
         agreed.note(other, None, chunk(5, 52));
         agreed.note(one, None, chunk(9, 53));
-        let hash =
-            |agreed: &AgreedHashes, table, after| agreed.chunk(table, after).map(|it| it.hash.hash);
+        let hash = |agreed: &AgreedHashes, table, after| {
+            agreed.chunk(table, after).map(|chunk| chunk.hash.hash)
+        };
         assert_eq!(hash(&agreed, one, None), Some(53));
         assert_eq!(hash(&agreed, one, Some(&key)), Some(51));
         agreed.keep_since(one, Index(9));

@@ -127,10 +127,10 @@ impl ChunkComparer<'_> {
             if peers.len() < 2 {
                 return ChunkVerdict::Unknown;
             }
-            peers.retain_mut(|it| {
+            peers.retain_mut(|peer| {
                 // A source only wins ties for the tables that it has adopted.
-                it.reporter.is_source &= !self.is_managed(it.handle.id, &chunk);
-                !it.reporter.is_source || self.is_hashed_in_place(&chunk)
+                peer.reporter.is_source &= !self.is_managed(peer.handle.id, &chunk);
+                !peer.reporter.is_source || self.is_hashed_in_place(&chunk)
             });
             if peers.len() < 2 {
                 return ChunkVerdict::Seen {
@@ -180,13 +180,16 @@ impl ChunkComparer<'_> {
             return false;
         };
         let replica = cluster.replicas.get(&source);
-        replica.is_some_and(|it| cluster.schema.is_managed_in(it.endpoint, table))
+        replica.is_some_and(|replica| cluster.schema.is_managed_in(replica.endpoint, table))
     }
 
     /// Whether a source takes part in a comparison. Its indexes have the order of the data cluster
     /// only for integers, and each later chunk of another table would sort all of it.
     fn is_hashed_in_place(self, chunk: &ChunkComparison<'_>) -> bool {
-        let is_ordered = |key: &Row| key.iter().all(|it| matches!(it, pyql_types::Value::Int(_)));
+        let is_ordered = |key: &Row| {
+            key.iter()
+                .all(|value| matches!(value, pyql_types::Value::Int(_)))
+        };
         chunk.subject != HashSubject::Outcomes && chunk.after.is_none_or(is_ordered)
     }
 
@@ -226,7 +229,7 @@ impl ChunkComparer<'_> {
         let written = self
             .replicas
             .definition()
-            .map_or(furthest, |it| it.last_write);
+            .map_or(furthest, |definition| definition.last_write);
         match lead {
             0 => (written, written.max(furthest)),
             lead => {
@@ -277,8 +280,11 @@ impl ChunkComparer<'_> {
     ) -> ChunkVerdict {
         // Replicas that left since then are ignored.
         let definition = self.replicas.definition();
-        let counts =
-            |peer: &ComparedReplica| definition.as_ref().is_some_and(|it| is_there(it, peer));
+        let counts = |peer: &ComparedReplica| {
+            definition
+                .as_ref()
+                .is_some_and(|definition| is_there(definition, peer))
+        };
         let seen: Vec<(&ComparedReplica, Option<TableHash>)> = peers
             .iter()
             .zip(hashes)
@@ -368,7 +374,10 @@ impl ChunkComparer<'_> {
     fn writes(self, command: &Command, table: TableId) -> bool {
         match command {
             Command::Batch(batch) if batch.cluster == self.replicas.cluster => {
-                let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+                let writes = batch
+                    .transactions
+                    .iter()
+                    .flat_map(|transaction| &transaction.writes);
                 let mut tables = writes.flat_map(|write| write.tables());
                 batch.chunks.is_some() || tables.any(|written| *written == table)
             }

@@ -40,7 +40,7 @@ async fn run(replicas: &Replicas) {
         replicas.idle.pause(IDLE_PAUSE, &replicas.runtime).await;
         let mut has_failed = false;
         let mut handles = replicas.handles_in_sync();
-        handles.retain(|it| it.endpoint.agent().is_none());
+        handles.retain(|handle| handle.endpoint.agent().is_none());
         for handle in &handles {
             match convert(replicas, handle).await {
                 Ok(()) => {}

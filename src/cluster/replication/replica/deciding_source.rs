@@ -41,7 +41,7 @@ impl DecidingSource {
         chosen
             .into_iter()
             .chain([first])
-            .find(|it| schema.is_source(*it))
+            .find(|endpoint| schema.is_source(*endpoint))
     }
 
     /// Passes the turn on. All in-sync replicas must have applied all writes.
@@ -82,23 +82,31 @@ pub(crate) fn source_of(definition: &ClusterState, content: &CommitContent) -> O
 }
 
 async fn of_last_writes(replicas: &Replicas) -> Option<Uuid> {
-    let definition = replicas.definition().filter(|it| has_several_sources(it))?;
+    let definition = replicas
+        .definition()
+        .filter(|definition| has_several_sources(definition))?;
     for index in (1..=definition.last_write.0)
         .rev()
         .take(RECALLED_ENTRIES_MAX)
     {
         let read = replicas.log.entries(Index(index), 1).await.ok()?;
         let entry = delivery(&replicas.log, replicas.cluster, read.into_iter().next()?);
-        let adopters = match entry.map(|it| it.content) {
+        let adopters = match entry.map(|entry| entry.content) {
             None => continue,
             Some(DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _)) => {
-                let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+                let writes = batch
+                    .transactions
+                    .iter()
+                    .flat_map(|transaction| &transaction.writes);
                 of_tables(&definition.schema, writes.flat_map(Write::tables))
             }
             Some(DeliveryContent::Schema(entry) | DeliveryContent::ChunkedSchema(entry, _)) => {
                 // The change may have dropped its table.
-                let undo = definition.undo.as_ref().filter(|it| it.index.0 == index);
-                of_changes(undo.map_or(&definition.schema, |it| &it.schema), &entry)
+                let undo = definition
+                    .undo
+                    .as_ref()
+                    .filter(|undo| undo.index.0 == index);
+                of_changes(undo.map_or(&definition.schema, |undo| &undo.schema), &entry)
             }
         };
         if let Some(endpoint) = first_in_sync(&definition, &adopters) {
@@ -111,7 +119,7 @@ async fn of_last_writes(replicas: &Replicas) -> Option<Uuid> {
 fn of_tables<'a>(schema: &Schema, tables: impl IntoIterator<Item = &'a TableId>) -> BTreeSet<Uuid> {
     tables
         .into_iter()
-        .filter_map(|it| schema.adopter(it.0))
+        .filter_map(|table| schema.adopter(table.0))
         .collect()
 }
 
@@ -124,7 +132,11 @@ fn of_changes(schema: &Schema, entry: &SchemaEntry) -> BTreeSet<Uuid> {
 }
 
 fn first_in_sync(definition: &ClusterState, adopters: &BTreeSet<Uuid>) -> Option<Uuid> {
-    let is_in_sync = |endpoint: Uuid| definition.in_sync().any(|it| it.endpoint == endpoint);
-    let mut sources = definition.schema.sources().map(|it| it.database);
-    sources.find(|it| adopters.contains(it) && is_in_sync(*it))
+    let is_in_sync = |endpoint: Uuid| {
+        definition
+            .in_sync()
+            .any(|replica| replica.endpoint == endpoint)
+    };
+    let mut sources = definition.schema.sources().map(|source| source.database);
+    sources.find(|source| adopters.contains(source) && is_in_sync(*source))
 }

@@ -78,7 +78,7 @@ impl Sender {
             last = replicas.definition().or(last);
             if replicas.replica(handle.id).is_none() {
                 let sequence_values = last
-                    .map(|it| it.sequence_values.clone())
+                    .map(|last| last.sequence_values.clone())
                     .unwrap_or_default();
                 return replicas.remove(handle, sequence_values).await;
             }
@@ -135,7 +135,7 @@ impl Sender {
             // The replica is about to be removed, and a repair would put it back in sync.
             _ if replicas
                 .log
-                .with_cluster(|it| it.is_retiring(&replica.location))
+                .with_cluster(|cluster| cluster.is_retiring(&replica.location))
                 == Some(true) =>
             {
                 false
@@ -188,7 +188,7 @@ impl Sender {
             || self
                 .replicas
                 .replica(handle.id)
-                .is_some_and(|it| it.is_uncompared());
+                .is_some_and(|replica| replica.is_uncompared());
         let reason = is_uncompared.then(|| Replica::UNCOMPARED.to_owned());
         let logged = self
             .replicas
@@ -217,16 +217,16 @@ impl Sender {
         // Writes wait for this replica, so do not spend another timeout on a node that is known to
         // be silent.
         if let Some(ReplicaLocation::Embedded(node)) =
-            replicas.replica(handle.id).map(|it| it.location)
+            replicas.replica(handle.id).map(|replica| replica.location)
             && replicas.log.node.neighbours.is_quiet(node)
         {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
 
         // A distant database has more time if no write waits for it, or nothing could replace it.
-        let is_awaited = replicas
-            .replica(handle.id)
-            .is_none_or(|it| it.state == ReplicaState::InSync || !it.location.is_remote());
+        let is_awaited = replicas.replica(handle.id).is_none_or(|replica| {
+            replica.state == ReplicaState::InSync || !replica.location.is_remote()
+        });
         let silence = async {
             if handle.endpoint.queries() == QueryMode::Run
                 || is_awaited && self.positions().has_other_in_sync()
@@ -266,7 +266,7 @@ impl Sender {
         let now = replicas.runtime.now();
         let replica = replicas.replica(handle.id);
         // The results of an incarnation that is not in the log are not compared yet.
-        if replica.is_some_and(|it| it.incarnation == Some(position.incarnation)) {
+        if replica.is_some_and(|replica| replica.incarnation == Some(position.incarnation)) {
             replicas.acks.with_results(|results| {
                 results.report_checksum(handle.id, position.applied, position.checksum)
             });
@@ -289,7 +289,7 @@ impl Sender {
         let replicas = &self.replicas;
         let source = self.source_first().source();
         let held_since = if replica.state == ReplicaState::InSync {
-            source.map(|it| it.1)
+            source.map(|source| source.1)
         } else {
             None
         };
@@ -318,7 +318,9 @@ impl Sender {
         }
 
         // A reimport has no rows in the log, so only a copy can bring the changes to this replica.
-        if request.entries.iter().any(|it| it.is_reimport()) && !replicas.is_source(replica.id) {
+        if request.entries.iter().any(|entry| entry.is_reimport())
+            && !replicas.is_source(replica.id)
+        {
             return self.fail_permanently(OUTDATED.to_owned(), true).await;
         }
 
@@ -326,7 +328,9 @@ impl Sender {
         // skip.
         self.handle.update(|status| {
             status.poisoned = None;
-            status.held_since.take_if(|it| Some(*it) != held_since);
+            status
+                .held_since
+                .take_if(|since| Some(*since) != held_since);
         });
 
         // Repeating a delivery is harmless, and much cheaper than a repair.
@@ -566,7 +570,8 @@ impl Sender {
                     // Something in the user's own database is in the way of the
                     // transaction, and would be again. A copy would need the same locks.
                     let replica = self.replicas.replica(handle.id);
-                    let copy = !is_locked && replica.is_some_and(|it| it.location.is_remote());
+                    let copy =
+                        !is_locked && replica.is_some_and(|replica| replica.location.is_remote());
                     self.fail_permanently(fault.to_string(), copy).await
                 }
             },

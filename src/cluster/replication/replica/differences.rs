@@ -32,7 +32,7 @@ impl Repair<'_> {
             let mut stands = position.applied;
             if replicas
                 .definition()
-                .is_none_or(|it| stands <= it.created_at)
+                .is_none_or(|definition| stands <= definition.created_at)
             {
                 // A new file has no rows.
                 return Ok(0);
@@ -76,11 +76,15 @@ impl Repair<'_> {
             for entry in read.iter().filter(|entry| entry.index <= copy.index) {
                 match content(&replicas.log, replicas.cluster, entry) {
                     Some(DeliveryContent::Batch(batch)) => {
-                        let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+                        let writes = batch
+                            .transactions
+                            .iter()
+                            .flat_map(|transaction| &transaction.writes);
                         writes.for_each(|write| note(write, copy, &mut written));
                     }
                     // The rows that were changed directly in the source are those to save.
-                    Some(DeliveryContent::Schema(it)) if is_reimport(&it.changes) => {}
+                    Some(DeliveryContent::Schema(schema_entry))
+                        if is_reimport(&schema_entry.changes) => {}
                     // A schema change or a transaction in chunks may have
                     // written any row.
                     Some(_) => written.everything = true,
@@ -122,7 +126,7 @@ fn keys_of(write: &Write, table: &Table) -> Option<Vec<Vec<u8>>> {
         Write::Update { key, set, .. } => {
             let moves = set
                 .iter()
-                .any(|it| positions.contains(&usize::from(it.column)));
+                .any(|assignment| positions.contains(&usize::from(assignment.column)));
             (!moves).then(|| vec![encode_key(key)])
         }
         Write::Delete { key, .. } => Some(vec![encode_key(key)]),

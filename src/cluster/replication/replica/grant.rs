@@ -191,7 +191,7 @@ impl Leases<'_> {
             QueryMode::FetchRows => self
                 .replicas
                 .log
-                .with_cluster(|it| it.defined_at.min(applied))
+                .with_cluster(|cluster| cluster.defined_at.min(applied))
                 .unwrap_or(applied),
             _ => applied,
         }

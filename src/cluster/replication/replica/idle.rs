@@ -63,12 +63,12 @@ impl IdleState {
             let is_used = self.is_used.swap(false, Ordering::Relaxed) || !self.running.is_zero();
             let mut last_use = self.last_use.lock();
             match (state, &*last_use) {
-                (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {
+                (Some(state), Some((at, before))) if !is_used && Arc::ptr_eq(&state, before) => {
                     let is_due = phase == UsePhase::Awake && now.since(*at) >= UNUSED_MAX;
                     if is_due { UsePhase::Idle } else { phase }
                 }
                 (state, _) => {
-                    *last_use = state.map(|it| (now, it));
+                    *last_use = state.map(|state| (now, state));
                     UsePhase::Awake
                 }
             }
@@ -112,7 +112,7 @@ impl IdleState {
     /// Completes when the data cluster is not idle.
     pub async fn awake(&self) {
         let mut phase = self.phase.subscribe();
-        drop(phase.wait_for(|it| *it == UsePhase::Awake).await);
+        drop(phase.wait_for(|phase| *phase == UsePhase::Awake).await);
     }
 
     fn change(&self, next: impl FnOnce(UsePhase) -> UsePhase) {

@@ -84,7 +84,7 @@ impl InSyncSet<'_> {
         // The log is about to lose this mark, and such a replica is not to blame for its rows.
         let is_uncompared = replicas
             .replica(handle.id)
-            .is_some_and(|it| it.is_uncompared());
+            .is_some_and(|replica| replica.is_uncompared());
         if is_uncompared {
             handle.update(|status| status.row_check = super::RowCheck::Due);
         }
@@ -152,7 +152,7 @@ impl InSyncSet<'_> {
             state,
             incarnation,
             diverged_at,
-            reason: reason.map(|it| Replica::short_reason(self.public_reason(replica, it))),
+            reason: reason.map(|reason| Replica::short_reason(self.public_reason(replica, reason))),
         };
         match replicas.log.propose(command).await {
             Ok(proposed) => match proposed.answer.refused {
@@ -176,7 +176,7 @@ impl InSyncSet<'_> {
         let lost = self
             .replicas
             .replica(replica)
-            .map_or(0, |it| it.divergences(now));
+            .map_or(0, |replica| replica.divergences(now));
         lost + 1 >= DIVERGENCES_MAX
     }
 
@@ -186,14 +186,14 @@ impl InSyncSet<'_> {
         let replicas = self.replicas;
         if replicas
             .replica(id)
-            .is_some_and(|it| it.state == ReplicaState::InSync)
+            .is_some_and(|replica| replica.state == ReplicaState::InSync)
         {
             self.start_taking_out(id, MOVES_AWAY, false);
             return false;
         }
         let is_out = replicas
             .handle(id)
-            .is_none_or(|it| it.status().leaving.is_none());
+            .is_none_or(|handle| handle.status().leaving.is_none());
         is_out
             && !replicas
                 .leases()
@@ -268,7 +268,7 @@ impl InSyncSet<'_> {
         let state = definition
             .replicas
             .get(&replica)
-            .map(|it| it.state)
+            .map(|replica| replica.state)
             .ok_or_else(unknown)?;
         let handle = replicas.handle(replica).ok_or_else(unknown)?;
         if state == ReplicaState::Followed || copy && replicas.is_protected(&handle) {

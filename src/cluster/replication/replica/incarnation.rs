@@ -134,7 +134,7 @@ impl IncarnationCheck<'_> {
         for replica in definition.in_sync() {
             let position = replicas
                 .handle(replica.id)
-                .and_then(|it| it.status().position);
+                .and_then(|handle| handle.status().position);
             all &= position.is_some();
             known.extend(position.map(|position| (replica, position)));
         }
@@ -147,7 +147,9 @@ impl IncarnationCheck<'_> {
         let own = own.map(|(_, position)| position.applied)?;
         // This must be read after the positions, so that it covers every write
         // that they contain.
-        let last = replicas.definition().map_or(own, |it| it.last_write);
+        let last = replicas
+            .definition()
+            .map_or(own, |definition| definition.last_write);
         // Entries of other data clusters do not change the running checksum.
         let together = |applied: Index| applied == own || (applied >= last && own >= last);
         let reports: Vec<(Reporter, &u128)> = known
@@ -179,7 +181,7 @@ impl IncarnationCheck<'_> {
         let born = self
             .replicas
             .definition()
-            .map_or(Index(0), |it| it.created_at);
+            .map_or(Index(0), |definition| definition.created_at);
         let first = handle.status().last_reported.is_none();
         // After the first report, a higher index comes from this leader's own deliveries.
         if !first || applied <= end || born > end {
@@ -209,7 +211,7 @@ impl IncarnationCheck<'_> {
         let catalog = replicas.log.node.catalog();
         let name = catalog
             .cluster(replicas.cluster)
-            .map_or_else(String::new, |it| it.name.clone());
+            .map_or_else(String::new, |cluster| cluster.name.clone());
         let needed = replicas.log.first_index().0.saturating_sub(1);
         let location = handle.endpoint.location();
         let advice = match position.applied.0 > needed {

@@ -125,9 +125,13 @@ impl<'a> LagDetector<'a> {
     /// deliveries. `None` if the others are no majority.
     fn majority_duration(self) -> Option<Duration> {
         let definition = self.replicas.definition()?;
-        let others = || definition.in_sync().filter(|it| it.id != self.handle.id);
+        let others = || {
+            definition
+                .in_sync()
+                .filter(|replica| replica.id != self.handle.id)
+        };
         let mut durations: Vec<Duration> = others()
-            .filter_map(|it| self.replicas.handle(it.id)?.status.lock().lag.took)
+            .filter_map(|replica| self.replicas.handle(replica.id)?.status.lock().lag.took)
             .collect();
         durations.sort_unstable();
         durations.get(others().count().div_ceil(2)).copied()
@@ -154,7 +158,7 @@ impl<'a> LagDetector<'a> {
             .into_iter()
             .any(|node| {
                 let replica = self.replicas.replica(self.handle.id);
-                replica.is_some_and(|it| it.location == ReplicaLocation::Embedded(node))
+                replica.is_some_and(|replica| replica.location == ReplicaLocation::Embedded(node))
             })
     }
 
@@ -162,7 +166,11 @@ impl<'a> LagDetector<'a> {
     /// waits for a busy disk or processor, and a repair would only add to their load.
     pub(super) fn silence_timeout(self) -> Duration {
         let neighbours = &self.replicas.log.node.neighbours;
-        match self.replicas.replica(self.handle.id).map(|it| it.location) {
+        match self
+            .replicas
+            .replica(self.handle.id)
+            .map(|replica| replica.location)
+        {
             Some(ReplicaLocation::Embedded(node)) if !neighbours.is_quiet(node) => SLOW_MIN.get(),
             // Without the source, nobody knows which rows it would refuse.
             _ if self.replicas.is_source(self.handle.id) && self.source_first().has_others() => {
@@ -220,9 +228,9 @@ impl<'a> LagDetector<'a> {
         let Self {
             replicas, handle, ..
         } = self;
-        let changes_schema = |it: &Delivery| {
+        let changes_schema = |delivery: &Delivery| {
             matches!(
-                it.content,
+                delivery.content,
                 DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
             )
         };
@@ -241,12 +249,13 @@ impl<'a> LagDetector<'a> {
             return None;
         }
         if self.source_first().holds_others() {
-            let is_ordinary = |it: &Delivery| matches!(it.content, DeliveryContent::Batch(_));
+            let is_ordinary =
+                |delivery: &Delivery| matches!(delivery.content, DeliveryContent::Batch(_));
             let is_stuck =
                 elapsed >= SOURCE_SLOW_MIN.get() && request.entries.iter().all(is_ordinary);
             return (builds || is_stuck).then_some(reason);
         }
-        let source = self.source_first().source().map(|it| it.0);
+        let source = self.source_first().source().map(|source| source.0);
         let upto = last_entry(request);
         let others = replicas.handles();
         let others = others.iter().filter(|other| other.id != handle.id);

@@ -162,7 +162,10 @@ impl ReplicaHandle {
     pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaStatus) -> T) -> T {
         let mut status = self.status.lock();
         let changed = change(&mut status);
-        let incarnation = status.position.as_ref().map_or(0, |it| it.incarnation.0);
+        let incarnation = status
+            .position
+            .as_ref()
+            .map_or(0, |position| position.incarnation.0);
         self.incarnation.store(incarnation, Ordering::Release);
         changed
     }
@@ -286,8 +289,10 @@ impl Replicas {
     /// The replicas that are in sync according to the log.
     pub fn handles_in_sync(&self) -> Vec<Arc<ReplicaHandle>> {
         let definition = self.definition();
-        let in_sync = definition.iter().flat_map(|it| it.in_sync());
-        Vec::from_iter(in_sync.filter_map(|it| self.handle(it.id)))
+        let in_sync = definition
+            .iter()
+            .flat_map(|definition| definition.in_sync());
+        Vec::from_iter(in_sync.filter_map(|replica| self.handle(replica.id)))
     }
 
     /// Returns a replica if this node has opened it.
@@ -310,8 +315,10 @@ impl Replicas {
     /// sync.
     pub fn measure(&self, stored: Stored) -> Result<Option<SizeEstimate>> {
         let size = self.definition().and_then(|definition| {
-            let mut handles = definition.in_sync().filter_map(|it| self.handle(it.id));
-            handles.find_map(|it| it.endpoint.measure(&definition.schema, stored))
+            let mut handles = definition
+                .in_sync()
+                .filter_map(|replica| self.handle(replica.id));
+            handles.find_map(|handle| handle.endpoint.measure(&definition.schema, stored))
         });
         size.transpose()
     }
@@ -461,7 +468,9 @@ impl Replicas {
         if !self.leads() {
             return Ok(());
         }
-        let written = self.definition().map_or(Index(0), |it| it.last_write);
+        let written = self
+            .definition()
+            .map_or(Index(0), |definition| definition.last_write);
         let mut stable = self.stable_watch();
         let mut stalled = self.health.stalled_watch();
         tokio::select! {
@@ -484,15 +493,15 @@ impl Replicas {
     pub fn source_in(&self, database: uuid::Uuid) -> Option<Arc<ReplicaHandle>> {
         let definition = self
             .definition()
-            .filter(|it| it.schema.is_source(database))?;
+            .filter(|definition| definition.schema.is_source(database))?;
         let mut replicas = definition.replicas.values();
-        self.handle(replicas.find(|it| it.endpoint == database)?.id)
+        self.handle(replicas.find(|replica| replica.endpoint == database)?.id)
     }
 
     fn is_source(&self, replica: ReplicaId) -> bool {
         self.definition().is_some_and(|cluster| {
             let found = cluster.replicas.get(&replica);
-            found.is_some_and(|it| cluster.schema.is_source(it.endpoint))
+            found.is_some_and(|replica| cluster.schema.is_source(replica.endpoint))
         })
     }
 
@@ -506,13 +515,13 @@ impl Replicas {
         let positions = Vec::from_iter(
             self.handles_in_sync()
                 .iter()
-                .filter_map(|it| it.status().position),
+                .filter_map(|handle| handle.status().position),
         );
         // This must be read after the positions, so that it covers every write that they contain.
         let last = self.definition()?.last_write;
         let complete = positions
             .iter()
-            .find(|it| it.applied >= last && self.stable() >= last)?;
+            .find(|position| position.applied >= last && self.stable() >= last)?;
         Some((complete.applied, complete.checksum))
     }
 
@@ -520,7 +529,12 @@ impl Replicas {
     /// minute later by itself.
     pub async fn forget_samples(&self) {
         let handles = self.handles_in_sync();
-        join_all(handles.iter().map(|it| it.endpoint.forget_samples())).await;
+        join_all(
+            handles
+                .iter()
+                .map(|handle| handle.endpoint.forget_samples()),
+        )
+        .await;
     }
 
     /// Returns the number of log entries between a replica and the last write
@@ -529,7 +543,10 @@ impl Replicas {
         let (Some(definition), Some(handle)) = (self.definition(), self.handle(replica)) else {
             return 0;
         };
-        let state = definition.replicas.get(&replica).map(|it| it.state);
+        let state = definition
+            .replicas
+            .get(&replica)
+            .map(|replica| replica.state);
         let applied = handle.applied().0.max(definition.created_at.0);
         match state {
             Some(ReplicaState::InSync) | None => 0,
@@ -543,7 +560,7 @@ impl Replicas {
         // This must be read before the position, which it follows.
         let acknowledged = self.evaluation_index().min(definition.last_write);
         let handle = self.handle(replica.id);
-        let reported = handle.and_then(|it| it.status().last_reported);
+        let reported = handle.and_then(|handle| handle.status().last_reported);
         let is_behind = replica.state == ReplicaState::InSync
             && replica.location.is_remote()
             && reported.unwrap_or_default().max(definition.created_at) < acknowledged;

@@ -35,8 +35,11 @@ impl NameCheck<'_> {
             return Ok(());
         };
         let mut checks = Vec::new();
-        for replica in definition.in_sync().filter(|it| it.location.is_remote()) {
-            let source = Some(replica.endpoint).filter(|it| stored.is_source(*it));
+        for replica in definition
+            .in_sync()
+            .filter(|replica| replica.location.is_remote())
+        {
+            let source = Some(replica.endpoint).filter(|endpoint| stored.is_source(*endpoint));
             let kind = if source.is_some() {
                 ReplicaKind::Source(replica.location.engine())
             } else {
@@ -48,7 +51,9 @@ impl NameCheck<'_> {
             };
             footprint.needed.clear();
             footprint.managed.clear();
-            if changes.iter().all(|it| footprint.add(it, stored).is_ok())
+            if changes
+                .iter()
+                .all(|change| footprint.add(change, stored).is_ok())
                 && !(footprint.needed.is_empty() && footprint.managed.is_empty())
             {
                 checks.push(self.check_names_in(replica, footprint));
@@ -80,7 +85,7 @@ impl NameCheck<'_> {
         let managed = footprint
             .managed
             .iter()
-            .filter(|it| inventory.check_table(it).is_err());
+            .filter(|name| inventory.check_table(name).is_err());
         let taken = inventory.taken(&footprint).chain(managed).next();
         taken.map_or(Ok(()), |name| Err(name_is_taken(name, &place)))
     }

@@ -63,7 +63,7 @@ impl OutcomeLookup<'_> {
         let replicas = self.replicas;
         let mut stable = replicas.stable_watch();
         let applied = replicas.runtime.timeout(STABLE_MAX.get(), async {
-            stable.wait_for(|it| *it >= index).await.is_ok()
+            stable.wait_for(|stable| *stable >= index).await.is_ok()
         });
         if !matches!(
             replicas.stopped().run_until_cancelled(applied).await,
@@ -94,10 +94,12 @@ impl OutcomeLookup<'_> {
             return Some(StoredOutcome::Skipped);
         }
         let definition = replicas.definition()?;
-        let in_sync = definition.in_sync().filter_map(|it| replicas.handle(it.id));
+        let in_sync = definition
+            .in_sync()
+            .filter_map(|replica| replicas.handle(replica.id));
         let handle = in_sync
-            .filter(|it| it.applied() >= index)
-            .max_by_key(|it| it.endpoint.queries() == QueryMode::Run)?;
+            .filter(|handle| handle.applied() >= index)
+            .max_by_key(|handle| handle.endpoint.queries() == QueryMode::Run)?;
         let request = Apply {
             cluster: replicas.cluster,
             term: replicas.log.own_term(),
@@ -116,7 +118,10 @@ impl OutcomeLookup<'_> {
             .await
             .ok()?
             .ok()?;
-        let outcome = applied.outcomes.into_iter().find(|it| it.id == id);
+        let outcome = applied
+            .outcomes
+            .into_iter()
+            .find(|outcome| outcome.id == id);
         outcome.map(StoredOutcome::Outcome)
     }
 }

@@ -20,7 +20,11 @@ impl PositionCheck<'_> {
     /// Whether another replica is in sync.
     pub(super) fn has_other_in_sync(self) -> bool {
         let definition = self.replicas.definition();
-        definition.is_some_and(|it| it.in_sync().any(|replica| replica.id != self.handle.id))
+        definition.is_some_and(|definition| {
+            definition
+                .in_sync()
+                .any(|replica| replica.id != self.handle.id)
+        })
     }
 
     /// Whether the log contains the entries after a position, and nothing suggests that
@@ -35,7 +39,9 @@ impl PositionCheck<'_> {
     /// Whether there are writes, and the position is before all of them.
     fn lacks_everything(self, position: &ReplicaPosition) -> bool {
         let definition = self.replicas.definition();
-        definition.is_some_and(|it| (position.applied..it.last_write).contains(&it.created_at))
+        definition.is_some_and(|definition| {
+            (position.applied..definition.last_write).contains(&definition.created_at)
+        })
     }
 
     /// Prepares [`Self::log_covers`] for a position that the replica has just reported.
@@ -54,7 +60,10 @@ impl PositionCheck<'_> {
             return false;
         }
         let first = self.replicas.log.first_index();
-        let last = self.replicas.definition().map_or(first, |it| it.last_write);
+        let last = self
+            .replicas
+            .definition()
+            .map_or(first, |definition| definition.last_write);
         position.applied >= last || position.applied.0 + 1 >= first.0
     }
 
@@ -76,8 +85,12 @@ impl PositionCheck<'_> {
             return None;
         }
         let definition = replicas.definition()?;
-        let in_sync = definition.in_sync().filter_map(|it| replicas.handle(it.id));
-        Some(in_sync.fold(replicas.stable(), |limit, it| limit.max(it.applied())))
+        let in_sync = definition
+            .in_sync()
+            .filter_map(|replica| replicas.handle(replica.id));
+        Some(in_sync.fold(replicas.stable(), |limit, handle| {
+            limit.max(handle.applied())
+        }))
     }
 
     /// Whether a replica that has replayed the whole log becomes in sync without a comparison:
@@ -87,14 +100,14 @@ impl PositionCheck<'_> {
         let replicas = self.replicas;
         let missing = replicas.log.node.neighbours.missing();
         let status = self.handle.status();
-        let is_missing = |it: &Replica| matches!(it.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));
+        let is_missing = |replica: &Replica| matches!(replica.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));
         let is_suspect = status.must_copy
             || matches!(status.row_check, RowCheck::Different(_))
             || replica.divergences(replicas.runtime.unix_micros()) > 0;
         !is_suspect
             && replicas
                 .definition()
-                .is_some_and(|it| it.in_sync().all(is_missing))
+                .is_some_and(|definition| definition.in_sync().all(is_missing))
     }
 
     /// An upper limit for the number of this data cluster's entries that a
@@ -138,7 +151,7 @@ impl PositionCheck<'_> {
         direct.or_else(|| {
             replicas.acks.with_results(|results| {
                 let settled = results.settled_at(position.applied);
-                let agrees = settled.map(|it| it == position.checksum);
+                let agrees = settled.map(|checksum| checksum == position.checksum);
                 agrees.or_else(|| results.compare(handle.id, &in_sync))
             })
         })
@@ -149,10 +162,13 @@ impl PositionCheck<'_> {
         let replicas = self.replicas;
         let is_unchecked = replicas
             .replica(self.handle.id)
-            .is_some_and(|it| it.incarnation.is_none());
-        let epoch = replicas.definition().and_then(|it| it.epoch);
-        let missed = epoch.filter(|it| is_unchecked && (1..it.term.0).contains(&position.term.0));
-        missed.map_or(replicas.log.found_end(), |it| it.after)
+            .is_some_and(|replica| replica.incarnation.is_none());
+        let epoch = replicas
+            .definition()
+            .and_then(|definition| definition.epoch);
+        let missed =
+            epoch.filter(|epoch| is_unchecked && (1..epoch.term.0).contains(&position.term.0));
+        missed.map_or(replicas.log.found_end(), |epoch| epoch.after)
     }
 
     /// Whether all other in-sync replicas lack entries that were deleted from the
@@ -161,8 +177,14 @@ impl PositionCheck<'_> {
         let Some(definition) = self.replicas.definition() else {
             return false;
         };
-        let others = definition.in_sync().filter(|it| it.id != self.handle.id);
-        let lost = |id| self.replicas.handle(id).is_some_and(|it| it.status().lost);
+        let others = definition
+            .in_sync()
+            .filter(|replica| replica.id != self.handle.id);
+        let lost = |id| {
+            self.replicas
+                .handle(id)
+                .is_some_and(|handle| handle.status().lost)
+        };
         let mut others = others.map(|replica| lost(replica.id)).peekable();
         others.peek().is_some() && others.all(|lost| lost)
     }
@@ -176,7 +198,9 @@ impl PositionCheck<'_> {
             return false;
         }
         let definition = self.replicas.definition();
-        let mut spans = definition.iter().flat_map(|it| &it.skip_spans);
+        let mut spans = definition
+            .iter()
+            .flat_map(|definition| &definition.skip_spans);
         spans.any(|span| span.contains(&position.applied))
     }
 }

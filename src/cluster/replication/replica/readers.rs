@@ -25,7 +25,11 @@ impl ReplicaHandle {
 
     /// Whether the replica is known to have a page with a wrong checksum.
     pub(super) fn has_damaged_page(&self) -> bool {
-        self.endpoint.has_damaged_page() || self.status().position.is_some_and(|it| it.is_damaged)
+        self.endpoint.has_damaged_page()
+            || self
+                .status()
+                .position
+                .is_some_and(|position| position.is_damaged)
     }
 
     /// Returns a number by which a node's own replicas are ordered, the least busy first.
@@ -53,7 +57,7 @@ impl Readers<'_> {
         let mut followed_at = followed_at.lock();
         let Some(definition) = replicas
             .definition()
-            .filter(|it| *followed_at != Some(it.defined_at))
+            .filter(|definition| *followed_at != Some(definition.defined_at))
         else {
             return;
         };
@@ -84,7 +88,7 @@ impl Readers<'_> {
             return self.is_read_by_followers(handle);
         }
         let is_read = self.replicas.definition().is_some_and(|definition| {
-            definition.in_sync().any(|it| it.id == handle.id)
+            definition.in_sync().any(|replica| replica.id == handle.id)
                 && self.answers_queries(&definition, handle)
         });
         is_read && self.is_read_by_followers(handle)
@@ -94,7 +98,11 @@ impl Readers<'_> {
     pub(super) fn is_read_by_followers(self, handle: &ReplicaHandle) -> bool {
         match handle.endpoint.queries() {
             QueryMode::OnItsNode => true,
-            QueryMode::FetchRows => self.replicas.log.node.with_catalog(|it| it.nodes.len() > 1),
+            QueryMode::FetchRows => self
+                .replicas
+                .log
+                .node
+                .with_catalog(|catalog| catalog.nodes.len() > 1),
             QueryMode::Run | QueryMode::Refuse => false,
         }
     }
@@ -104,14 +112,16 @@ impl Readers<'_> {
     pub fn is_informed(self) -> bool {
         let applied = self.replicas.log.with_state(|state| state.applied);
         let handles = self.replicas.handles.load();
-        let mut granted = handles.values().map(|it| it.endpoint.log_at_grant());
+        let mut granted = handles
+            .values()
+            .map(|handle| handle.endpoint.log_at_grant());
         granted.all(|log| log <= applied)
     }
 
     /// Whether this is a follower that can read only external replicas. These answer only if the
     /// node's catalog is current, which the node itself cannot tell.
     pub fn reads_only_external(self) -> bool {
-        let is_own = |it: &Arc<ReplicaHandle>| it.endpoint.queries() == QueryMode::Run;
+        let is_own = |handle: &Arc<ReplicaHandle>| handle.endpoint.queries() == QueryMode::Run;
         !self.replicas.leads() && !self.replicas.handles.load().values().any(is_own)
     }
 
@@ -126,7 +136,7 @@ impl Readers<'_> {
         match handle.endpoint.queries() {
             QueryMode::Run => true,
             QueryMode::FetchRows => {
-                replica.is_some_and(|it| it.weight > 0) || !definition.in_sync().any(runs)
+                replica.is_some_and(|replica| replica.weight > 0) || !definition.in_sync().any(runs)
             }
             QueryMode::OnItsNode | QueryMode::Refuse => false,
         }
@@ -134,14 +144,14 @@ impl Readers<'_> {
 
     /// Whether a replica is in sync of which no damaged page is known.
     pub fn has_intact(self) -> bool {
-        let is_intact = |it: &Replica| {
+        let is_intact = |replica: &Replica| {
             self.replicas
-                .handle(it.id)
-                .is_none_or(|it| !it.has_damaged_page())
+                .handle(replica.id)
+                .is_none_or(|handle| !handle.has_damaged_page())
         };
         self.replicas
             .definition()
-            .is_some_and(|it| it.in_sync().any(is_intact))
+            .is_some_and(|definition| definition.in_sync().any(is_intact))
     }
 
     /// Whether a replica of this node has a damaged page, and another replica can take its reads.
@@ -152,13 +162,13 @@ impl Readers<'_> {
     /// Whether a replica of this node is damaged and is being repaired. Meanwhile the leader reads
     /// the replicas of other nodes.
     pub fn awaits_own_repair(self) -> bool {
-        self.replicas.handles.load().values().any(|it| {
-            it.endpoint.queries() == QueryMode::Run
-                && (it.damaged.load(Ordering::Relaxed) || self.avoids(it))
+        self.replicas.handles.load().values().any(|handle| {
+            handle.endpoint.queries() == QueryMode::Run
+                && (handle.damaged.load(Ordering::Relaxed) || self.avoids(handle))
                 && self
                     .replicas
-                    .replica(it.id)
-                    .is_some_and(|it| it.state != ReplicaState::Quarantined)
+                    .replica(handle.id)
+                    .is_some_and(|replica| replica.state != ReplicaState::Quarantined)
         })
     }
 
@@ -166,7 +176,8 @@ impl Readers<'_> {
     pub fn least_busy(self, definition: &ClusterState) -> Option<Arc<ReplicaHandle>> {
         let handles = self.replicas.handles.load();
         let weighted = definition.in_sync().filter(|replica| replica.weight > 0);
-        let served = weighted.filter_map(|it| Some((handles.get(&it.id)?, it.weight)));
+        let served =
+            weighted.filter_map(|replica| Some((handles.get(&replica.id)?, replica.weight)));
         served
             .filter(|(handle, _)| handle.endpoint.queries() == QueryMode::Run)
             .min_by_key(|(handle, weight)| handle.load(*weight))
@@ -176,7 +187,7 @@ impl Readers<'_> {
     /// Completes when the catalog no longer has a replica in sync.
     pub async fn out_of_sync(self, handle: &ReplicaHandle) {
         let mut applied = self.replicas.log.applied();
-        let is_in_sync = |it: Replica| it.state == ReplicaState::InSync;
+        let is_in_sync = |replica: Replica| replica.state == ReplicaState::InSync;
         while self.replicas.replica(handle.id).is_some_and(is_in_sync)
             && applied.changed().await.is_ok()
         {}
@@ -199,7 +210,7 @@ impl Readers<'_> {
         let handles = self.replicas.handles.load();
         let mut leased = handles
             .values()
-            .filter_map(|it| it.endpoint.leased_position());
+            .filter_map(|handle| handle.endpoint.leased_position());
         let has_it =
             |position| needed(position) <= self.replicas.log.with_state(|state| state.applied);
         leased.any(has_it) && self.is_informed()

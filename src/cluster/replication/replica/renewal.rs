@@ -32,7 +32,8 @@ impl Sender {
             return std::future::pending().await;
         }
         let (told, read_at) = handle.update(|status| (status.told_stable, status.read_at));
-        let is_read = read_at.is_some_and(|it| replicas.runtime.now().since(it) < UNREAD_AFTER);
+        let is_read =
+            read_at.is_some_and(|read_at| replicas.runtime.now().since(read_at) < UNREAD_AFTER);
         let delay = if is_read {
             STABLE_INDEX_DELAY
         } else {
@@ -51,7 +52,12 @@ impl Sender {
     pub(super) async fn send(&self, request: Apply) -> Result<Option<ApplyResult>, Fault> {
         let Self { replicas, handle } = self;
         let upto = request.upto;
-        let is_superseded = || replicas.log.with_cluster(|it| it.last_write > upto) == Some(true);
+        let is_superseded = || {
+            replicas
+                .log
+                .with_cluster(|cluster| cluster.last_write > upto)
+                == Some(true)
+        };
         // A replica that catches up lacks writes that it may not get yet.
         let may_yield = request.after == upto
             && handle.endpoint.queries() == QueryMode::OnItsNode

@@ -113,7 +113,7 @@ impl Repair<'_> {
             }
             status.failed_copies
         });
-        let state = replicas.replica(handle.id).map(|it| it.state);
+        let state = replicas.replica(handle.id).map(|replica| replica.state);
         if matches!(
             state,
             Some(ReplicaState::Copying | ReplicaState::CatchingUp)
@@ -194,7 +194,9 @@ impl Repair<'_> {
         // A source that was adopted without a copy has rows which are in no entry.
         let definition = self.replicas.definition();
         if position.checksum == 0
-            && definition.is_some_and(|it| it.no_embedded && it.schema.source.is_some())
+            && definition.is_some_and(|definition| {
+                definition.no_embedded && definition.schema.source.is_some()
+            })
         {
             return false;
         }
@@ -318,7 +320,7 @@ impl Repair<'_> {
             && !source.damaged.load(Ordering::Relaxed)
             && disk
                 .length(copy.file.path())
-                .is_ok_and(|it| it >= DEFERRED_BYTES_MIN)
+                .is_ok_and(|length| length >= DEFERRED_BYTES_MIN)
             && copy.has_checksums(&self.replicas.runtime);
         if may_wait {
             RowCheck::Deferred
@@ -375,7 +377,11 @@ impl Repair<'_> {
         loop {
             let before = progress.get();
             match runtime.timeout(COPY_MAX, &mut loading).await {
-                Ok(ended) => return ended.map_err(|it| Fault::Failed(it.to_string()))?.map(Some),
+                Ok(ended) => {
+                    return ended
+                        .map_err(|error| Fault::Failed(error.to_string()))?
+                        .map(Some);
+                }
                 Err(_) if progress.get() == before => return Err(too_long()),
                 Err(_) => {}
             }
@@ -391,7 +397,7 @@ impl Repair<'_> {
     ) -> Result<(), Fault> {
         let checked = source.endpoint.check().await;
         if let Err(Fault::Tampered(_)) = checked {
-            source.update(|it| (it.must_copy, it.save_differences) = (true, true));
+            source.update(|status| (status.must_copy, status.save_differences) = (true, true));
         }
         let there = if index >= stood {
             Ok(())
@@ -530,7 +536,7 @@ impl Repair<'_> {
         let deadline = replicas.runtime.now() + ROW_CHECK_MAX;
         let is_same = || {
             let replica = replicas.replica(handle.id);
-            let catches_up = |it: Replica| it.state == ReplicaState::CatchingUp;
+            let catches_up = |replica: Replica| replica.state == ReplicaState::CatchingUp;
             replica.is_some_and(catches_up) && handle.incarnation() == incarnation
         };
         while is_same() {
@@ -585,7 +591,7 @@ impl Repair<'_> {
     fn copies_managed(self) -> bool {
         let definition = self.replicas.definition();
         self.replicas.is_protected(self.handle)
-            && definition.is_some_and(|it| it.schema.is_shared())
+            && definition.is_some_and(|definition| definition.schema.is_shared())
     }
 
     async fn copy_managed(self) -> Result<ReplicaPosition, Fault> {
@@ -621,7 +627,7 @@ impl Repair<'_> {
         let is_shared = self
             .replicas
             .definition()
-            .is_some_and(|it| it.schema.is_shared());
+            .is_some_and(|definition| definition.schema.is_shared());
         let advice = if is_shared { SHARED_ADVICE } else { ADVICE };
         tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {advice}");
         handle.update(|status| {

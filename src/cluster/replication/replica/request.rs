@@ -51,8 +51,8 @@ impl DeliveryBuilder<'_> {
         } else {
             self.sender.positions().catch_up_limit(replica)
         };
-        let limit = limit.filter(|it| *it < written);
-        let target = limit.map_or(logged, |it| it.max(position.applied).min(logged));
+        let limit = limit.filter(|limit| *limit < written);
+        let target = limit.map_or(logged, |limit| limit.max(position.applied).min(logged));
         let is_held = is_in_sync && limit.is_some();
 
         // The replica has every write, so the log need not be read. It may already be compacted
@@ -71,7 +71,9 @@ impl DeliveryBuilder<'_> {
             .map(|other| other.since);
         let fencing_index = replicas.leases().fencing_index().unwrap_or_default();
         // A replica that stayed before a skip command would need a copy if it were taken out.
-        let skips = definition.iter().filter_map(|it| it.skip_spans.last());
+        let skips = definition
+            .iter()
+            .filter_map(|definition| definition.skip_spans.last());
         let must_reach = in_sync_since
             .chain(skips.map(|span| span.end))
             .chain([Index(replicas.to_pass.load(Ordering::Relaxed))])
@@ -128,7 +130,7 @@ impl DeliveryBuilder<'_> {
         let is_compared = || {
             self.replicas
                 .replica(self.handle.id)
-                .is_some_and(|it| it.state == ReplicaState::InSync)
+                .is_some_and(|replica| replica.state == ReplicaState::InSync)
         };
         match heard {
             Some((_, index)) if index < position.applied && is_compared() => index,

@@ -119,7 +119,10 @@ impl ResultComparison {
     /// The running checksum that was settled at an index. Under steady writes a replica that catches
     /// up gets there only after the others have left.
     pub(crate) fn settled_at(&self, index: Index) -> Option<u128> {
-        let at = self.settled.binary_search_by_key(&index, |it| it.0).ok()?;
+        let at = self
+            .settled
+            .binary_search_by_key(&index, |entry| entry.0)
+            .ok()?;
         Some(self.settled[at].1)
     }
 
@@ -430,7 +433,7 @@ mod tests {
             results.decide(&reporters([index; 3])[..1], None);
         }
         assert_eq!(
-            [5, 6, 7].map(|it| results.settled_at(Index(it))),
+            [5, 6, 7].map(|index| results.settled_at(Index(index))),
             [Some(5), None, Some(7)]
         );
     }

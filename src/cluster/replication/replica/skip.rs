@@ -135,7 +135,7 @@ impl Skipper<'_> {
                 transaction,
             })
             .await;
-        let skipped = skipped.is_ok_and(|it| it.answer.refused.is_none());
+        let skipped = skipped.is_ok_and(|committed| committed.answer.refused.is_none());
         // No replica will report an outcome for this transaction.
         if skipped {
             replicas.acks.answer(index, outcome);
@@ -152,7 +152,7 @@ impl Skipper<'_> {
             status.refusals = (applied, if at == applied { count + 1 } else { 1 });
             status.refusals.1
         });
-        let mut indexes = request.entries.iter().map(|it| it.index);
+        let mut indexes = request.entries.iter().map(|entry| entry.index);
         let is_new = indexes.all(|index| index > applied && !self.is_acknowledged(index, true));
         let _deciding = self.replicas.deciding.lock().await;
         // An entry that may have been acknowledged is never skipped. If another replica is in sync,
@@ -163,9 +163,11 @@ impl Skipper<'_> {
         // Later ones first, since they may depend on earlier ones.
         for entry in request.entries.iter().rev() {
             let ids = match &entry.content {
-                DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => {
-                    batch.transactions.iter().map(|it| it.id).collect()
-                }
+                DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => batch
+                    .transactions
+                    .iter()
+                    .map(|transaction| transaction.id)
+                    .collect(),
                 DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
                     vec![change.id]
                 }
@@ -186,15 +188,19 @@ impl Skipper<'_> {
         } else {
             definition
         };
-        let settled = definition.as_ref().and_then(|it| it.settled);
+        let settled = definition
+            .as_ref()
+            .and_then(|definition| definition.settled);
         // A power loss may have taken the entry from replicas that were all reopened since. If
         // there is a source, its owner decides instead.
         let may_be_lost = definition.is_some_and(|definition| {
             let mut in_sync = definition.in_sync();
-            in_sync.all(|it| it.since > index && !definition.schema.is_source(it.endpoint))
+            in_sync.all(|replica| {
+                replica.since > index && !definition.schema.is_source(replica.endpoint)
+            })
         });
         index <= self.replicas.stable()
-            || settled.is_some_and(|it| index <= it.index)
+            || settled.is_some_and(|settled| index <= settled.index)
             || (in_doubt || may_be_lost) && Some(index) <= self.replicas.leases().fencing_index()
     }
 
@@ -222,9 +228,12 @@ impl Skipper<'_> {
     }
 
     fn is_skipped(self, index: Index, id: TransactionId) -> bool {
-        self.replicas
-            .definition()
-            .is_some_and(|it| it.skips.get(&index).is_some_and(|ids| ids.contains(&id)))
+        self.replicas.definition().is_some_and(|definition| {
+            definition
+                .skips
+                .get(&index)
+                .is_some_and(|ids| ids.contains(&id))
+        })
     }
 
     fn failure_scope(self, index: Index, id: TransactionId) -> FailureScope {
@@ -243,10 +252,9 @@ impl Skipper<'_> {
             .collect();
         // Replicas that fail at different transactions must not wait for each other.
         let fails_later = |other: &ReplicaHandle| {
-            other
-                .status()
-                .poisoned
-                .is_some_and(|it| it > (index, id) && !self.is_skipped(it.0, it.1))
+            other.status().poisoned.is_some_and(|poisoned| {
+                poisoned > (index, id) && !self.is_skipped(poisoned.0, poisoned.1)
+            })
         };
         if others
             .iter()

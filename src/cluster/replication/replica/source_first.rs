@@ -52,8 +52,8 @@ impl SourceFirst<'_> {
         let endpoint = self.replicas.deciding_source.current(&definition.schema)?;
         definition
             .in_sync()
-            .find(|it| it.endpoint == endpoint)
-            .map(|it| (it.id, it.since))
+            .find(|replica| replica.endpoint == endpoint)
+            .map(|replica| (replica.id, replica.since))
     }
 
     /// Whether this replica is the source, and other replicas wait for it.
@@ -65,21 +65,25 @@ impl SourceFirst<'_> {
     pub(super) fn has_others(self) -> bool {
         self.replicas.definition().is_some_and(|definition| {
             definition.in_sync().count() > 1
-                && definition.in_sync().any(|it| it.id == self.handle.id)
+                && definition
+                    .in_sync()
+                    .any(|replica| replica.id == self.handle.id)
         })
     }
 
     /// The last entry that this in-sync replica may receive; `None` if it is not held.
     pub(super) fn limit(self) -> Option<Index> {
         let replicas = self.replicas;
-        let source = self.source().filter(|it| it.0 != self.handle.id);
+        let source = self.source().filter(|source| source.0 != self.handle.id);
         let decided = source.map(|(id, _)| {
-            let applied = replicas.handle(id).map_or(Index(0), |it| it.applied());
+            let applied = replicas
+                .handle(id)
+                .map_or(Index(0), |handle| handle.applied());
             applied.max(replicas.stable())
         });
         // This is read last: the source that has refused may just have left, or lost its turn.
         let refused = *replicas.source_progress.refused.lock();
-        let unrefused = refused.map(|it| Index(it.0.saturating_sub(1)));
+        let unrefused = refused.map(|refused| Index(refused.0.saturating_sub(1)));
         decided.into_iter().chain(unrefused).min()
     }
 
@@ -89,7 +93,7 @@ impl SourceFirst<'_> {
             && self
                 .replicas
                 .definition()
-                .is_some_and(|it| it.last_write > applied)
+                .is_some_and(|definition| definition.last_write > applied)
     }
 
     /// Waits for at most `timeout` while the replica [is held](Self::is_held).
@@ -110,17 +114,19 @@ impl SourceFirst<'_> {
 
     /// Says whether this replica can still cancel a transaction of the entry at `index`.
     pub(super) fn veto(self, index: Index) -> Veto {
-        let Some((_, since)) = self.source().filter(|it| it.0 == self.handle.id) else {
+        let Some((_, since)) = self.source().filter(|source| source.0 == self.handle.id) else {
             return Veto::TooLate;
         };
         let definition = self.replicas.definition();
-        let in_sync = definition.iter().flat_map(|it| it.in_sync());
+        let in_sync = definition
+            .iter()
+            .flat_map(|definition| definition.in_sync());
         let mut veto = Veto::Possible;
-        for other in in_sync.filter(|it| it.id != self.handle.id) {
+        for other in in_sync.filter(|replica| replica.id != self.handle.id) {
             let status = self
                 .replicas
                 .handle(other.id)
-                .map(|it| it.status())
+                .map(|handle| handle.status())
                 .unwrap_or_default();
             match status.position {
                 Some(position) if position.applied >= index => return Veto::TooLate,

@@ -53,7 +53,7 @@ impl Sender {
         let next = held
             .ok()
             .and_then(|(entries, _)| entries.into_iter().next());
-        if let Some(request) = next.and_then(|it| self.announcement(position, it)) {
+        if let Some(request) = next.and_then(|entry| self.announcement(position, entry)) {
             self.handle.endpoint.speculate(request);
         }
     }

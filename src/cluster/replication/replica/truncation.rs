@@ -60,7 +60,9 @@ impl LogRetention<'_> {
         let Some(definition) = self.replicas.definition() else {
             return Some(end);
         };
-        let can_be_copied = definition.in_sync().any(|it| !it.location.is_remote());
+        let can_be_copied = definition
+            .in_sync()
+            .any(|replica| !replica.location.is_remote());
         let mut truncation_index = end;
         for replica in definition.replicas.values() {
             // A source cannot be copied instead, so only the bound on bytes applies to it.
@@ -103,7 +105,7 @@ fn needs_after(
                 status
                     .conversion
                     .as_ref()
-                    .map_or(needed, |it| it.0.min(needed)),
+                    .map_or(needed, |conversion| conversion.0.min(needed)),
             )
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {

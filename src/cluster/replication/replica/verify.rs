@@ -144,7 +144,7 @@ impl Verifier<'_> {
         let replicas = self.replicas;
         if replicas
             .definition()
-            .is_some_and(|it| it.replicas.len() == 1)
+            .is_some_and(|definition| definition.replicas.len() == 1)
         {
             let note = "there is no second replica to compare with";
             return self
@@ -155,7 +155,9 @@ impl Verifier<'_> {
         // The urgent round for a copy may have failed, or ended with an earlier leader.
         let definition = replicas.definition();
         let mut round = VerificationRound {
-            hurries: definition.is_some_and(|it| it.in_sync().any(|it| it.is_uncompared())),
+            hurries: definition.is_some_and(|definition| {
+                definition.in_sync().any(|replica| replica.is_uncompared())
+            }),
             ..VerificationRound::default()
         };
         let began = replicas.runtime.now();
@@ -199,15 +201,16 @@ impl Verifier<'_> {
         if round.incomplete && round.found.is_empty() {
             return;
         }
-        for replica in Vec::from_iter(before.iter().flat_map(|it| it.in_sync())) {
-            let has_stayed = |it: &Replica| round.found.is_empty() && it.since == replica.since;
+        for replica in Vec::from_iter(before.iter().flat_map(|definition| definition.in_sync())) {
+            let has_stayed =
+                |current: &Replica| round.found.is_empty() && current.since == replica.since;
             let passed = replicas.replica(replica.id).filter(has_stayed);
             if let Some(handle) = replicas.handle(replica.id) {
-                handle.update(|it| {
-                    it.compared_incarnation = passed.as_ref().and(replica.incarnation)
+                handle.update(|status| {
+                    status.compared_incarnation = passed.as_ref().and(replica.incarnation)
                 });
             }
-            if passed.is_some_and(|it| it.is_uncompared()) {
+            if passed.is_some_and(|replica| replica.is_uncompared()) {
                 tracing::info!(database = replicas.log.database(), replica = %replica.id, "a copy has passed its comparison");
                 let in_sync = replicas.in_sync_set();
                 in_sync
@@ -227,7 +230,10 @@ impl Verifier<'_> {
         };
         self.compare_all(&mut round).await;
         self.take_out_divergent(&round);
-        let own = round.found.iter().find(|(it, _)| it.replica == copy.id);
+        let own = round
+            .found
+            .iter()
+            .find(|(reporter, _)| reporter.replica == copy.id);
         match own {
             Some((loser, subject)) => Some(RowCheck::Different(self.reason(loser, *subject))),
             None => (!round.incomplete).then_some(RowCheck::Equal),
@@ -269,7 +275,9 @@ impl Verifier<'_> {
             .key_positions()
             .into_iter()
             .map(|at| &table.columns[at]);
-        Some(Vec::from_iter(columns.map(|it| (it.id, it.ty.clone()))))
+        Some(Vec::from_iter(
+            columns.map(|column| (column.id, column.ty.clone())),
+        ))
     }
 
     async fn compare_subject(self, subject: HashSubject, round: &mut VerificationRound) {
@@ -397,8 +405,12 @@ impl Verifier<'_> {
 
     /// Takes the damaged replicas out of sync.
     fn take_out_divergent(self, round: &VerificationRound) {
-        let is_copy =
-            |loser: &DivergentReplica| round.copy.as_ref().is_some_and(|it| it.id == loser.replica);
+        let is_copy = |loser: &DivergentReplica| {
+            round
+                .copy
+                .as_ref()
+                .is_some_and(|copy| copy.id == loser.replica)
+        };
         for (loser, subject) in round.found.iter().filter(|(loser, _)| !is_copy(loser)) {
             let Some(handle) = self.replicas.handle(loser.replica) else {
                 continue;

@@ -82,8 +82,8 @@ impl Statistics {
 
     /// Returns a count and sets it to zero.
     pub fn take(&self, event: StatisticsEvent) -> u64 {
-        let all = self.shards.iter().map(|it| &it.0[event as usize]);
-        all.map(|it| it.swap(0, Ordering::Relaxed)).sum()
+        let all = self.shards.iter().map(|shard| &shard.0[event as usize]);
+        all.map(|counter| counter.swap(0, Ordering::Relaxed)).sum()
     }
 
     /// Counts the rows of writes that go to the log. A point write counts even if it finds no row.
@@ -113,8 +113,8 @@ impl Statistics {
     /// Returns the counters, and forgets those of tables that do not exist.
     pub fn counts(&self, exists: impl Fn(TableId) -> bool) -> DatabaseCounts {
         let sum = |event: StatisticsEvent| {
-            let all = self.shards.iter().map(|it| &it.0[event as usize]);
-            all.map(|it| it.load(Ordering::Relaxed)).sum()
+            let all = self.shards.iter().map(|shard| &shard.0[event as usize]);
+            all.map(|counter| counter.load(Ordering::Relaxed)).sum()
         };
         let mut tables = self.tables.lock();
         tables.retain(|id, _| exists(*id));
@@ -130,8 +130,8 @@ impl Statistics {
 
     /// Clears the counters of the database and its tables. `now` is as for [`Self::new`].
     pub fn reset(&self, now: i64) {
-        let counters = self.shards.iter().flat_map(|it| &it.0);
-        counters.for_each(|it| it.store(0, Ordering::Relaxed));
+        let counters = self.shards.iter().flat_map(|shard| &shard.0);
+        counters.for_each(|counter| counter.store(0, Ordering::Relaxed));
         self.tables.lock().clear();
         self.reset_at.store(now, Ordering::Relaxed);
     }

@@ -82,7 +82,10 @@ impl Statements {
 
 fn make_room(all: &mut Counts, key: (u32, i64)) {
     if all.len() >= STATEMENTS_MAX && !all.contains_key(&key) {
-        let mut by_calls: Vec<_> = all.iter().map(|(key, it)| (it.calls, *key)).collect();
+        let mut by_calls: Vec<_> = all
+            .iter()
+            .map(|(key, statement)| (statement.calls, *key))
+            .collect();
         let (rare, ..) = by_calls.select_nth_unstable(STATEMENTS_MAX / 10);
         rare.iter().for_each(|(_, key)| drop(all.remove(key)));
     }
@@ -105,7 +108,10 @@ mod tests {
         }
         let all = statements.all();
         assert!(all.len() <= STATEMENTS_MAX);
-        let often = all.iter().find(|it| &*it.text == "often").unwrap();
+        let often = all
+            .iter()
+            .find(|statement| &*statement.text == "often")
+            .unwrap();
         assert_eq!((often.calls, often.rows), (3, 15));
         let times = [often.least, often.mean, often.most, often.squares];
         assert_eq!(times, [2.0, 4.0, 6.0, 8.0]);

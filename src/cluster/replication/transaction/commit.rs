@@ -43,7 +43,7 @@ impl OpenTransaction {
 
     /// Records that a writing statement reads these tables, which it does without a lease.
     pub fn note_evaluation(&mut self, tables: &[TableId]) {
-        self.at_commit.has_evaluated |= tables.iter().any(|it| !it.is_temporary());
+        self.at_commit.has_evaluated |= tables.iter().any(|table| !table.is_temporary());
     }
 
     /// Whether a commit that logs nothing must be followed by
@@ -57,7 +57,7 @@ impl OpenTransaction {
     /// file is measured, and once more at COMMIT.
     pub fn has_room_to_build(&self) -> bool {
         let room = self.cluster.sequencer.storage.room();
-        room.is_none_or(|it| it / 2 >= self.rows.growth())
+        room.is_none_or(|room| room / 2 >= self.rows.growth())
     }
 
     /// Logs the changes and waits until every in-sync replica has applied them.
@@ -79,8 +79,10 @@ impl OpenTransaction {
         let logged = !writes.is_empty() || !self.draft.changes().is_empty() || bulk.is_some();
 
         // A write that found no rows uses up its request id, since a repetition might find some.
-        let idempotency_record = self.at_commit.idempotency_record.take().filter(|it| {
-            logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
+        let idempotency_record = self.at_commit.idempotency_record.take().filter(|record| {
+            logged
+                || record.signal.is_some()
+                || record.client.is_some() && !record.results.is_empty()
         });
 
         // There is nothing to make durable, so releasing the locks is the whole commit.
@@ -95,7 +97,7 @@ impl OpenTransaction {
 
         // A transaction without writes is serializable at its snapshot, and needs no validation.
         let read = if logged { self.read_set()? } else { None };
-        self.mark_reads(read.as_ref().map(|it| &it.1));
+        self.mark_reads(read.as_ref().map(|read| &read.1));
 
         // The sequencer compares the schema that the rows were made for with the schema at their
         // place in the log.
@@ -106,7 +108,7 @@ impl OpenTransaction {
 
         // Schema changes need an entry of their own, in which changes and rows keep their order.
         let id = self.cluster.ids.next();
-        let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
+        let tables_in_chunks = bulk.iter().flat_map(|bulk| &bulk.tables).copied().collect();
         let content = match (self.draft.changes().is_empty(), bulk) {
             (true, None) => CommitContent::Writes(writes),
             (true, Some(completed)) => CommitContent::Chunked(completed),
@@ -213,8 +215,8 @@ impl OpenTransaction {
     fn read_set(&mut self) -> Result<Option<(Index, ReadSet)>> {
         let snapshot = match &self.snapshot {
             None => return Ok(None),
-            Some(it) if it.watch.is_none() => return Err(super::concurrent_update()),
-            Some(it) => it.held.index,
+            Some(snapshot) if snapshot.watch.is_none() => return Err(super::concurrent_update()),
+            Some(snapshot) => snapshot.held.index,
         };
         let has_changed_schema = !self.draft.changes().is_empty();
         let serializable = self.isolation() == Isolation::Serializable;

@@ -21,7 +21,10 @@ impl Snapshot {
         Snapshot {
             held: self.held.clone(),
             schema: self.schema.clone(),
-            watch: self.watch.as_ref().map(|it| locks.watch_from(it.index())),
+            watch: self
+                .watch
+                .as_ref()
+                .map(|watch| locks.watch_from(watch.index())),
             closer: self.closer.clone(),
         }
     }
@@ -40,7 +43,7 @@ impl OpenTransaction {
                 .shared(),
         );
         let mut all = self.cluster.exported.0.lock();
-        all.retain(|_, it| it.strong_count() > 0);
+        all.retain(|_, snapshot| snapshot.strong_count() > 0);
         all.insert(name, Arc::downgrade(&shared));
         self.exported.push(shared);
         Ok(())

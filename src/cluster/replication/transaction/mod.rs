@@ -508,7 +508,7 @@ impl OpenTransaction {
             .draft
             .conversions()
             .iter()
-            .filter(|it| it.table == table);
+            .filter(|conversion| conversion.table == table);
         conversions.cloned().collect()
     }
 

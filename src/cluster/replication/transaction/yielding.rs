@@ -22,7 +22,7 @@ impl OpenTransaction {
     /// changing, so that a busy table is locked in the end.
     pub async fn lock_yielding(&self, tables: &[TableId], limits: &WaitLimits) -> Result<()> {
         let (locks, runtime) = (&self.cluster.locks, &self.cluster.runtime);
-        let keys = || tables.iter().map(|it| LockKey::table(*it));
+        let keys = || tables.iter().map(|table| LockKey::table(*table));
         let owners = (self.owner(), Some(limits.session));
         let lock_all = async || {
             for key in keys() {
@@ -41,11 +41,11 @@ impl OpenTransaction {
                 // Give back the tables that were locked so far, or their writers would wait during
                 // the pause.
                 locks.release_after(self.owner(), mark);
-                let mut holders = Vec::from_iter(keys().flat_map(|it| locks.holders(it)));
-                holders.retain(|it| *it != self.owner());
+                let mut holders = Vec::from_iter(keys().flat_map(|key| locks.holders(key)));
+                holders.retain(|holder| *holder != self.owner());
                 // If the same transaction is still in the way, waiting longer would only block
                 // writers. If the holders keep changing, a longer wait outlasts them.
-                if !earlier.is_empty() && !holders.iter().any(|it| earlier.contains(it)) {
+                if !earlier.is_empty() && !holders.iter().any(|holder| earlier.contains(holder)) {
                     timeout += timeout / 2;
                 }
                 earlier = holders;

@@ -261,7 +261,7 @@ impl ConnectionState {
     fn tell_read(&mut self, number: u64) -> Option<Waker> {
         let own = self.streams.get_mut(&number)?;
         own.is_asked &= !own.received.is_empty();
-        let read = Some(std::mem::take(&mut own.read)).filter(|it| *it > 0)?;
+        let read = Some(std::mem::take(&mut own.read)).filter(|bytes| *bytes > 0)?;
         self.put(READ, number, read)
     }
 
@@ -290,23 +290,23 @@ impl ConnectionState {
                     self.streams.insert(number, StreamState::default());
                     opened.push(number);
                 }
-                (DATA, Some(it)) if it.received.len() + length <= WINDOW_BYTES => {
-                    it.received.extend_from_slice(data);
-                    woken.extend(it.reader.take());
+                (DATA, Some(stream)) if stream.received.len() + length <= WINDOW_BYTES => {
+                    stream.received.extend_from_slice(data);
+                    woken.extend(stream.reader.take());
                 }
-                (READ, Some(it)) if length <= it.unread => {
-                    it.unread -= length;
-                    woken.extend(it.writer.take());
+                (READ, Some(stream)) if length <= stream.unread => {
+                    stream.unread -= length;
+                    woken.extend(stream.writer.take());
                 }
-                (ASK, Some(it)) => {
-                    it.is_asked = true;
+                (ASK, Some(stream)) => {
+                    stream.is_asked = true;
                     woken.extend(self.tell_read(number));
                 }
-                (END, Some(it)) => {
-                    it.has_ended = true;
-                    woken.extend(it.reader.take());
+                (END, Some(stream)) => {
+                    stream.has_ended = true;
+                    woken.extend(stream.reader.take());
                 }
-                (CLOSE, Some(it)) => woken.extend(it.close()),
+                (CLOSE, Some(stream)) => woken.extend(stream.close()),
                 (PING, _) => {}
                 // It was closed here.
                 (DATA | READ | ASK | END | CLOSE, None) => {}

@@ -32,7 +32,7 @@ impl ReadAcknowledgement {
     pub fn is_complete(&self) -> bool {
         let state = self.connection.0.lock();
         let own = state.streams.get(&self.number);
-        own.is_some_and(|it| it.unread == 0)
+        own.is_some_and(|stream| stream.unread == 0)
     }
 
     /// Waits until all bytes are read. Fails if the stream is closed first.
@@ -70,7 +70,7 @@ impl Stream {
                 .lock()
                 .streams
                 .get(&number)
-                .is_some_and(|it| it.has_ended && it.received.is_empty())
+                .is_some_and(|stream| stream.has_ended && stream.received.is_empty())
         }
     }
 
@@ -132,7 +132,7 @@ impl AsyncWrite for Stream {
         let own = state
             .streams
             .get_mut(&self.number)
-            .filter(|it| !it.has_closed)
+            .filter(|stream| !stream.has_closed)
             .ok_or(io::ErrorKind::BrokenPipe)?;
         if own.unread == WINDOW_BYTES {
             own.writer = Some(context.waker().clone());

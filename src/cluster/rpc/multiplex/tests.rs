@@ -17,7 +17,7 @@ fn connect() -> (Multiplexer, mpsc::Receiver<Stream>, Task<()>) {
     let task = Runtime::real().spawn("ends", async move {
         tokio::join!(
             own.run(near, Side::Opens, drop),
-            server.run(far, Side::Accepts, |it| drop(accept.try_send(it)))
+            server.run(far, Side::Accepts, |stream| drop(accept.try_send(stream)))
         );
     });
     (client, accepted, task)
@@ -28,7 +28,9 @@ async fn a_stream_that_is_not_read_delays_only_its_writer() {
     let (client, mut accepted, task) = connect();
     let mut slow = client.open().unwrap();
     let mut quick = client.open().unwrap();
-    let sent: Vec<u8> = (0..3 * WINDOW_BYTES).map(|it| (it % 251) as u8).collect();
+    let sent: Vec<u8> = (0..3 * WINDOW_BYTES)
+        .map(|position| (position % 251) as u8)
+        .collect();
     let (first, rest) = sent.split_at(WINDOW_BYTES);
     slow.write_all(first).await.unwrap();
     quick.write_u8(7).await.unwrap();

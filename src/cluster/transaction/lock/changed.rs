@@ -103,7 +103,11 @@ impl RecentChanges {
             }
             self.order.pop_front();
             // If the key has changed again since, that later change must stay.
-            if self.recent.get(&key).is_some_and(|it| it.any == index) {
+            if self
+                .recent
+                .get(&key)
+                .is_some_and(|change| change.any == index)
+            {
                 self.recent.remove(&key);
             }
         }

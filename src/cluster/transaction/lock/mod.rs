@@ -139,9 +139,9 @@ impl LockManager {
                     key,
                     mode,
                 };
-                self.blocked.send_modify(|it| *it += 1);
+                self.blocked.send_modify(|blocked| *blocked += 1);
                 let outcome = granted.await;
-                self.blocked.send_modify(|it| *it -= 1);
+                self.blocked.send_modify(|blocked| *blocked -= 1);
                 // The guard is for a cancelled wait. `grant` has already taken this waiter out of
                 // the queue.
                 std::mem::forget(queue_guard);
@@ -180,26 +180,40 @@ impl LockManager {
     /// Whether another transaction has found a row with this key, and has locked it to update it.
     pub fn is_being_updated(&self, owner: Owner, key: LockKey) -> bool {
         let state = self.state.lock();
-        let mut holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
+        let mut holders = state
+            .slots
+            .get(&key)
+            .into_iter()
+            .flat_map(|slot| &slot.holders);
         let updating = [Mode::NoKeyUpdate, Mode::ForNoKeyUpdate, Mode::ForUpdate];
         // The holder of `Update` may have inserted the row, which nobody else can see yet.
         holders.any(|(holder, modes)| {
-            *holder != owner && !modes.has(Mode::Update) && updating.iter().any(|it| modes.has(*it))
+            *holder != owner
+                && !modes.has(Mode::Update)
+                && updating.iter().any(|mode| modes.has(*mode))
         })
     }
 
     /// The transactions that have locked a key.
     pub fn holders(&self, key: LockKey) -> Vec<Owner> {
         let state = self.state.lock();
-        let holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
-        Vec::from_iter(holders.map(|it| it.0))
+        let holders = state
+            .slots
+            .get(&key)
+            .into_iter()
+            .flat_map(|slot| &slot.holders);
+        Vec::from_iter(holders.map(|holder| holder.0))
     }
 
     /// Whether a session or its transaction has locked a key.
     pub fn is_held_in_session(&self, session: Owner, key: LockKey) -> bool {
         let state = self.state.lock();
-        let mut holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
-        holders.any(|it| overview::session_of(it.0, &state.owners) == session)
+        let mut holders = state
+            .slots
+            .get(&key)
+            .into_iter()
+            .flat_map(|slot| &slot.holders);
+        holders.any(|holder| overview::session_of(holder.0, &state.owners) == session)
     }
 
     /// Locks a key if that needs no waiting.
@@ -226,7 +240,7 @@ impl LockManager {
             let stays = |(key, mode): &(LockKey, Mode)| {
                 released
                     .get(key)
-                    .is_none_or(|it| it.0 & Modes::of(*mode).0 == 0)
+                    .is_none_or(|modes| modes.0 & Modes::of(*mode).0 == 0)
             };
             holding.keys.retain(stays);
             if holding.keys.is_empty() {
@@ -253,7 +267,9 @@ impl LockManager {
         }
         state.holding((owner, partner)).waits_for = Some(key);
         // This comes before the search, because a cycle may lead through the session's other owner.
-        state.waiting_partners.extend(partner.map(|it| (it, owner)));
+        state
+            .waiting_partners
+            .extend(partner.map(|partner| (partner, owner)));
         // The request that would close a cycle fails at once, so no timer is needed.
         if state.would_deadlock(owner, key, mode) {
             state.unlink(partner);
@@ -374,10 +390,16 @@ impl LockManager {
     pub fn blockers_of(&self, session: Owner) -> Vec<Owner> {
         let state = self.state.lock();
         let waiter = state.waiting_partners.get(&session).unwrap_or(&session);
-        let key = state.owners.get(waiter).and_then(|it| it.waits_for);
+        let key = state
+            .owners
+            .get(waiter)
+            .and_then(|holding| holding.waits_for);
         let wait = key.and_then(|key| {
             let slot = state.slots.get(&key)?;
-            let position = slot.waiters.iter().position(|it| it.owner == *waiter)?;
+            let position = slot
+                .waiters
+                .iter()
+                .position(|queued| queued.owner == *waiter)?;
             Some(overview::blockers(slot, position, &state.owners))
         });
         wait.unwrap_or_default()
@@ -415,8 +437,8 @@ impl LockTable {
         self.owners.entry(owner).or_insert_with(|| OwnerLocks {
             // A session gets its owner before its transactions do.
             origin: partner
-                .filter(|it| *it < owner)
-                .map(|it| (it, Instant::current())),
+                .filter(|partner| *partner < owner)
+                .map(|partner| (partner, Instant::current())),
             ..OwnerLocks::default()
         })
     }
@@ -524,7 +546,7 @@ struct QueueGuard<'a> {
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
-        self.locks.blocked.send_modify(|it| *it -= 1);
+        self.locks.blocked.send_modify(|blocked| *blocked -= 1);
         let mut state = self.locks.state.lock();
         state.unlink(self.partner);
         if let Some(holding) = state.owners.get_mut(&self.owner) {

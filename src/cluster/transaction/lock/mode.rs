@@ -121,7 +121,7 @@ impl Modes {
     }
 
     pub(super) fn all(self) -> impl Iterator<Item = Mode> {
-        Mode::ALL.into_iter().filter(move |it| self.has(*it))
+        Mode::ALL.into_iter().filter(move |mode| self.has(*mode))
     }
 
     pub(super) fn add(&mut self, mode: Mode) {

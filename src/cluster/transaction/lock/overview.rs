@@ -49,10 +49,15 @@ pub(super) fn locks_by_session(
         if !holding.keys.is_empty() || holding.waits_for.is_some() {
             let session_locks = found.entry(session(*owner)).or_default();
             session_locks.locks += holding.keys.len();
-            session_locks.since = session_locks.since.or(holding.origin.map(|it| it.1));
+            session_locks.since = session_locks
+                .since
+                .or(holding.origin.map(|origin| origin.1));
         }
     }
-    let awaited: BTreeSet<LockKey> = owners.values().filter_map(|it| it.waits_for).collect();
+    let awaited: BTreeSet<LockKey> = owners
+        .values()
+        .filter_map(|owner| owner.waits_for)
+        .collect();
     for (key, slot) in awaited.iter().filter_map(|key| slots.get_key_value(key)) {
         for (position, waiter) in slot.waiters.iter().enumerate() {
             found.entry(session(waiter.owner)).or_default().wait = Some(Wait {
@@ -66,7 +71,7 @@ pub(super) fn locks_by_session(
     }
     for (key, slot) in tables.iter().filter_map(|key| slots.get_key_value(key)) {
         for (holder, modes) in &slot.holders {
-            let held = modes.all().map(|it| (*key, it.name_on_table()));
+            let held = modes.all().map(|mode| (*key, mode.name_on_table()));
             found
                 .entry(session(*holder))
                 .or_default()
@@ -86,10 +91,10 @@ pub(super) fn blockers(
     let waiter = &slot.waiters[position];
     let all = slot.blockers(waiter.owner, waiter.mode, position.min(BLOCKERS_MAX));
     let named = all.into_iter().take(BLOCKERS_MAX);
-    named.map(|it| session_of(it, owners)).collect()
+    named.map(|owner| session_of(owner, owners)).collect()
 }
 
 pub(super) fn session_of(owner: Owner, owners: &HashMap<Owner, OwnerLocks>) -> Owner {
-    let origin = owners.get(&owner).and_then(|it| it.origin);
-    origin.map_or(owner, |it| it.0)
+    let origin = owners.get(&owner).and_then(|holding| holding.origin);
+    origin.map_or(owner, |origin| origin.0)
 }

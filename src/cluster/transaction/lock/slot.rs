@@ -59,7 +59,7 @@ impl Slot {
                 || !self
                     .waiters
                     .iter()
-                    .any(|it| it.owner != owner && Modes::of(it.mode).conflicts(mode)))
+                    .any(|waiter| waiter.owner != owner && Modes::of(waiter.mode).conflicts(mode)))
     }
 
     /// Whether a point write can have the key without waiting.

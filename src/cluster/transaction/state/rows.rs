@@ -66,7 +66,11 @@ impl WrittenRows {
 
     /// Whether no step has any rows.
     pub fn is_empty(&self) -> bool {
-        self.write_set.is_empty() && self.earlier.iter().all(|it| it.write_set.is_empty())
+        self.write_set.is_empty()
+            && self
+                .earlier
+                .iter()
+                .all(|earlier| earlier.write_set.is_empty())
     }
 
     /// The estimated bytes that the transaction adds to a replica.
@@ -100,7 +104,7 @@ impl WrittenRows {
     /// Refuses the changes of a table by the routines that a schema change calls for its rows.
     pub fn protect(&mut self, table: TableId) -> TableGuard {
         let table = Arc::new(table);
-        self.altered.retain(|it| it.strong_count() > 0);
+        self.altered.retain(|table| table.strong_count() > 0);
         self.altered.push(Arc::downgrade(&table));
         TableGuard(table)
     }
@@ -110,7 +114,7 @@ impl WrittenRows {
         if self
             .altered
             .iter()
-            .any(|it| it.upgrade().is_some_and(|it| *it == table))
+            .any(|altered| altered.upgrade().is_some_and(|altered| *altered == table))
         {
             let message = "cannot change a table while ALTER TABLE computes its values";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
@@ -169,7 +173,11 @@ impl WrittenRows {
     pub fn mark(&self) -> RowsMark {
         RowsMark {
             write_set: self.write_set.mark(),
-            temporary: self.write_set.temporary.as_ref().map(|it| it.objects()),
+            temporary: self
+                .write_set
+                .temporary
+                .as_ref()
+                .map(|temporary| temporary.objects()),
             earlier: self.earlier.len(),
             steps: self.steps,
             growth: self.growth,

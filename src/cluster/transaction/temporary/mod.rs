@@ -180,7 +180,11 @@ impl Temporary {
             .clone()
             .unwrap_or_default()
             .apply(std::slice::from_ref(change))?;
-        let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
+        let columns: usize = schema
+            .tables
+            .values()
+            .map(|table| table.columns.len())
+            .sum();
         let others = schema.types.len() + schema.routines.len() + schema.all_triggers().count();
         let fixed = (schema.relations().count() + others + columns) * DEFINITION_BYTES;
         objects.encoded_bytes += change_bytes(change)?;
@@ -244,7 +248,7 @@ impl Temporary {
         let tables = objects
             .tables
             .iter()
-            .filter(|(_, it)| it.on_commit == action);
+            .filter(|(_, table)| table.on_commit == action);
         tables.map(|(id, _)| *id).collect()
     }
 
@@ -305,7 +309,10 @@ impl Uncommitted {
 
     /// Keeps the changes. `sequence_values` are those of created and restarted sequences.
     pub fn commit(mut self, sequence_values: &[(ObjectId, SequenceValue)]) {
-        let was_used = self.before.take().is_some_and(|it| it.schema.is_some());
+        let was_used = self
+            .before
+            .take()
+            .is_some_and(|before| before.schema.is_some());
         let schema = self.temporary.objects.lock().schema.clone();
         if was_used || schema.is_some() {
             self.temporary.store.count();

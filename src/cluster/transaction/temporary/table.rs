@@ -98,7 +98,7 @@ impl TemporaryTable {
         altered.on_commit = self.on_commit;
         for (row, number) in self.search(RowSearch::default(), None).zip(1..) {
             let row = match conversion {
-                Some(it) => it.row(&row?, number)?,
+                Some(conversion) => conversion.row(&row?, number)?,
                 None => row?,
             };
             pyql_base::limits::scope::spend(pyql_types::row_bytes(&row) / 8)?;
@@ -149,7 +149,7 @@ impl TemporaryTable {
                 .rules
                 .unique_keys(row)?
                 .iter()
-                .filter(|it| !it.is_primary())
+                .filter(|unique_key| !unique_key.is_primary())
             {
                 let entry: Entry = [hash(unique.lock)].iter().chain(key).cloned().collect();
                 self.uniques.set(&entry, exists.then(|| entry.clone()))?;
@@ -157,11 +157,11 @@ impl TemporaryTable {
         }
         self.indexes
             .iter_mut()
-            .try_for_each(|it| it.set(key, row, exists))
+            .try_for_each(|index| index.set(key, row, exists))
     }
 
     fn trees(&mut self) -> impl Iterator<Item = &mut Tree> {
-        let indexes = self.indexes.iter_mut().map(|it| &mut it.tree);
+        let indexes = self.indexes.iter_mut().map(|index| &mut index.tree);
         indexes.chain([&mut self.rows, &mut self.uniques])
     }
 
@@ -181,7 +181,7 @@ impl TemporaryTable {
                 .rows
                 .get(key)?
                 .iter()
-                .map(|it| it[key.len()..].to_vec())
+                .map(|entry| entry[key.len()..].to_vec())
                 .collect());
         }
         let entries = self
@@ -231,7 +231,7 @@ impl TemporaryTable {
             .skip(after.is_some().into());
         entries
             .take(BATCH_ROWS)
-            .map(|it| Ok(it?[self.rules.key.len()..].to_vec()))
+            .map(|entry| Ok(entry?[self.rules.key.len()..].to_vec()))
             .collect()
     }
 
@@ -263,7 +263,7 @@ impl TemporaryTable {
             let matches = search
                 .equal
                 .iter()
-                .all(|(position, it)| compare(&row[*position], it).is_eq());
+                .all(|(position, value)| compare(&row[*position], value).is_eq());
             if !matches && let Some(misses) = &misses {
                 misses.fetch_add(1, Ordering::Relaxed);
             }
@@ -277,12 +277,12 @@ impl TemporaryTable {
 fn bounds(columns: &[usize], search: &RowSearch) -> (Row, Row) {
     let find = |list: &[(usize, Value)], column: &usize| {
         list.iter()
-            .find(|it| it.0 == *column)
-            .map(|it| it.1.clone())
+            .find(|condition| condition.0 == *column)
+            .map(|condition| condition.1.clone())
     };
     let mut from: Row = columns
         .iter()
-        .map_while(|it| find(&search.equal, it))
+        .map_while(|column| find(&search.equal, column))
         .collect();
     let mut to = from.clone();
     if let Some(next) = columns.get(from.len()) {

@@ -126,7 +126,7 @@ impl Node {
         match self {
             Node::Inner(children) => children[last_with(children, key)].1.get(key, store),
             Node::Leaf(entries, _) => {
-                let position = entries.binary_search_by(|it| order(it, key)).ok();
+                let position = entries.binary_search_by(|entry| order(entry, key)).ok();
                 Ok(position.map(|position| entries[position].clone()))
             }
             Node::Spilled { page, .. } => Node::load(page, store)?.get(key, store),
@@ -152,7 +152,7 @@ impl Node {
                 Ok(old)
             }
             Node::Leaf(entries, memory) => {
-                let (position, old) = match entries.binary_search_by(|it| order(it, key)) {
+                let (position, old) = match entries.binary_search_by(|entry| order(entry, key)) {
                     Ok(position) => (position, Some(entries.remove(position))),
                     Err(position) => (position, None),
                 };
@@ -238,7 +238,7 @@ impl Scan {
             }
             Node::Leaf(entries, _) => {
                 entries.partition_point(is_before)
-                    ..entries.partition_point(|it| order(it, &self.to).is_le())
+                    ..entries.partition_point(|entry| order(entry, &self.to).is_le())
             }
             Node::Spilled { page, .. } => {
                 return self.enter(Arc::new(Node::load(page, &self.store)?));
@@ -286,7 +286,9 @@ fn last_with(children: &[(Entry, Arc<Node>)], prefix: &[Value]) -> usize {
 /// Compares the start of an entry with a prefix. NULL comes last.
 fn order(entry: &[Value], prefix: &[Value]) -> Ordering {
     let mut parts = entry.iter().zip(prefix).map(|(a, b)| compare(a, b));
-    parts.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+    parts
+        .find(|ordering| ordering.is_ne())
+        .unwrap_or(Ordering::Equal)
 }
 
 fn size(entry: &Entry) -> usize {

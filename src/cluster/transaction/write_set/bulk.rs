@@ -194,7 +194,7 @@ impl SpilledWrites {
         if !self.rules.contains_key(&table) {
             return Ok(None);
         }
-        Ok(self.scratch.get(table, key)?.map(|it| it.row))
+        Ok(self.scratch.get(table, key)?.map(|written| written.row))
     }
 
     /// Returns the existing rows that have a unique key. `key` has the values
@@ -214,7 +214,10 @@ impl SpilledWrites {
         }
         let mut found = Vec::new();
         for key in self.scratch.noted(lock.bits(), table)? {
-            let row = self.scratch.get(table, &key)?.and_then(|it| it.row);
+            let row = self
+                .scratch
+                .get(table, &key)?
+                .and_then(|written| written.row);
             if let Some(row) = row
                 && rules.unique_keys(&row)?.iter().any(|own| own.lock == lock)
             {
@@ -373,13 +376,16 @@ impl SpilledWrites {
             let Some(old) = self.rules.get(table).cloned() else {
                 continue;
             };
-            let conversion = effects.conversion.as_ref().filter(|it| it.table == *table);
+            let conversion = effects
+                .conversion
+                .as_ref()
+                .filter(|conversion| conversion.table == *table);
             let indexed = |rules: &Rules| {
-                let uniques: Vec<_> = rules.uniques.iter().map(|it| it.object).collect();
+                let uniques: Vec<_> = rules.uniques.iter().map(|unique| unique.object).collect();
                 (uniques, searched(rules))
             };
             if conversion.is_some() || indexed(&old) != indexed(rules) {
-                self.convert_rows(rules, conversion.map(|it| &**it))?;
+                self.convert_rows(rules, conversion.map(|conversion| &**conversion))?;
             }
             self.rules.insert(*table, rules.clone());
         }
@@ -434,7 +440,11 @@ impl SpilledWrites {
         let Some(row) = row else {
             return Ok(());
         };
-        for unique in rules.unique_keys(row)?.iter().filter(|it| !it.is_primary()) {
+        for unique in rules
+            .unique_keys(row)?
+            .iter()
+            .filter(|key| !key.is_primary())
+        {
             self.scratch
                 .note_unique(unique.lock.bits(), rules.table.id, key)?;
         }
@@ -455,7 +465,7 @@ impl SpilledWrites {
 
     /// Undoes all changes after a mark that was set in a step.
     pub(crate) fn undo_to(&mut self, mark: u64, step: usize) {
-        let kept = self.steps.partition_point(|it| it.step <= step);
+        let kept = self.steps.partition_point(|earlier| earlier.step <= step);
         if mark >= self.number && kept == self.steps.len() {
             return;
         }
@@ -588,7 +598,9 @@ impl SpilledWrites {
 /// Returns the columns that need an index in the scratch file.
 fn searched(rules: &Rules) -> Vec<Vec<usize>> {
     let parents = rules.parents.iter();
-    parents.map(|it| it.child_positions.clone()).collect()
+    parents
+        .map(|parent| parent.child_positions.clone())
+        .collect()
 }
 
 impl Drop for SpilledWrites {

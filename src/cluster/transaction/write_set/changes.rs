@@ -151,7 +151,9 @@ impl ChunkChanges {
             changes,
         }) = self.writes.last_mut()
             && *last == table
-            && changes.first().is_some_and(|it| it.after.is_none() == goes)
+            && changes
+                .first()
+                .is_some_and(|change| change.after.is_none() == goes)
             && self.keys.insert(key.clone())
         {
             changes.push(change);
@@ -254,7 +256,7 @@ mod tests {
         let lengths = |writes: &[Write]| -> Vec<u64> {
             let writes = writes.iter();
             writes
-                .map(|it| chunk::changes(std::slice::from_ref(it)))
+                .map(|write| chunk::changes(std::slice::from_ref(write)))
                 .collect()
         };
         assert_eq!(lengths(&changes.writes), [2, 2, 1, 1, 2]);

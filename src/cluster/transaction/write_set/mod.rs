@@ -83,7 +83,7 @@ enum Undo {
 impl WriteSet {
     /// Whether nothing was written or loaded, apart from temporary tables.
     pub fn is_empty(&self) -> bool {
-        self.overlay.tables.is_empty() && self.bulk.as_ref().is_none_or(|it| it.is_empty())
+        self.overlay.tables.is_empty() && self.bulk.as_ref().is_none_or(|bulk| bulk.is_empty())
     }
 
     /// Returns the approximate size in memory.
@@ -105,7 +105,11 @@ impl WriteSet {
     /// the tables, or `None` if there are none.
     pub fn overlay(&mut self) -> Result<Option<Arc<Overlay>>> {
         let mut overlay = self.overlay_of_stored()?;
-        if let Some(rows) = self.temporary.as_ref().and_then(|it| it.snapshot()) {
+        if let Some(rows) = self
+            .temporary
+            .as_ref()
+            .and_then(|temporary| temporary.snapshot())
+        {
             Arc::make_mut(overlay.get_or_insert_default()).temporary = Some(rows);
         }
         Ok(overlay)
@@ -311,7 +315,11 @@ impl WriteSet {
     ) -> Result<Option<OverlayRow>> {
         let overlay = Arc::make_mut(&mut self.overlay);
         let written = Arc::make_mut(overlay.tables.entry(table).or_default());
-        if let Some(rules) = self.rules.get(&table).filter(|it| it.uniques.len() > 1) {
+        if let Some(rules) = self
+            .rules
+            .get(&table)
+            .filter(|rules| rules.uniques.len() > 1)
+        {
             let old_keys = secondary_keys(rules, written.rows().get(&key))?;
             let new_keys = secondary_keys(rules, new.as_ref())?;
             let uniques = Arc::make_mut(self.uniques.entry(table).or_default());
@@ -387,7 +395,10 @@ impl WriteSet {
                 continue;
             }
             next.rules.insert(*table, rules.clone());
-            let rows = tables.get(table).into_iter().flat_map(|it| it.rows());
+            let rows = tables
+                .get(table)
+                .into_iter()
+                .flat_map(|written| written.rows());
             let mut uniques = Uniques::new();
             for (key, written) in rows {
                 for lock in secondary_keys(rules, Some(written))? {
@@ -620,7 +631,8 @@ impl WriteSet {
             };
             let written = tables.get_mut(&table).map(Arc::make_mut);
             // The row was written before its table was truncated.
-            let Some(OverlayRow { key, row }) = written.and_then(|it| it.replace(bytes, None))
+            let Some(OverlayRow { key, row }) =
+                written.and_then(|written| written.replace(bytes, None))
             else {
                 continue;
             };
@@ -651,13 +663,13 @@ impl WriteSet {
 
 /// The locks of a row's unique keys other than the primary key.
 fn secondary_keys(rules: &Rules, written: Option<&OverlayRow>) -> Result<Vec<LockKey>> {
-    let Some(row) = written.and_then(|it| it.row.as_ref()) else {
+    let Some(row) = written.and_then(|written| written.row.as_ref()) else {
         return Ok(Vec::new());
     };
     let keys = rules.unique_keys(row)?.into_iter();
     Ok(keys
-        .filter(|it| !it.is_primary())
-        .map(|it| it.lock)
+        .filter(|key| !key.is_primary())
+        .map(|key| key.lock)
         .collect())
 }
 
@@ -679,7 +691,7 @@ fn convert_rows(
             rows.insert(bytes.clone(), OverlayRow { key, row });
         }
     } else {
-        let live = written.rows().values().filter_map(|it| it.row.clone());
+        let live = written.rows().values().filter_map(|row| row.row.clone());
         let mut live: Vec<Row> = live.collect();
         if conversion.counts() {
             sort_by_key(&conversion.from, &mut live);

@@ -19,7 +19,9 @@ impl WriteSet {
             Some(bulk) => bulk.get(table, key)?,
             None => {
                 let written = self.overlay.tables.get(&table);
-                written.and_then(|it| Some(it.rows().get(&encode::encode_key(key))?.row.clone()))
+                written.and_then(|written| {
+                    Some(written.rows().get(&encode::encode_key(key))?.row.clone())
+                })
             }
         };
         Ok(written.or_else(|| self.is_truncated(table).then_some(None)))
@@ -32,11 +34,14 @@ impl WriteSet {
         };
         let matches = |key: &[Value]| {
             let mut pairs = parts.iter().zip(key);
-            pairs.all(|(part, own)| part.as_ref().is_none_or(|it| compare::is_equal(it, own)))
+            pairs.all(|(part, own)| {
+                part.as_ref()
+                    .is_none_or(|part| compare::is_equal(part, own))
+            })
         };
         written.truncated
             || written.rows().len() > SCANNED_ROWS_MAX
-            || written.rows().values().any(|it| matches(&it.key))
+            || written.rows().values().any(|row| matches(&row.key))
     }
 
     /// Returns the existing written rows with these values at these positions.
@@ -70,7 +75,7 @@ impl WriteSet {
         let rows = written
             .candidates(positions, values)
             .into_iter()
-            .filter_map(|it| it.row.as_ref());
+            .filter_map(|written| written.row.as_ref());
         Ok(rows.filter(equal).cloned().collect())
     }
 }

@@ -282,7 +282,7 @@ pub fn checkpoint(more: usize) -> Result<()> {
 
 #[cold]
 fn check_uncounted(more: usize) -> Result<()> {
-    let Some(counted) = limits().filter(|it| it.checks_max < usize::MAX) else {
+    let Some(counted) = limits().filter(|limits| limits.checks_max < usize::MAX) else {
         return check_limits(more, 0);
     };
     if counted.node.is_some()

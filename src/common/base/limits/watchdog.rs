@@ -126,7 +126,9 @@ pub fn check() -> Result<()> {
 /// Fails if the process has no room to add `more` bytes to a response of `held` bytes. Small
 /// responses always pass.
 pub fn check_response(held: usize, more: usize) -> Result<()> {
-    let lacks_room = |it: &Thresholds| memory::of_process().saturating_add(more) > it.process_bytes;
+    let lacks_room = |thresholds: &Thresholds| {
+        memory::of_process().saturating_add(more) > thresholds.process_bytes
+    };
     if held.saturating_add(more) > STATEMENT_BYTES_MIN && THRESHOLDS.get().is_some_and(lacks_room) {
         return Err(out_of_memory(
             "The text of the result needs more memory than the server has left.".to_owned(),

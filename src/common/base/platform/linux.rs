@@ -27,7 +27,7 @@ pub(super) fn resident_bytes() -> Option<u64> {
 /// Reads a size from the status file of a process.
 pub(super) fn status_bytes(process: &str, label: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|it| it.strip_prefix(label))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kib << 10)
 }
@@ -42,7 +42,7 @@ pub(super) fn disk_space(path: &CStr) -> Option<[u64; 2]> {
     let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers outlive the call.
     check(unsafe { libc::statvfs(path.as_ptr(), &raw mut found) }).ok()?;
-    Some([found.f_bavail, found.f_blocks].map(|it| it.saturating_mul(found.f_frsize)))
+    Some([found.f_bavail, found.f_blocks].map(|blocks| blocks.saturating_mul(found.f_frsize)))
 }
 
 pub(super) fn allocate(file: &File, length: libc::off_t) -> io::Result<()> {

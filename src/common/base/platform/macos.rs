@@ -64,7 +64,7 @@ pub(super) fn disk_space(path: &CStr) -> Option<[u64; 2]> {
     let mut found: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers outlive the call.
     check(unsafe { libc::statfs(path.as_ptr(), &raw mut found) }).ok()?;
-    Some([found.f_bavail, found.f_blocks].map(|it| it.saturating_mul(found.f_bsize.into())))
+    Some([found.f_bavail, found.f_blocks].map(|blocks| blocks.saturating_mul(found.f_bsize.into())))
 }
 
 pub(super) fn allocate(file: &File, length: libc::off_t) -> io::Result<()> {

@@ -80,8 +80,8 @@ fn read_clock(clock: libc::clockid_t) -> Option<Duration> {
 pub fn cores() -> f64 {
     // This rounds a container's limit down, and also knows to which CPUs the process is bound.
     let whole = std::thread::available_parallelism().map_or(1, usize::from) as f64;
-    let limit = os::container_millicores().map(|it| it.max(1) as f64 / 1000.0);
-    limit.filter(|it| *it < whole + 1.0).unwrap_or(whole)
+    let limit = os::container_millicores().map(|millicores| millicores.max(1) as f64 / 1000.0);
+    limit.filter(|limit| *limit < whole + 1.0).unwrap_or(whole)
 }
 
 /// The CPU time that all threads of this process have used.

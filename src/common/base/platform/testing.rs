@@ -58,7 +58,7 @@ pub fn process_usage(process: u32) -> Option<ProcessUsage> {
 
 /// A directory whose files are kept in memory, if the system has one.
 pub fn memory_directory() -> Option<&'static Path> {
-    Some(Path::new("/dev/shm")).filter(|it| it.is_dir())
+    Some(Path::new("/dev/shm")).filter(|path| path.is_dir())
 }
 
 /// Returns `127.0.0.HOST:0`, where other tests do not take a port that was freed. macOS has only

@@ -57,9 +57,9 @@ fn run_chain(limit: Duration, wake: impl FnOnce()) {
     let _chain = Chain(WOKEN.replace(Some(VecDeque::new())));
     let deadline = real_now() + limit;
     wake();
-    while let Some(link) = WOKEN.with_borrow_mut(|it| it.as_mut()?.pop_front()) {
+    while let Some(link) = WOKEN.with_borrow_mut(|woken| woken.as_mut()?.pop_front()) {
         // The tasks of the system group have their own threads, and must keep them to themselves.
-        let is_foreign = Handle::try_current().is_ok_and(|it| it.id() != link.runtime.id());
+        let is_foreign = Handle::try_current().is_ok_and(|handle| handle.id() != link.runtime.id());
         if is_foreign || real_now() >= deadline {
             link.wake_owner();
         } else {
@@ -99,7 +99,7 @@ impl Link {
         let waker = Waker::from(self.clone());
         let context = &mut Context::from_waker(&waker);
         let mut future = self.future.lock();
-        drop(future.take_if(|it| it.as_mut().poll(context).is_ready()));
+        drop(future.take_if(|future| future.as_mut().poll(context).is_ready()));
         drop(future);
         if self.wakes.fetch_sub(answered, Ordering::AcqRel) > answered {
             self.schedule();
@@ -110,7 +110,7 @@ impl Link {
         // Destructors may wake tasks while their thread ends.
         let queued = WOKEN.try_with(|woken| {
             let mut woken = woken.borrow_mut();
-            woken.as_mut().map(|it| it.push_back(self.clone()))
+            woken.as_mut().map(|queue| queue.push_back(self.clone()))
         });
         if !matches!(queued, Ok(Some(()))) {
             self.wake_owner();

@@ -26,7 +26,7 @@ impl<K: Eq + Hash, L> KeyedLocks<K, L> {
         if let Some(lock) = locks.get(&key).and_then(Weak::upgrade) {
             return lock;
         }
-        locks.retain(|_, it| it.strong_count() > 0);
+        locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = Arc::new(create());
         locks.insert(key, Arc::downgrade(&lock));
         lock
@@ -35,7 +35,7 @@ impl<K: Eq + Hash, L> KeyedLocks<K, L> {
     /// Whether a task holds the lock for a key, or waits for it.
     pub fn is_in_use(&self, key: &K) -> bool {
         let locks = self.locks.lock();
-        locks.get(key).is_some_and(|it| it.strong_count() > 0)
+        locks.get(key).is_some_and(|lock| lock.strong_count() > 0)
     }
 }
 

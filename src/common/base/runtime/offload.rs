@@ -17,7 +17,7 @@ static RUNNING: LazyLock<Arc<Shares<Arc<str>>>> = LazyLock::new(|| Shares::new(O
 /// Fails without running it if the user has no free slot or no thread can be started.
 pub fn offload<T: Send>(user: &Arc<str>, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     let runtime = Handle::try_current();
-    if !runtime.is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread) {
+    if !runtime.is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
         return Ok(work());
     }
     let too_many = || io::Error::other("too many long calculations run at once");

@@ -71,74 +71,76 @@ thread_local! {
 
 fn with<T: Default>(act: impl FnOnce(&mut Scheduler) -> T) -> T {
     SCHEDULER
-        .try_with(|it| act(&mut it.borrow_mut()))
+        .try_with(|scheduler| act(&mut scheduler.borrow_mut()))
         .unwrap_or_default()
 }
 
 /// Takes over the tasks that this thread spawns from now on, and their calls to replicas.
 pub fn install(seed: u64, carrier: Carrier) {
-    with(|it| (it.random, it.carrier) = (Some(StdRng::seed_from_u64(!seed)), Some(carrier)));
+    with(|scheduler| {
+        (scheduler.random, scheduler.carrier) = (Some(StdRng::seed_from_u64(!seed)), Some(carrier))
+    });
 }
 
 /// The simulated network; `None` unless [`install`] was called on this thread.
 pub fn carrier() -> Option<Carrier> {
-    with(|it| it.carrier.clone())
+    with(|scheduler| scheduler.carrier.clone())
 }
 
 /// What the scheduler of this thread has run so far.
 pub fn summary() -> Summary {
-    with(|it| it.summary)
+    with(|scheduler| scheduler.summary)
 }
 
 pub(crate) fn note_violation(place: &'static std::panic::Location<'static>) {
-    with(|it| it.summary.violation = it.summary.violation.or(Some(place)));
+    with(|scheduler| scheduler.summary.violation = scheduler.summary.violation.or(Some(place)));
 }
 
 impl Pid {
     /// The simulated process whose code is running.
     pub fn current() -> Pid {
-        with(|it| it.current)
+        with(|scheduler| scheduler.current)
     }
 
     /// Runs code as a part of this process.
     pub fn enter<T>(self, act: impl FnOnce() -> T) -> T {
-        let before = with(|it| std::mem::replace(&mut it.current, self));
+        let before = with(|scheduler| std::mem::replace(&mut scheduler.current, self));
         let result = act();
-        with(|it| it.current = before);
+        with(|scheduler| scheduler.current = before);
         result
     }
 
     /// Suspends the process's tasks and workers with this name, or all of them.
     pub fn hold(self, name: Option<&'static str>) {
-        with(|it| it.held.insert((self, name)));
+        with(|scheduler| scheduler.held.insert((self, name)));
     }
 
     /// Makes each call of the process's workers with this name take so long, as an fsync would.
     pub fn delay(self, name: &'static str, time: Duration) {
-        with(|it| it.delays.insert((self, name), time));
+        with(|scheduler| scheduler.delays.insert((self, name), time));
     }
 
     pub(super) fn delay_of(self, name: &'static str) -> Option<Duration> {
-        with(|it| it.delays.get(&(self, name)).copied())
+        with(|scheduler| scheduler.delays.get(&(self, name)).copied())
     }
 
     /// Makes every transaction in the process's databases fail.
     pub fn fail(self) {
-        with(|it| it.failing.insert(self));
+        with(|scheduler| scheduler.failing.insert(self));
     }
 
     /// Whether [`Pid::fail`] is in effect for this process.
     pub fn is_failing(self) -> bool {
-        with(|it| it.failing.contains(&self))
+        with(|scheduler| scheduler.failing.contains(&self))
     }
 
     /// Ends [`Pid::hold`], [`Pid::delay`] and [`Pid::fail`].
     pub fn recover(self) {
-        with(|it| {
-            it.held.retain(|(pid, _)| *pid != self);
-            it.delays.retain(|(pid, _), _| *pid != self);
-            it.failing.remove(&self);
-            it.ready.append(&mut it.waiting);
+        with(|scheduler| {
+            scheduler.held.retain(|(pid, _)| *pid != self);
+            scheduler.delays.retain(|(pid, _), _| *pid != self);
+            scheduler.failing.remove(&self);
+            scheduler.ready.append(&mut scheduler.waiting);
         });
     }
 }
@@ -170,12 +172,12 @@ impl Scheduler {
 /// Gives a task its turn, after letting time pass until one is ready. Returns `false` if this
 /// thread has no scheduler.
 pub(super) fn next_turn(advance: impl Fn()) -> bool {
-    while with(|it| it.random.is_some()) {
+    while with(|scheduler| scheduler.random.is_some()) {
         if let Some(waker) = with(Scheduler::pick) {
             waker.wake();
             return true;
         }
-        with(|it| it.steps_at_once = 0);
+        with(|scheduler| scheduler.steps_at_once = 0);
         advance();
     }
     false
@@ -190,13 +192,19 @@ pub struct Scheduled<T> {
 
 /// Registers a future as a task of the current process. Without a scheduler it runs as usual.
 pub fn scheduled<T>(name: &'static str, future: BoxFuture<'static, T>) -> Scheduled<T> {
-    let task = with(|it| {
-        it.random.as_ref()?;
-        it.last_id += 1;
-        it.tasks
-            .insert(it.last_id, (it.current, name, Waker::noop().clone()));
-        it.ready.insert(it.last_id);
-        Some((it.last_id, it.current, Arc::new(Ready(it.last_id)).into()))
+    let task = with(|scheduler| {
+        scheduler.random.as_ref()?;
+        scheduler.last_id += 1;
+        scheduler.tasks.insert(
+            scheduler.last_id,
+            (scheduler.current, name, Waker::noop().clone()),
+        );
+        scheduler.ready.insert(scheduler.last_id);
+        Some((
+            scheduler.last_id,
+            scheduler.current,
+            Arc::new(Ready(scheduler.last_id)).into(),
+        ))
     });
     Scheduled {
         future: Some(future),
@@ -213,9 +221,9 @@ impl<T> Future for Scheduled<T> {
         let Some((id, pid, waker)) = &this.task else {
             return future.poll(context);
         };
-        let turn = with(|it| {
-            it.tasks.get_mut(id)?.2.clone_from(context.waker());
-            it.turn.take_if(|turn| turn == id)
+        let turn = with(|scheduler| {
+            scheduler.tasks.get_mut(id)?.2.clone_from(context.waker());
+            scheduler.turn.take_if(|turn| turn == id)
         });
         match turn {
             Some(_) => pid.enter(|| future.poll(&mut Context::from_waker(waker))),
@@ -231,13 +239,13 @@ impl<T> Drop for Scheduled<T> {
         };
         // Destructors may spawn tasks.
         pid.enter(|| self.future = None);
-        with(|it| {
-            it.ready.remove(&id);
-            it.waiting.remove(&id);
-            it.turn.take_if(|turn| *turn == id);
-            let task = it.tasks.remove(&id)?;
+        with(|scheduler| {
+            scheduler.ready.remove(&id);
+            scheduler.waiting.remove(&id);
+            scheduler.turn.take_if(|turn| *turn == id);
+            let task = scheduler.tasks.remove(&id)?;
             if std::thread::panicking() {
-                it.summary.panicked.get_or_insert(task.1);
+                scheduler.summary.panicked.get_or_insert(task.1);
             }
             Some(task)
         });
@@ -248,6 +256,6 @@ struct Ready(u64);
 
 impl Wake for Ready {
     fn wake(self: Arc<Self>) {
-        with(|it| it.tasks.contains_key(&self.0) && it.ready.insert(self.0));
+        with(|scheduler| scheduler.tasks.contains_key(&self.0) && scheduler.ready.insert(self.0));
     }
 }

@@ -63,7 +63,9 @@ impl<S: Send + 'static, J: Send + 'static> SharedWorker<S, J> {
             let StateGuard(shared) = &owner;
             let mut state = shared.state.lock();
             shared.queued.fetch_sub(jobs.len(), Ordering::SeqCst);
-            state.as_mut().map_or(Next::Job, |(it, _)| run(it, jobs))
+            state
+                .as_mut()
+                .map_or(Next::Job, |(state, _)| run(state, jobs))
         })?;
         Ok(SharedWorker {
             runtime: runtime.clone(),
@@ -140,7 +142,7 @@ mod tests {
         let slow_jobs = |every: Duration| {
             let mut from = start - PAUSE_FORGIVEN;
             let mut count = 0;
-            for now in (0..1000).map(|it| start + every * it) {
+            for now in (0..1000).map(|number| start + every * number) {
                 if from <= now {
                     (from, count) = (after_pause(from, now, took), count + 1);
                 }
@@ -156,14 +158,14 @@ mod tests {
         let runtime = Runtime::real();
         let (served, order) = mpsc::channel();
         let serve = |served: &mut mpsc::Sender<u32>, jobs: Vec<u32>| {
-            jobs.into_iter().for_each(|it| served.send(it).unwrap());
+            jobs.into_iter().for_each(|job| served.send(job).unwrap());
             Next::Job
         };
         let worker = SharedWorker::start(&runtime, "test", served, serve).unwrap();
         for job in 0..2000 {
             worker.run_or_send(job, |served, job| match job % 7 {
                 6 => Err(job),
-                _ => served.send(job).map_err(|it| it.0),
+                _ => served.send(job).map_err(|error| error.0),
             });
         }
         assert!(order.iter().take(2000).eq(0..2000));

@@ -157,7 +157,7 @@ impl Identity {
         let certificate = self.chain.first().cloned();
         let parsed = self.chain.iter().flat_map(X509Certificate::from_der);
         let ends = parsed
-            .map(|it| it.validity_not_after().timestamp_micros())
+            .map(|certificate| certificate.validity_not_after().timestamp_micros())
             .min();
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?

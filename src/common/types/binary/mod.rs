@@ -243,7 +243,7 @@ fn send_record(values: &[Value], ty: &Type, out: &mut Vec<u8>) {
             (None, Value::Null) => Type::Text,
             (None, other) => text::natural_type(other),
         };
-        let oid = declared.get(position).map_or(ty.oid(), |it| it.oid());
+        let oid = declared.get(position).map_or(ty.oid(), |ty| ty.oid());
         out.extend_from_slice(&oid.to_be_bytes());
         send_sized(value, &ty, out);
     }
@@ -443,7 +443,9 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
     let fraction_groups = (i64::from(scale) + padding) / BASE_DIGITS;
     let magnitude = digits.magnitude();
     let filling = 10_u64.pow(padding as u32);
-    let small = magnitude.to_u64().and_then(|it| it.checked_mul(filling));
+    let small = magnitude
+        .to_u64()
+        .and_then(|magnitude| magnitude.checked_mul(filling));
     let mut groups: Vec<u16> = match small {
         Some(mut rest) => {
             let mut groups = Vec::with_capacity(5);

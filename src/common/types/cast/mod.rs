@@ -321,7 +321,7 @@ fn record_to(
     explicit: bool,
     io: Io<'_>,
 ) -> Result<Option<Value>> {
-    let Some(fields) = to.fields().filter(|it| it.len() == values.len()) else {
+    let Some(fields) = to.fields().filter(|fields| fields.len() == values.len()) else {
         return Ok(None);
     };
     let pairs = values.iter().zip(fields.iter()).enumerate();

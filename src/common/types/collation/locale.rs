@@ -93,7 +93,7 @@ impl Locale {
         }
         if ["C", "POSIX"]
             .iter()
-            .any(|it| it.eq_ignore_ascii_case(language))
+            .any(|name| name.eq_ignore_ascii_case(language))
         {
             return Ok(None);
         }
@@ -208,7 +208,8 @@ mod tests {
         ] {
             assert_eq!(Locale::of_icu(name).unwrap().tag(), tag);
         }
-        let of_libc = |name| Locale::of_libc(name).map(|it| it.map(|it| it.tag().to_owned()));
+        let of_libc =
+            |name| Locale::of_libc(name).map(|locale| locale.map(|locale| locale.tag().to_owned()));
         assert_eq!(of_libc("sv_SE.UTF-8").unwrap().as_deref(), Some("sv-SE"));
         assert_eq!(of_libc("C.utf8").unwrap(), None);
         assert!(of_libc("en_US.latin1").is_err() && of_libc("nonsense").is_err());

@@ -96,7 +96,7 @@ pub fn row_key(value: &Value, rules: &Value) -> Result<Value> {
             values: array
                 .values
                 .iter()
-                .map(|it| row_key(it, rules))
+                .map(|value| row_key(value, rules))
                 .collect::<Result<_>>()?,
         }))),
         _ => Ok(value.clone()),
@@ -140,7 +140,7 @@ pub fn fold(value: &Value, tag: &str) -> Result<Value> {
 fn folded(text: &str, tag: &str) -> Result<String> {
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
     let rules = MysqlRules::of(tag);
-    if rules.is_some_and(|it| it.is_general) {
+    if rules.is_some_and(|rules| rules.is_general) {
         return Ok(text.chars().map(mysql::general_weight).collect());
     }
     let collator = locale::collator(tag)?;
@@ -162,12 +162,14 @@ fn weights(text: &str, tag: &str) -> Result<String> {
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
     let rules = MysqlRules::of(tag);
     let mut bytes = Vec::with_capacity(2 * text.len() + 8);
-    if rules.is_some_and(|it| it.is_general) {
-        let text = text.trim_end_matches(|it| it == ' ' && rules.is_some_and(|it| it.pads));
+    if rules.is_some_and(|rules| rules.is_general) {
+        let text = text.trim_end_matches(|character| {
+            character == ' ' && rules.is_some_and(|rules| rules.pads)
+        });
         bytes.extend(String::from_iter(text.chars().map(mysql::general_weight)).bytes());
     } else {
         let collator = locale::collator(tag)?;
-        let rewritten = rules.map(|it| mysql::as_on_server(text, it, &collator));
+        let rewritten = rules.map(|rules| mysql::as_on_server(text, rules, &collator));
         let Ok(()) = collator.write_sort_key_to(rewritten.as_deref().unwrap_or(text), &mut bytes);
     }
     let character = |byte: &u8| char::from_u32(u32::from(*byte) + WEIGHT_OFFSET);

@@ -70,7 +70,7 @@ pub(super) fn general_weight(character: char) -> char {
     let Ok(code) = u16::try_from(character) else {
         return char::REPLACEMENT_CHARACTER;
     };
-    let capital = |it| CaseMapper::new().simple_uppercase(it);
+    let capital = |character| CaseMapper::new().simple_uppercase(character);
     match character {
         _ if character.is_ascii() => character.to_ascii_uppercase(),
         'ß' => 'S',
@@ -78,7 +78,10 @@ pub(super) fn general_weight(character: char) -> char {
         'й' | 'ａ'..='ｚ' => capital(character),
         // Greek vowels with oxia.
         '\u{1f71}'..='\u{1f7d}' if code % 2 == 1 => capital(character),
-        _ if MAPPED.iter().any(|it| (it.0..=it.1).contains(&code)) => {
+        _ if MAPPED
+            .iter()
+            .any(|range| (range.0..=range.1).contains(&code)) =>
+        {
             capital(without_accents(character))
         }
         _ => character,
@@ -91,14 +94,18 @@ pub(super) fn as_on_server(
     rules: MysqlRules,
     collator: &CollatorBorrowed<'_>,
 ) -> String {
-    let is_blank =
-        |it: char| it.is_whitespace() && collator.compare(it.encode_utf8(&mut [0; 4]), " ").is_eq();
-    let text = text.trim_end_matches(|it| rules.pads && is_blank(it));
+    let is_blank = |character: char| {
+        character.is_whitespace()
+            && collator
+                .compare(character.encode_utf8(&mut [0; 4]), " ")
+                .is_eq()
+    };
+    let text = text.trim_end_matches(|character| rules.pads && is_blank(character));
     let mut rewritten = String::with_capacity(text.len());
     for character in text.chars() {
         if character.is_ascii() {
             rewritten.push(character);
-        } else if let Some((_, plain)) = QUOTES.iter().find(|it| it.0.contains(character)) {
+        } else if let Some((_, plain)) = QUOTES.iter().find(|entry| entry.0.contains(character)) {
             // U+FFFF has the highest weight.
             rewritten.extend([*plain, '\u{ffff}']);
             rewritten += &u32::from(character).to_string();
@@ -113,8 +120,9 @@ pub(super) fn as_on_server(
 
 fn push_as_in_uca4(character: char, collator: &CollatorBorrowed<'_>, text: &mut String) {
     let small = CaseMapper::new().simple_lowercase(character);
-    let is_variant =
-        |it: &(char, &str)| it.0 == small && collator.compare(&small.to_string(), it.1).is_eq();
+    let is_variant = |expansion: &(char, &str)| {
+        expansion.0 == small && collator.compare(&small.to_string(), expansion.1).is_eq()
+    };
     match SEPARATE.iter().position(is_variant) {
         Some(at) => text.extend([SEPARATE[at].1, "\u{ffff}", &at.to_string()]),
         None if character.len_utf16() > 1 => text.push(char::REPLACEMENT_CHARACTER),
@@ -134,8 +142,8 @@ pub(super) fn plainer_forms(letter: char, rules: Option<MysqlRules>) -> [char; 4
     let usual = cases.simple_lowercase(cases.simple_uppercase(narrow.unwrap_or(letter)));
     let separate = SEPARATE
         .iter()
-        .find(|it| it.0 == small && !rules.is_some_and(|it| it.is_uca4));
-    let unstroked = separate.and_then(|it| it.1.chars().next());
+        .find(|entry| entry.0 == small && !rules.is_some_and(|rules| rules.is_uca4));
+    let unstroked = separate.and_then(|entry| entry.1.chars().next());
     [
         unstroked.unwrap_or(without_accents(usual)),
         without_accents(small),
@@ -164,7 +172,7 @@ mod tests {
     /// The sum is that over `weight_string` of each character in MariaDB 10.11.
     #[test]
     fn weights_are_those_of_the_server() {
-        let weighted = |it| u64::from(it) * u64::from(general_weight(it));
+        let weighted = |character| u64::from(character) * u64::from(general_weight(character));
         let sum: u64 = ('\u{1}'..='\u{ffff}').map(weighted).sum();
         assert_eq!(sum, 87_299_631_786_690);
     }

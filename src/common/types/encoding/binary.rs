@@ -67,7 +67,7 @@ fn fields(input: &mut &[u8], ty: &Type, out: &mut Vec<u8>, text: Convert<'_>) ->
         let oid = copy_word(input, out);
         let field = match ty {
             Type::Record => oid.and_then(Type::from_oid),
-            _ => ty.field(position).map(|it| it.1.clone()),
+            _ => ty.field(position).map(|field| field.1.clone()),
         };
         if !sized(input, &field.unwrap_or(Type::Bytea), out, text)? {
             break;
@@ -106,7 +106,7 @@ fn query_items(input: &mut &[u8], out: &mut Vec<u8>, text: Convert<'_>) -> Resul
 
 /// Converts a text up to a zero byte. Returns `false` if there is none.
 fn terminated(input: &mut &[u8], out: &mut Vec<u8>, text: Convert<'_>) -> Result<bool> {
-    let Some(length) = input.iter().position(|it| *it == 0) else {
+    let Some(length) = input.iter().position(|byte| *byte == 0) else {
         return Ok(false);
     };
     text(&input[..length], out)?;

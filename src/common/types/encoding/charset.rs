@@ -66,7 +66,7 @@ impl Charset {
 
     /// Whether the bytes have the form of one character, even if there is no such character.
     pub(super) fn is_well_formed(self, bytes: &[u8]) -> bool {
-        let are_euc = |bytes: &[u8]| bytes.iter().all(|it| EUC_BYTES.contains(it));
+        let are_euc = |bytes: &[u8]| bytes.iter().all(|byte| EUC_BYTES.contains(byte));
         bytes.len() == self.length(bytes)
             && match (self.0, bytes) {
                 (_, [_]) => true,
@@ -130,7 +130,7 @@ impl Charset {
         let is_same = result == EncoderResult::InputEmpty && self.decode(bytes) == Some(character);
         let found = match self.0 {
             _ if is_same => Some(bytes),
-            ByteLayout::EucJp => SUPPLEMENT.get(&character).map(|it| it.as_slice()),
+            ByteLayout::EucJp => SUPPLEMENT.get(&character).map(|bytes| bytes.as_slice()),
             _ => None,
         };
         out.extend_from_slice(found.unwrap_or_default());

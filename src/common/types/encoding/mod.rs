@@ -27,14 +27,14 @@ impl Encoding {
     pub fn named(name: &str) -> Option<Encoding> {
         let bare = |name: &str| -> String {
             let letters = name.chars().filter(char::is_ascii_alphanumeric);
-            letters.map(|it| it.to_ascii_lowercase()).collect()
+            letters.map(|letter| letter.to_ascii_lowercase()).collect()
         };
         if name == "UTF8" {
             return Some(Encoding::UTF8);
         }
         let wanted = bare(name).replace("windows", "win");
         let is_meant = |(own, others, _): &(&str, &str, _)| {
-            bare(own) == wanted || others.split_whitespace().any(|it| it == wanted)
+            bare(own) == wanted || others.split_whitespace().any(|alias| alias == wanted)
         };
         Some(Encoding(ENCODINGS.iter().position(is_meant)? as u8))
     }

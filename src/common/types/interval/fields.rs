@@ -43,15 +43,15 @@ impl IntervalModifier {
 
     /// The modifier for fields such as `day to second`; `None` if there are no such fields.
     pub fn of_fields(fields: &str, digits: Option<u8>) -> Option<IntervalModifier> {
-        let position = FIELDS.iter().position(|it| it.0 == fields)?;
-        let digits = digits.map_or(NO_PRECISION, |it| it.min(6));
+        let position = FIELDS.iter().position(|entry| entry.0 == fields)?;
+        let digits = digits.map_or(NO_PRECISION, |digits| digits.min(6));
         let modifier = IntervalModifier((position as u8) << 3 | digits);
         modifier.is_valid().then_some(modifier)
     }
 
     /// Reads PostgreSQL's `atttypmod`.
     pub fn of_number(number: i32) -> Option<IntervalModifier> {
-        let (fields, _) = FIELDS.iter().find(|it| it.1 == number >> 16)?;
+        let (fields, _) = FIELDS.iter().find(|entry| entry.1 == number >> 16)?;
         IntervalModifier::of_fields(fields, u8::try_from(number & 0xffff).ok())
     }
 
@@ -67,17 +67,17 @@ impl IntervalModifier {
 
     /// The digits after the decimal point of the seconds, if they are limited.
     pub fn precision(self) -> Option<u8> {
-        Some(self.0 & NO_PRECISION).filter(|it| *it != NO_PRECISION)
+        Some(self.0 & NO_PRECISION).filter(|precision| *precision != NO_PRECISION)
     }
 
     /// The fields in lower case, unless the interval has all.
     pub fn fields(self) -> Option<&'static str> {
-        Some(self.entry().0).filter(|it| !it.is_empty())
+        Some(self.entry().0).filter(|fields| !fields.is_empty())
     }
 
     /// Cuts off what is smaller than the last field.
     pub fn truncate(self, mut interval: Interval) -> Interval {
-        let last = self.first_and_last().map_or("second", |it| it.1);
+        let last = self.first_and_last().map_or("second", |units| units.1);
         interval.microseconds -= match last {
             "second" => 0,
             "minute" => interval.microseconds % MICROSECONDS_PER_MINUTE,

@@ -503,7 +503,7 @@ fn add_positional(
     units: [IntervalUnit; 3],
 ) -> Result<(), InvalidInterval> {
     let mut parts = Vec::new();
-    if text.len() == width && text.bytes().all(|it| it.is_ascii_digit()) {
+    if text.len() == width && text.bytes().all(|byte| byte.is_ascii_digit()) {
         parts.extend([
             &text[..width - 4],
             &text[width - 4..width - 2],
@@ -514,7 +514,7 @@ fn add_positional(
         let mut start = 0;
         for (at, _) in text
             .match_indices(separator)
-            .filter(|it| it.0 > 0)
+            .filter(|occurrence| occurrence.0 > 0)
             .take(units.len())
         {
             parts.push(&text[start..at]);

@@ -136,7 +136,8 @@ fn write_dimension<'a>(
 /// become JSON numbers or booleans.
 pub fn of_hstore(value: &str, is_loose: bool) -> String {
     let is_number = |text: &str| {
-        let is_bare = text.starts_with(|it: char| it == '-' || it.is_ascii_digit())
+        let is_bare = text
+            .starts_with(|character: char| character == '-' || character.is_ascii_digit())
             && text.trim_end() == text;
         is_bare && super::validate(text).is_ok()
     };

@@ -91,9 +91,9 @@ impl ShortDecimal {
     #[inline]
     fn aligned(self, other: ShortDecimal) -> Option<(i128, i128, u16)> {
         let scale = self.scale.max(other.scale);
-        let digits = |it: ShortDecimal| match scale - it.scale {
-            0 => Some(it.digits),
-            more => it.digits.checked_mul(*POWERS.get(usize::from(more))?),
+        let digits = |number: ShortDecimal| match scale - number.scale {
+            0 => Some(number.digits),
+            more => number.digits.checked_mul(*POWERS.get(usize::from(more))?),
         };
         Some((digits(self)?, digits(other)?, scale))
     }
@@ -247,11 +247,11 @@ mod tests {
             "10000",
         ];
         for (a, b) in texts.iter().flat_map(|a| texts.map(|b| (*a, b))) {
-            let [x, y] = [a, b].map(|it| ShortDecimal::parse(it.as_bytes()).unwrap());
-            let [m, n] = [a, b].map(|it| Numeric::parse(it).unwrap());
+            let [x, y] = [a, b].map(|text| ShortDecimal::parse(text.as_bytes()).unwrap());
+            let [m, n] = [a, b].map(|text| Numeric::parse(text).unwrap());
             let shorts = [x.checked_add(y), x.checked_sub(y), x.checked_mul(y)];
             let pairs = shorts.into_iter().zip([m.add(&n), m.sub(&n), m.mul(&n)]);
-            let quotient = x.checked_div(y).map(|it| (Some(it), m.div(&n)));
+            let quotient = x.checked_div(y).map(|quotient| (Some(quotient), m.div(&n)));
             assert!(quotient.is_some() || n.is_zero() || a.len().max(b.len()) > 6);
             for (short, long) in pairs.chain(quotient) {
                 let short = short.unwrap();
@@ -260,7 +260,10 @@ mod tests {
                 let mut text = String::new();
                 long.write(&mut text);
                 let printed = short.print(&mut [0; PRINTED_BYTES]).map(<[u8]>::to_vec);
-                assert!(printed.is_none_or(|it| it == text.as_bytes()), "{text}");
+                assert!(
+                    printed.is_none_or(|printed| printed == text.as_bytes()),
+                    "{text}"
+                );
             }
         }
     }

@@ -59,8 +59,10 @@ impl Methods<'_> {
     /// The dictionaries for a type of tokens, in the order in which they are tried.
     pub fn for_token(self, token: u8) -> impl Iterator<Item = Method> {
         let numbered = |number: u8| Configuration::all().nth(number.into());
-        self.0.iter().filter(move |it| it[0] == token).filter_map(
-            move |&[_, tag, stop_words, last]| {
+        self.0
+            .iter()
+            .filter(move |mapping| mapping[0] == token)
+            .filter_map(move |&[_, tag, stop_words, last]| {
                 let stop_words = numbered(stop_words)?;
                 Some(match tag {
                     0 => Method::Unaccent,
@@ -73,8 +75,7 @@ impl Methods<'_> {
                         language: numbered(last)?,
                     },
                 })
-            },
-        )
+            })
     }
 }
 

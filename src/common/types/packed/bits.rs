@@ -63,7 +63,9 @@ impl Bits {
     pub(super) fn of_integer(number: i64, length: usize) -> Result<Bits> {
         Bits::new(
             length,
-            (0..length).rev().map(|it| number >> it.min(63) & 1 == 1),
+            (0..length)
+                .rev()
+                .map(|position| number >> position.min(63) & 1 == 1),
         )
     }
 
@@ -73,7 +75,7 @@ impl Bits {
             let message = format!("{ty} out of range");
             return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
-        let number = self.iter().fold(0, |all, it| all << 1 | i64::from(it));
+        let number = self.iter().fold(0, |all, bit| all << 1 | i64::from(bit));
         Ok(if *ty == Type::Int4 {
             (number as i32).into()
         } else {
@@ -87,17 +89,21 @@ impl Bits {
             Some(digits) => (digits, 4, "hexadecimal"),
             None => (text.strip_prefix(['b', 'B']).unwrap_or(text), 1, "binary"),
         };
-        if let Some(wrong) = digits.chars().find(|it| !it.is_digit(1 << width)) {
+        if let Some(wrong) = digits.chars().find(|digit| !digit.is_digit(1 << width)) {
             let message = format!("\"{wrong}\" is not a valid {name} digit");
             return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
         }
-        let numbers = digits.chars().filter_map(|it| it.to_digit(16));
-        let bits = numbers.flat_map(|number| (0..width).rev().map(move |it| number >> it & 1 == 1));
+        let numbers = digits.chars().filter_map(|digit| digit.to_digit(16));
+        let bits = numbers.flat_map(|number| {
+            (0..width)
+                .rev()
+                .map(move |position| number >> position & 1 == 1)
+        });
         Bits::new(digits.len() * width, bits)
     }
 
     pub(super) fn write(&self, out: &mut String) {
-        out.extend(self.iter().map(|it| if it { '1' } else { '0' }));
+        out.extend(self.iter().map(|bit| if bit { '1' } else { '0' }));
     }
 
     pub(super) fn receive(input: &mut &[u8]) -> Result<Bits> {

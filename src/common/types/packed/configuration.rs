@@ -120,18 +120,18 @@ impl Configuration {
             .collect::<Vec<_>>()
             .join(".");
         let name = path.strip_prefix("pg_catalog.").unwrap_or(&path);
-        match Configuration::all().find(|it| it.name() == name) {
+        match Configuration::all().find(|configuration| configuration.name() == name) {
             Some(found) => Ok(found),
-            None if UNBUILT.split(' ').any(|it| it == name) => Err(Error::unsupported(format!(
-                "the text search configuration {name}"
-            ))),
+            None if UNBUILT.split(' ').any(|unbuilt| unbuilt == name) => Err(Error::unsupported(
+                format!("the text search configuration {name}"),
+            )),
             None => Err(missing(&path)),
         }
     }
 
     /// Finds a built-in configuration by its oid in `pg_ts_config`.
     pub fn with_oid(oid: i64) -> Option<Configuration> {
-        Configuration::all().find(|it| i64::from(it.oid()) == oid)
+        Configuration::all().find(|configuration| i64::from(configuration.oid()) == oid)
     }
 
     pub(super) fn expect_oid(oid: i64) -> Result<Configuration> {

@@ -139,14 +139,14 @@ impl Kind {
 
     /// Finds a built-in packed type by name.
     pub fn named(name: &str) -> Option<Kind> {
-        Kind::all().find(|it| it.name() == name)
+        Kind::all().find(|kind| kind.name() == name)
     }
 
     /// The inverse of [`Kind::oid`]; `None` if no packed type has the oid.
     pub fn from_oid(oid: u32) -> Option<Kind> {
         let Some(number) = oid.checked_sub(FIRST_OWN) else {
             let mut all = Kind::all().chain(Kind::OF_EXTENSIONS);
-            return all.find(|it| it.oid() == oid);
+            return all.find(|kind| kind.oid() == oid);
         };
         let subtype = Subtype::Own((number / 2).try_into().ok()?);
         Some(if number % 2 == 0 {

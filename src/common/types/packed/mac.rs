@@ -35,32 +35,38 @@ pub(super) fn parse(text: &str, kind: Kind) -> Result<Value> {
 }
 
 fn read(text: &str, kind: Kind) -> Option<Vec<u8>> {
-    let separator = text.chars().find(|it| ":-.".contains(*it)).unwrap_or(':');
+    let separator = text
+        .chars()
+        .find(|character| ":-.".contains(*character))
+        .unwrap_or(':');
     let groups: Vec<&str> = text.splitn(8, separator).collect();
     let is_known = match (groups.len(), separator) {
-        _ if kind == Kind::Macaddr8 => groups.iter().all(|it| it.len().is_multiple_of(2)),
+        _ if kind == Kind::Macaddr8 => groups.iter().all(|group| group.len().is_multiple_of(2)),
         (1, _) => text.len() == 12,
-        (2, ':' | '-') => groups.iter().all(|it| it.len() == 6),
-        (3, '.' | '-') => groups.iter().all(|it| it.len() == 4),
-        (6, ':' | '-') => groups.iter().all(|it| it.len() <= 2),
+        (2, ':' | '-') => groups.iter().all(|group| group.len() == 6),
+        (3, '.' | '-') => groups.iter().all(|group| group.len() == 4),
+        (6, ':' | '-') => groups.iter().all(|group| group.len() <= 2),
         _ => false,
     };
     if !is_known || text.len() > 23 || groups.contains(&"") {
         return None;
     }
     let byte = |digits: &[u8]| {
-        let digit = |it: &u8| char::from(*it).to_digit(16);
+        let digit = |byte: &u8| char::from(*byte).to_digit(16);
         digits
             .iter()
-            .try_fold(0, |all, it| Some(all << 4 | digit(it)? as u8))
+            .try_fold(0, |all, byte| Some(all << 4 | digit(byte)? as u8))
     };
-    let pairs = groups.iter().flat_map(|it| it.as_bytes().chunks(2));
+    let pairs = groups.iter().flat_map(|group| group.as_bytes().chunks(2));
     let bytes: Vec<u8> = pairs.map(byte).collect::<Option<_>>()?;
     matches!(bytes.len(), 6 | 8).then_some(bytes)
 }
 
 pub(super) fn write(value: &Value, out: &mut String) {
-    let pairs: Vec<_> = bytes(value).iter().map(|it| format!("{it:02x}")).collect();
+    let pairs: Vec<_> = bytes(value)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     out.push_str(&pairs.join(":"));
 }
 

@@ -28,10 +28,10 @@ pub(super) fn parse(text: &str) -> Result<i64> {
     }
     let signed = after_symbol(text);
     let rest = after_symbol(signed.strip_prefix(['-', '(', '+']).unwrap_or(signed));
-    let end = rest.find(|it| !matches!(it, '0'..='9' | ',' | '.'));
+    let end = rest.find(|character| !matches!(character, '0'..='9' | ',' | '.'));
     let (number, tail) = rest.split_at(end.unwrap_or(rest.len()));
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let is_mark = |it: char| it.is_ascii_whitespace() || ")-+$".contains(it);
+    let is_mark = |character: char| character.is_ascii_whitespace() || ")-+$".contains(character);
     if fraction.contains('.') || !tail.chars().all(is_mark) {
         return Err(invalid_syntax("money", text));
     }
@@ -41,15 +41,15 @@ pub(super) fn parse(text: &str) -> Result<i64> {
         .chain(*b"000")
         .take(3);
     let mut digits = whole.bytes().filter(u8::is_ascii_digit).chain(thousandths);
-    let amount = digits.try_fold(0_i128, |all, it| {
-        all.checked_mul(10)?.checked_add((it - b'0').into())
+    let amount = digits.try_fold(0_i128, |all, digit| {
+        all.checked_mul(10)?.checked_add((digit - b'0').into())
     });
     let sign = if signed.starts_with(['-', '(']) || tail.contains('-') {
         -1
     } else {
         1
     };
-    let cents = amount.and_then(|it| i64::try_from(sign * (it.checked_add(5)? / 10)).ok());
+    let cents = amount.and_then(|amount| i64::try_from(sign * (amount.checked_add(5)? / 10)).ok());
     cents.ok_or_else(|| {
         let message = format!("value \"{text}\" is out of range for type money");
         Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message)

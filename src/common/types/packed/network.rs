@@ -27,8 +27,8 @@ pub struct Network {
 impl From<std::net::IpAddr> for Network {
     fn from(host: std::net::IpAddr) -> Network {
         let (width, address) = match host.to_canonical() {
-            std::net::IpAddr::V4(it) => (32, it.to_bits().into()),
-            std::net::IpAddr::V6(it) => (128, it.to_bits()),
+            std::net::IpAddr::V4(address) => (32, address.to_bits().into()),
+            std::net::IpAddr::V6(address) => (128, address.to_bits()),
         };
         Network {
             width,
@@ -48,7 +48,7 @@ impl Network {
             address: number(bytes.get(2 + length..).unwrap_or_default()),
             prefix: bytes
                 .get(1 + length)
-                .map_or(0, |it| (8 * length as u8).min(*it)),
+                .map_or(0, |prefix| (8 * length as u8).min(*prefix)),
         }
     }
 
@@ -164,7 +164,9 @@ impl Network {
 }
 
 fn number(bytes: &[u8]) -> u128 {
-    bytes.iter().fold(0, |all, it| all << 8 | u128::from(*it))
+    bytes
+        .iter()
+        .fold(0, |all, byte| all << 8 | u128::from(*byte))
 }
 
 fn decimal(text: &str) -> Option<u8> {
@@ -187,7 +189,7 @@ fn read(text: &str, kind: Kind) -> Option<Network> {
         let given = 8 * octets.len() as u8;
         let prefix = match kind {
             Kind::Cidr => prefix.unwrap_or_else(|| prefix_of_class(octets[0], given)),
-            _ => Some(prefix.unwrap_or(32)).filter(|it| *it < given + 8)?,
+            _ => Some(prefix.unwrap_or(32)).filter(|prefix| *prefix < given + 8)?,
         };
         octets.resize(4, 0);
         (32, number(&octets), prefix)

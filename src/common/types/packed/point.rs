@@ -24,14 +24,14 @@ impl Point {
     /// Converts to a `point` value, with the same bits for NaN on all platforms.
     pub fn pack(self) -> Value {
         // The bits of a NaN depend on the platform.
-        let bits = |it: f64| {
-            if it.is_nan() {
+        let bits = |coordinate: f64| {
+            if coordinate.is_nan() {
                 0x7ff8 << 48
             } else {
-                it.to_bits()
+                coordinate.to_bits()
             }
         };
-        let bytes = [self.x, self.y].map(|it| bits(it).to_be_bytes());
+        let bytes = [self.x, self.y].map(|coordinate| bits(coordinate).to_be_bytes());
         Value::of_bytes(Kind::Point, bytes.as_flattened())
     }
 

@@ -69,7 +69,9 @@ impl Subtype {
 
     /// The subtype of the ranges over a type, if there are any.
     pub fn of(ty: &Type) -> Option<Subtype> {
-        Subtype::ALL.into_iter().find(|it| it.ty().same_base(ty))
+        Subtype::ALL
+            .into_iter()
+            .find(|subtype| subtype.ty().same_base(ty))
     }
 
     /// The value after this one, if the type is discrete.
@@ -98,9 +100,9 @@ impl Subtype {
 impl Bound {
     /// Orders bounds of either side by their positions among the values.
     pub fn compare(&self, other: &Bound) -> Ordering {
-        let inwards = |it: &Bound| if it.is_lower { 1 } else { -1 };
-        let infinity = |it: &Bound| -inwards(it) * i8::from(it.value.is_null());
-        let offset = |it: &Bound| inwards(it) * i8::from(!it.is_included);
+        let inwards = |bound: &Bound| if bound.is_lower { 1 } else { -1 };
+        let infinity = |bound: &Bound| -inwards(bound) * i8::from(bound.value.is_null());
+        let offset = |bound: &Bound| inwards(bound) * i8::from(!bound.is_included);
         (infinity(self).cmp(&infinity(other)))
             .then_with(|| compare(&self.value, &other.value))
             .then_with(|| offset(self).cmp(&offset(other)))
@@ -146,7 +148,7 @@ impl Span {
                 (bound.value, bound.is_included) = (next, bound.is_lower);
             }
         }
-        Ok(Some(self).filter(|it| !it.is_empty()))
+        Ok(Some(self).filter(|span| !span.is_empty()))
     }
 
     /// Whether the other span begins where this one ends.

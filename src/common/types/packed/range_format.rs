@@ -85,7 +85,7 @@ fn read(
         return Ok(None);
     };
     let side = |(text, is_included): (Option<String>, bool)| -> Result<_> {
-        let value = text.map_or(Ok(Value::Null), |it| bound(&it, &subtype.ty()))?;
+        let value = text.map_or(Ok(Value::Null), |text| bound(&text, &subtype.ty()))?;
         Ok((value, is_included))
     };
     Span::between(side(lower)?, side(upper)?).canonical(subtype)
@@ -201,7 +201,8 @@ fn write_span(span: &Span, subtype: Subtype, bound: WriteBound<'_, String>, out:
         out.push(mark);
         let start = out.len();
         bound(&side.value, &subtype.ty(), out);
-        let is_special = |it: char| it.is_ascii_whitespace() || "\"\\()[],".contains(it);
+        let is_special =
+            |character: char| character.is_ascii_whitespace() || "\"\\()[],".contains(character);
         if out[start..].contains(is_special) || out.len() == start && !side.value.is_null() {
             let text = out
                 .split_off(start)
@@ -289,7 +290,7 @@ pub(super) fn send_multirange(
 ) {
     let spans = spans(value);
     put_i32(spans.len(), out);
-    for bytes in spans.iter().map(|it| sent(it, subtype, bound)) {
+    for bytes in spans.iter().map(|span| sent(span, subtype, bound)) {
         put_i32(bytes.len(), out);
         out.extend(bytes);
     }

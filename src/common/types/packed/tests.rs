@@ -63,7 +63,7 @@ fn read(literal: &str, name: &str) -> (Value, Type) {
 #[test]
 fn every_format_keeps_the_value() {
     for (name, literals) in ASCENDING {
-        for (value, ty) in literals.iter().map(|it| read(it, name)) {
+        for (value, ty) in literals.iter().map(|literal| read(literal, name)) {
             let mut sent = Vec::new();
             let mut encoded = Vec::new();
             binary::send(&value, &ty, &mut sent);

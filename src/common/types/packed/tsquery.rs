@@ -85,7 +85,7 @@ impl Operator {
     pub fn phrase(distance: i64) -> Result<Operator> {
         let allowed = u16::try_from(distance)
             .ok()
-            .filter(|it| *it <= DISTANCE_MAX);
+            .filter(|distance| *distance <= DISTANCE_MAX);
         allowed.map(Operator::Phrase).ok_or_else(|| {
             let message = format!(
                 "distance in phrase operator must be an integer value between zero and \
@@ -117,7 +117,7 @@ impl Node {
     /// The operator that applies last, unless that is `!`.
     pub fn operator(&self) -> Option<Operator> {
         match self {
-            Node::Chain(_, rest, _) => rest.last().map(|it| it.0),
+            Node::Chain(_, rest, _) => rest.last().map(|link| link.0),
             _ => None,
         }
     }
@@ -163,7 +163,7 @@ impl Node {
             Node::Word(word) => vec![word],
             Node::Not(operand, _) => operand.words(),
             Node::Chain(first, rest, _) => {
-                let others = rest.iter().flat_map(|it| it.1.words());
+                let others = rest.iter().flat_map(|link| link.1.words());
                 first.words().into_iter().chain(others).collect()
             }
         }
@@ -175,7 +175,7 @@ impl Node {
             Node::Word(_) => 1,
             Node::Not(operand, _) => 1 + operand.size(),
             Node::Chain(first, rest, _) => {
-                first.size() + rest.iter().map(|it| 1 + it.1.size()).sum::<usize>()
+                first.size() + rest.iter().map(|link| 1 + link.1.size()).sum::<usize>()
             }
         }
     }
@@ -219,9 +219,9 @@ impl Node {
                 first.put(order, binary);
                 order.extend(
                     rest.iter()
-                        .filter_map(|it| distance(it.0))
+                        .filter_map(|link| distance(link.0))
                         .flatten()
-                        .map(|it| !it),
+                        .map(|byte| !byte),
                 );
             }
         }
@@ -253,11 +253,13 @@ impl Query {
             return Err(too_large());
         }
         let mut binary = (count as u32).to_be_bytes().to_vec();
-        let mut order = [count, bytes].map(|it| (it as u32).to_be_bytes()).concat();
+        let mut order = [count, bytes]
+            .map(|number| (number as u32).to_be_bytes())
+            .concat();
         if let Some(node) = self.0 {
             node.put(&mut order, &mut binary);
         }
-        let parts = [order, binary].map(|it| Value::Bytes(it.into()));
+        let parts = [order, binary].map(|bytes| Value::Bytes(bytes.into()));
         Ok(Value::Packed(Kind::Tsquery, parts.into()))
     }
 
@@ -317,7 +319,11 @@ fn receive_item(input: &mut &[u8]) -> Result<BinaryItem> {
 /// The checksum by which PostgreSQL sorts lexemes: a CRC-32 that has the reflected table but
 /// shifts to the left.
 fn checksum(text: &str) -> u32 {
-    let entry = |index: u32| (0..8).fold(index, |it, _| (it >> 1) ^ ((it & 1) * 0xedb8_8320));
+    let entry = |index: u32| {
+        (0..8).fold(index, |remainder, _| {
+            (remainder >> 1) ^ ((remainder & 1) * 0xedb8_8320)
+        })
+    };
     !text.bytes().fold(u32::MAX, |sum, byte| {
         entry((sum >> 24) ^ u32::from(byte)) ^ (sum << 8)
     })

@@ -114,7 +114,7 @@ impl Parser<'_> {
         let reader = &mut self.reader;
         reader.has_more();
         let start = reader.rest;
-        let operator = match reader.next_if(|it| "|&<".contains(it)) {
+        let operator = match reader.next_if(|character| "|&<".contains(character)) {
             Some('|') => Operator::Or,
             Some('&') => Operator::And,
             Some(_) => {
@@ -123,7 +123,9 @@ impl Parser<'_> {
                 } else {
                     reader.number()
                 };
-                let operator = distance.map(|it| Operator::phrase(it.into())).transpose()?;
+                let operator = distance
+                    .map(|distance| Operator::phrase(distance.into()))
+                    .transpose()?;
                 let is_closed = reader.take('>') && !reader.rest.is_empty();
                 match operator {
                     Some(operator) if is_closed => operator,
@@ -164,7 +166,7 @@ impl Parser<'_> {
         if self.reader.take(':') {
             while let Some(mark) = self
                 .reader
-                .next_if(|it| it == '*' || word::weight(it).is_some())
+                .next_if(|character| character == '*' || word::weight(character).is_some())
             {
                 match word::weight(mark) {
                     Some(weight) => word.weights |= 1 << weight,
@@ -189,7 +191,9 @@ fn write_node(node: &Node, priority: u8, out: &mut String) {
             word::write(&word.text, out);
             out.extend((word.is_prefix || word.weights != 0).then_some(':'));
             out.extend(word.is_prefix.then_some('*'));
-            let weights = (0..4).rev().filter(|it| word.weights >> it & 1 == 1);
+            let weights = (0..4)
+                .rev()
+                .filter(|weight| word.weights >> weight & 1 == 1);
             out.extend(weights.map(word::weight_letter));
         }
         Node::Not(operand, _) => {

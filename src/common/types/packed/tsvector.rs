@@ -86,7 +86,7 @@ pub fn lexemes(value: &Value) -> impl Iterator<Item = Lexeme<'_>> {
     let mut rest = value.bytes_at(0).get(HEADER_BYTES..).unwrap_or_default();
     std::iter::from_fn(move || {
         let (lacks_positions, after) = rest.split_first()?;
-        let (bytes, after) = after.split_at(after.iter().position(|it| *it == 0)?);
+        let (bytes, after) = after.split_at(after.iter().position(|byte| *byte == 0)?);
         let mut positions: &[u8] = &[];
         rest = &after[1..];
         if *lacks_positions == 0 {
@@ -106,7 +106,9 @@ impl Vector {
         word::check(text)?;
         spend(LEXEME_UNITS + text.len())?;
         let all = self.0.entry(text.to_owned()).or_default();
-        positions.into_iter().try_for_each(|it| push(all, it))
+        positions
+            .into_iter()
+            .try_for_each(|position| push(all, position))
     }
 
     /// Converts to a `tsvector` value. Fails if it is too large.
@@ -120,8 +122,8 @@ impl Vector {
         let mut size = 0_usize;
         let mut bytes = vec![0; HEADER_BYTES];
         for (text, mut positions) in self.0 {
-            positions.sort_unstable_by_key(|it| (it.number, !it.weight));
-            positions.dedup_by_key(|it| it.number);
+            positions.sort_unstable_by_key(|position| (position.number, !position.weight));
+            positions.dedup_by_key(|position| position.number);
             positions.truncate(most);
             bytes.push(positions.is_empty().into());
             bytes.extend(text.bytes().chain([0]));
@@ -130,9 +132,9 @@ impl Vector {
                 size = size.next_multiple_of(2) + 2 + 2 * positions.len();
                 let numbers = positions
                     .iter()
-                    .map(|it| it.number << 2 | u16::from(it.weight));
+                    .map(|position| position.number << 2 | u16::from(position.weight));
                 let numbers = [positions.len() as u16].into_iter().chain(numbers);
-                bytes.extend(numbers.flat_map(|it| (!it).to_be_bytes()));
+                bytes.extend(numbers.flat_map(|number| (!number).to_be_bytes()));
             }
         }
         if size > VALUE_BYTES_MAX {
@@ -141,7 +143,7 @@ impl Vector {
             );
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let header = [size + 4 * count, count].map(|it| (it as u32).to_be_bytes());
+        let header = [size + 4 * count, count].map(|number| (number as u32).to_be_bytes());
         bytes[..HEADER_BYTES].copy_from_slice(header.as_flattened());
         Ok(Value::of_bytes(Kind::Tsvector, &bytes))
     }
@@ -159,7 +161,10 @@ impl Vector {
             while reader.take(if positions.is_empty() { ':' } else { ',' }) {
                 push(&mut positions, read_position(&mut reader)?)?;
             }
-            if !positions.is_empty() && reader.next_if(|it| !crate::unicode::is_space(it)).is_some()
+            if !positions.is_empty()
+                && reader
+                    .next_if(|character| !crate::unicode::is_space(character))
+                    .is_some()
             {
                 return Err(reader.syntax_error());
             }
@@ -177,7 +182,7 @@ impl Vector {
                 let bits = u16::from_be_bytes(take(input)?);
                 let number = bits & POSITION_MAX;
                 let weight = (bits >> 14) as u8;
-                if number <= positions.last().map_or(0, |it| it.number) {
+                if number <= positions.last().map_or(0, |position| position.number) {
                     return Err(invalid("position information is misordered"));
                 }
                 positions.push(Position { number, weight });
@@ -194,8 +199,8 @@ fn read_position(reader: &mut LexemeReader<'_>) -> Result<Position> {
         Some(number) => number,
         None => return Err(reader.syntax_error()),
     };
-    let letter = reader.next_if(|it| it == '*' || word::weight(it).is_some());
-    let weight = letter.map_or(0, |it| word::weight(it).unwrap_or(3));
+    let letter = reader.next_if(|character| character == '*' || word::weight(character).is_some());
+    let weight = letter.map_or(0, |letter| word::weight(letter).unwrap_or(3));
     Ok(Position::new(number as usize, weight))
 }
 

@@ -34,19 +34,26 @@ impl LexemeReader<'_> {
 
     /// Reads the next character if it is wanted.
     pub(super) fn next_if(&mut self, is_wanted: impl Fn(char) -> bool) -> Option<char> {
-        let next = self.rest.chars().next().filter(|it| is_wanted(*it))?;
+        let next = self
+            .rest
+            .chars()
+            .next()
+            .filter(|character| is_wanted(*character))?;
         self.rest = &self.rest[next.len_utf8()..];
         Some(next)
     }
 
     pub(super) fn take(&mut self, mark: char) -> bool {
-        self.next_if(|it| it == mark).is_some()
+        self.next_if(|character| character == mark).is_some()
     }
 
     /// Reads digits, if there are any.
     pub(super) fn number(&mut self) -> Option<u32> {
-        let digits = std::iter::from_fn(|| self.next_if(|it| it.is_ascii_digit())?.to_digit(10));
-        digits.reduce(|all, it| all.saturating_mul(10).saturating_add(it))
+        let digits = std::iter::from_fn(|| {
+            self.next_if(|character| character.is_ascii_digit())?
+                .to_digit(10)
+        });
+        digits.reduce(|all, digit| all.saturating_mul(10).saturating_add(digit))
     }
 
     /// Reads a lexeme, which may be in quotes.
@@ -55,12 +62,12 @@ impl LexemeReader<'_> {
         let is_query = self.kind == Kind::Tsquery;
         let mut word = String::new();
         loop {
-            let ends = |it: char| {
-                is_space(it)
-                    || (it == ':' && (is_query || !word.is_empty()))
-                    || (is_query && OPERATORS.contains(&it))
+            let ends = |character: char| {
+                is_space(character)
+                    || (character == ':' && (is_query || !word.is_empty()))
+                    || (is_query && OPERATORS.contains(&character))
             };
-            match self.next_if(|it| is_quoted || !ends(it)) {
+            match self.next_if(|character| is_quoted || !ends(character)) {
                 Some('\\') => match self.next_if(|_| true) {
                     Some(escaped) => word.push(escaped),
                     None => return Err(self.error("there is no escaped character")),
@@ -93,7 +100,9 @@ impl LexemeReader<'_> {
 
 /// The number of a weight, from 0 for D to 3 for A.
 pub fn weight(letter: char) -> Option<u8> {
-    "DCBA".find(letter.to_ascii_uppercase()).map(|it| it as u8)
+    "DCBA"
+        .find(letter.to_ascii_uppercase())
+        .map(|position| position as u8)
 }
 
 /// The letter of a weight, from `D` for 0 to `A` for 3.

@@ -72,16 +72,18 @@ fn split(text: &str) -> Result<(Option<String>, &str)> {
 
 fn check(body: &str, as_document: bool) -> Result<()> {
     spend(body.len())?;
-    if !body.chars().all(|it| it.is_xml_char()) {
+    if !body.chars().all(|character| character.is_xml_char()) {
         return Err(malformed("A character is not allowed."));
     }
-    let is_prolog = |it: &Token<'_>| {
+    let is_prolog = |token: &Token<'_>| {
         matches!(
-            it,
+            token,
             Token::Comment { .. } | Token::ProcessingInstruction { .. }
         )
     };
-    let first = Tokenizer::from(body).flatten().find(|it| !is_prolog(it));
+    let first = Tokenizer::from(body)
+        .flatten()
+        .find(|token| !is_prolog(token));
     let is_document = match first {
         Some(Token::DtdStart { .. }) => return Err(Error::unsupported("XML with its own DTD")),
         Some(Token::EmptyDtd { external_id, .. }) if external_id.is_some() => {
@@ -156,7 +158,7 @@ impl<'a> Checker<'a> {
                 content,
                 span,
             } => {
-                let is_apart = content.is_none_or(|it| it.start() > target.end());
+                let is_apart = content.is_none_or(|content| content.start() > target.end());
                 let is_reserved = target.eq_ignore_ascii_case("xml");
                 (is_reserved || !is_apart || span.len() > NAME_BYTES_MAX)
                     .then_some("A processing instruction is not valid.")
@@ -164,7 +166,7 @@ impl<'a> Checker<'a> {
             Token::Declaration { .. } => Some("The declaration is not at the start."),
             _ => None,
         };
-        problem.map_or(Ok(()), |it| Err(malformed(it)))
+        problem.map_or(Ok(()), |problem| Err(malformed(problem)))
     }
 }
 
@@ -180,7 +182,8 @@ fn name<'a>(prefix: StrSpan<'a>, local: StrSpan<'a>) -> Result<XmlName<'a>> {
 fn check_references(text: &str) -> Result<()> {
     for (at, _) in text.match_indices('&') {
         match Stream::from(&text[at..]).try_consume_reference() {
-            Some(xmlparser::Reference::Char(it)) if it != char::REPLACEMENT_CHARACTER => {}
+            Some(xmlparser::Reference::Char(character))
+                if character != char::REPLACEMENT_CHARACTER => {}
             _ => return Err(malformed("A reference is not valid.")),
         }
     }

@@ -28,12 +28,16 @@ pub struct Alphabet(u64);
 impl Alphabet {
     /// The alphabet for which to compile a pattern that is matched against `source`.
     pub fn needed(pattern: &str, source: &str) -> Alphabet {
-        let repeats_large_class =
-            pattern.contains('{') && ["\\w", "\\W", "[:"].iter().any(|it| pattern.contains(it));
+        let repeats_large_class = pattern.contains('{')
+            && ["\\w", "\\W", "[:"]
+                .iter()
+                .any(|class| pattern.contains(class));
         if !repeats_large_class {
             return Alphabet::default();
         }
-        Alphabet((source.chars()).fold(1, |pages, it| pages | (1 << page_of(it.into()))))
+        Alphabet((source.chars()).fold(1, |pages, character| {
+            pages | (1 << page_of(character.into()))
+        }))
     }
 
     /// Restricts a class in the syntax of the regex crate to this alphabet.
@@ -50,7 +54,7 @@ impl Alphabet {
 }
 
 fn page_of(character: u32) -> u32 {
-    match LARGE_PAGES.iter().rposition(|it| *it <= character) {
+    match LARGE_PAGES.iter().rposition(|start| *start <= character) {
         Some(large) => SMALL_PAGES + large as u32,
         None => character / SMALL_PAGE,
     }

@@ -373,7 +373,7 @@ impl Translator {
         if let Some(group) = self
             .closed
             .take()
-            .filter(|it| it.end == start && it.is_lazy != is_lazy)
+            .filter(|closed| closed.end == start && closed.is_lazy != is_lazy)
         {
             self.out.overrides_preference |= !group.is_first || self.peek().is_some();
         }

@@ -49,8 +49,10 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         }
         Type::Interval(modifier) => {
             let style = io.settings.interval_style;
-            let interval = modifier
-                .map_or_else(|| Interval::parse(text, style), |it| it.parse(text, style))?;
+            let interval = modifier.map_or_else(
+                || Interval::parse(text, style),
+                |modifier| modifier.parse(text, style),
+            )?;
             fit(Value::Interval(interval), ty, false)
         }
         Type::Uuid => input_uuid(text),
@@ -83,7 +85,8 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         Type::Void => Ok(Value::text("")),
         Type::Defined(defined) => input_defined(text, (ty, defined), io),
         Type::Packed(kind, _) => {
-            let value = packed::format::input(checked(text)?, *kind, &|it, ty| input(it, ty, io))?;
+            let value =
+                packed::format::input(checked(text)?, *kind, &|text, ty| input(text, ty, io))?;
             fit(value, ty, false)
         }
     }
@@ -102,7 +105,8 @@ fn input_defined(text: &str, (ty, defined): (&Type, &Defined), io: Io<'_>) -> Re
     let pairs = super::record::split(text, fields.len())?
         .into_iter()
         .zip(fields.iter());
-    let values = pairs.map(|(text, (_, ty))| text.map_or(Ok(Value::Null), |it| input(&it, ty, io)));
+    let values =
+        pairs.map(|(text, (_, ty))| text.map_or(Ok(Value::Null), |text| input(&text, ty, io)));
     Ok(Value::Record(values.collect::<Result<_>>()?))
 }
 
@@ -162,7 +166,7 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
                 value,
                 *kind,
                 io,
-                &|it, ty, out| output(it, ty, io, out),
+                &|value, ty, out| output(value, ty, io, out),
                 out,
             );
         }

@@ -171,9 +171,12 @@ impl Frames {
     ) -> Io {
         let start = offset - FRAME_HEADER_BYTES as sqlite3_int64;
         let length = page.len() as sqlite3_int64;
-        let last = self.last.take().filter(|it| it.0 == start);
-        let committed = self.committed.take().filter(|it| it.0 == start);
-        if let Some((_, mut header)) = self.header.take().filter(|it| it.0 == start) {
+        let last = self.last.take().filter(|last| last.0 == start);
+        let committed = self
+            .committed
+            .take()
+            .filter(|committed| committed.0 == start);
+        if let Some((_, mut header)) = self.header.take().filter(|header| header.0 == start) {
             // Without a salt, SQLite computes the checksum at the commit, from the stored page.
             if header[FRAME_SALT] != [0; 8] {
                 let last = if header[FRAME_SALT] == self.salt {
@@ -188,7 +191,7 @@ impl Frames {
                     let at = header_end - SUM_BYTES as sqlite3_int64;
                     inner.read(below, Buffer::of(&mut stored), at)?;
                 }
-                let before = last.map_or(Sum::in_header(&stored), |it| it.1);
+                let before = last.map_or(Sum::in_header(&stored), |last| last.1);
                 let sum = before.over(&header[FRAME_NUMBERS]).over(page);
                 header[FRAME_SUM].copy_from_slice(&sum.for_header());
                 self.last = Some((offset + length, sum));
@@ -247,7 +250,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
         let page = buffer.zeroed();
         let read = self.inner.read(below, Buffer::of(page), offset);
         // SQLite guesses the page size of a file that was empty when it was opened.
-        let is_guess = offset == 0 && page_bytes(page).is_some_and(|it| it != page.len());
+        let is_guess = offset == 0 && page_bytes(page).is_some_and(|bytes| bytes != page.len());
         let (in_wal, start) = (self.frames.is_some(), offset as u64);
         // SQLite would take the missing end of a truncated database for zeros.
         if read == Err(ffi::SQLITE_IOERR_SHORT_READ) && !in_wal && offset > 0 {
@@ -269,7 +272,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
             let _ = below.write(page, offset);
             return Ok(());
         }
-        if file.is_some_and(|it| it.set_damaged(true)) {
+        if file.is_some_and(|file| file.set_damaged(true)) {
             let path = self.path.display();
             tracing::error!(%path, in_wal, offset, "a page has a wrong checksum: check the disk");
         }

@@ -53,7 +53,9 @@ struct FileId(u64, u64);
 impl FileId {
     /// Identifies the file that has this path now.
     fn of(path: &Path) -> Option<FileId> {
-        path.metadata().ok().map(|it| FileId(it.dev(), it.ino()))
+        path.metadata()
+            .ok()
+            .map(|metadata| FileId(metadata.dev(), metadata.ino()))
     }
 
     /// Returns whether the mark has changed.
@@ -72,7 +74,7 @@ impl FileId {
 /// Whether any connection of this process has read a damaged page of the database at this path.
 pub fn is_damaged(path: &Path) -> bool {
     HAS_DAMAGED.load(Ordering::Acquire)
-        && FileId::of(path).is_some_and(|it| DAMAGED.lock().contains(&it))
+        && FileId::of(path).is_some_and(|file| DAMAGED.lock().contains(&file))
 }
 
 /// Sets or removes the mark. A new file needs this, since it may have the inode of a damaged file.

@@ -62,10 +62,13 @@ pub fn prepare_wal(database: &Path) -> io::Result<WalState> {
         frame_bytes: FRAME_HEADER_BYTES + integer(&head[WAL_START.len()..]) as usize,
     };
     if !is_wal_header(&head) {
-        let is_continued = |it: &[u8]| wal(it).continues(it, FIRST_FRAME);
+        let is_continued = |header: &[u8]| wal(header).continues(header, FIRST_FRAME);
         let Some(intact) = corrected_header(&head, is_wal_header, is_continued) else {
             // The header is synced before any frame is written, but the file may have grown by then.
-            let written = reader.bytes().find(|it| !matches!(it, Ok(0))).transpose()?;
+            let written = reader
+                .bytes()
+                .find(|byte| !matches!(byte, Ok(0)))
+                .transpose()?;
             return Ok(written.map_or(WalState::Complete, |_| WalState::Inconsistent));
         };
         head = intact;
@@ -144,8 +147,8 @@ impl Wal<'_> {
     fn corrected_frame(&self, before: Sum, frame: &[u8], offset: u64) -> Option<Vec<u8>> {
         let (header, page) = frame.split_at(FRAME_HEADER_BYTES);
         let intact = if is_sealed(page, UNNUMBERED) {
-            let is_valid = |it: &[u8]| self.is_valid(before, &[it, page].concat());
-            let is_continued = |it: &[u8]| self.continues(it, offset + frame.len() as u64);
+            let is_valid = |header: &[u8]| self.is_valid(before, &[header, page].concat());
+            let is_continued = |header: &[u8]| self.continues(header, offset + frame.len() as u64);
             [&corrected_header(header, is_valid, is_continued)?[..], page].concat()
         } else if self.is_current(frame) {
             [header, &corrected(page, UNNUMBERED)?[..]].concat()
@@ -188,7 +191,7 @@ fn corrected_header(
 ) -> Option<Vec<u8>> {
     let mut found = Vec::from_iter(corrections(header, is_valid));
     if found.len() > 1 {
-        found.retain(|it| is_continued(it));
+        found.retain(|header| is_continued(header));
     }
     if found.len() == 1 { found.pop() } else { None }
 }
@@ -201,5 +204,7 @@ fn is_wal_header(head: &[u8]) -> bool {
 
 /// Reads the integer at the beginning of some bytes.
 fn integer(bytes: &[u8]) -> u32 {
-    bytes.first_chunk().map_or(0, |it| u32::from_be_bytes(*it))
+    bytes
+        .first_chunk()
+        .map_or(0, |chunk| u32::from_be_bytes(*chunk))
 }

@@ -55,7 +55,7 @@ pub(super) fn reserves_seal(first: &[u8]) -> bool {
 
 /// Returns the intact page if only one bit is flipped. Hashes the page once for each bit.
 pub(super) fn corrected(page: &[u8], number: u64) -> Option<Vec<u8>> {
-    corrections(page, |it| is_sealed(it, number)).next()
+    corrections(page, |candidate| is_sealed(candidate, number)).next()
 }
 
 /// The valid variants of some bytes that differ from them in one bit.
@@ -83,7 +83,8 @@ fn spread(number: u64) -> u64 {
 }
 
 fn stored(page: &[u8]) -> u64 {
-    page.last_chunk().map_or(0, |it| u64::from_le_bytes(*it))
+    page.last_chunk()
+        .map_or(0, |chunk| u64::from_le_bytes(*chunk))
 }
 
 fn toggle(page: &mut [u8], bits: u64) {

@@ -39,7 +39,9 @@ impl Sum {
 
     /// Reads the sum at the end of a header in a write-ahead log.
     pub(super) fn in_header(header: &[u8]) -> Sum {
-        let pair = header.last_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+        let pair = header
+            .last_chunk()
+            .map_or(0, |chunk| u64::from_be_bytes(*chunk));
         Sum((pair >> 32) as u32, pair as u32)
     }
 
@@ -55,5 +57,5 @@ pub(super) fn is_page_size(bytes: usize) -> bool {
 /// The page size in the header of a database, if it is valid.
 pub(super) fn page_bytes(header: &[u8]) -> Option<usize> {
     Some(usize::from(header[16]) << 8 | usize::from(header[17]) << 16)
-        .filter(|it| is_page_size(*it))
+        .filter(|bytes| is_page_size(*bytes))
 }

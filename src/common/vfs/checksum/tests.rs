@@ -45,15 +45,18 @@ fn change(path: &Path, change: impl FnOnce(&mut [u8])) {
 }
 
 fn flip_row(bytes: &mut [u8]) {
-    bytes[bytes.windows(4).rposition(|it| it == b"<17>").unwrap()] ^= 1;
+    bytes[bytes
+        .windows(4)
+        .rposition(|window| window == b"<17>")
+        .unwrap()] ^= 1;
 }
 
 fn count(path: &Path, vfs: &CStr) -> Result<usize, Option<ErrorCode>> {
     let sql = "SELECT count(b || '') FROM t";
     let count = open(path, vfs).query_row(sql, [], |row| row.get::<_, u32>(0));
     count
-        .map(|it| it as usize)
-        .map_err(|it| it.sqlite_error_code())
+        .map(|count| count as usize)
+        .map_err(|error| error.sqlite_error_code())
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn commit_continues_the_checksums_of_another_writer() {
 #[test]
 fn pages_that_precede_the_header_are_sealed_and_no_flip_disables_checksums() {
     let directory = tempfile::tempdir().unwrap();
-    let [old, new] = ["old.db", "new.db"].map(|it| directory.path().join(it));
+    let [old, new] = ["old.db", "new.db"].map(|name| directory.path().join(name));
     let source = open(&old, crate::DEFAULT_NAME);
     let sql = format!("PRAGMA cache_size = 8; CREATE TABLE t (b); {FILL}");
     source.execute_batch(&sql).unwrap();
@@ -131,9 +134,9 @@ fn pages_that_precede_the_header_are_sealed_and_no_flip_disables_checksums() {
     assert!(is_enabled(&open(&new, gather::NAME)).unwrap());
     assert_eq!(count(&new, gather::NAME), Ok(40));
     for bit in 0..HEADER_BYTES * 8 {
-        change(&new, |it| it[bit / 8] ^= 1 << (bit % 8));
+        change(&new, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
         assert!(count(&new, gather::NAME).is_err(), "bit {bit}");
-        change(&new, |it| it[bit / 8] ^= 1 << (bit % 8));
+        change(&new, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
     }
 }
 
@@ -144,7 +147,7 @@ fn damage_in_a_wal_is_not_taken_for_its_end() {
         .execute_batch(&"INSERT INTO t VALUES (1);".repeat(4))
         .unwrap();
     // The table takes two frames, and each row one.
-    let [middle, last] = [4, 5].map(|it| 32 + it * FRAME_BYTES);
+    let [middle, last] = [4, 5].map(|frame| 32 + frame * FRAME_BYTES);
     let after = |damage: &dyn Fn(&mut [u8])| {
         let copy = crash(&path);
         change(&wal(&copy), damage);
@@ -155,31 +158,35 @@ fn damage_in_a_wal_is_not_taken_for_its_end() {
     let bytes = (0..32).chain(earlier - 8..earlier + 24);
     let bits = bytes.flat_map(|at| [8 * at + 2, 8 * at + 7]);
     for bit in bits.chain(8 * middle + 800..8 * middle + 864) {
-        let found = after(&|it| it[bit / 8] ^= 1 << (bit % 8));
+        let found = after(&|bytes| bytes[bit / 8] ^= 1 << (bit % 8));
         assert_eq!(found, (WalState::Complete, Ok(4)), "bit {bit}");
     }
     for at in 0..32 {
         assert_eq!(
-            after(&|it| it[at] ^= 5).0,
+            after(&|bytes| bytes[at] ^= 5).0,
             WalState::Inconsistent,
             "byte {at}"
         );
     }
     for at in earlier - 8..earlier + 24 {
-        assert_eq!(after(&|it| it[at] ^= 5).0, WalState::Broken, "byte {at}");
+        assert_eq!(
+            after(&|bytes| bytes[at] ^= 5).0,
+            WalState::Broken,
+            "byte {at}"
+        );
     }
     assert_eq!(
-        after(&|it| it[middle + 24..last].fill(7)).0,
+        after(&|bytes| bytes[middle + 24..last].fill(7)).0,
         WalState::Broken
     );
-    assert_eq!(after(&|it| it.fill(0)).0, WalState::Complete);
+    assert_eq!(after(&|bytes| bytes.fill(0)).0, WalState::Complete);
     for at in [last, last + 99] {
-        assert_eq!(after(&|it| it[at] ^= 1), (WalState::Complete, Ok(4)));
+        assert_eq!(after(&|bytes| bytes[at] ^= 1), (WalState::Complete, Ok(4)));
     }
-    let torn = after(&|it| it[last + 2000..].fill(0));
+    let torn = after(&|bytes| bytes[last + 2000..].fill(0));
     assert_eq!(torn, (WalState::Complete, Ok(3)));
     writer.execute_batch(FILL).unwrap();
-    let torn = after(&|it| it[last + 20_000..last + 30_000].fill(0));
+    let torn = after(&|bytes| bytes[last + 20_000..last + 30_000].fill(0));
     assert_eq!(torn, (WalState::Complete, Ok(4)));
 }
 
@@ -195,7 +202,7 @@ fn destroyed_frame_is_inconsistent_only_after_a_checkpoint() {
     ] {
         writer.execute_batch(sql).unwrap();
         let copy = crash(&path);
-        change(&wal(&copy), |it| it[5120..5632].fill(1));
+        change(&wal(&copy), |bytes| bytes[5120..5632].fill(1));
         assert_eq!(prepare_wal(&copy).unwrap(), expected);
     }
     // After a restart of the log, only the header of the third frame reaches the disk.
@@ -204,7 +211,9 @@ fn destroyed_frame_is_inconsistent_only_after_a_checkpoint() {
         .execute_batch(&"UPDATE t SET b = b + 1;".repeat(3))
         .unwrap();
     let (copy, page) = (crash(&path), 32 + 2 * FRAME_BYTES + 24);
-    change(&wal(&copy), |it| it[page..].copy_from_slice(&old[page..]));
+    change(&wal(&copy), |bytes| {
+        bytes[page..].copy_from_slice(&old[page..])
+    });
     assert_eq!(prepare_wal(&copy).unwrap(), WalState::Complete);
 }
 
@@ -217,14 +226,14 @@ fn zeroed_and_misplaced_pages_fail_and_a_flipped_bit_can_be_corrected() {
     let intact = std::fs::read(&path).unwrap();
     // SQLite itself accepts any content in the last page of a value.
     let [own, other] = [b"<17>", b"<18>"]
-        .map(|text| intact.windows(4).position(|it| it == text).unwrap() / 4096 * 4096);
+        .map(|text| intact.windows(4).position(|window| window == text).unwrap() / 4096 * 4096);
     for at in [0, 16, 20, 28, 4096, own + 99, own + 4088, own + 4095] {
-        change(&path, |it| it[at] ^= 8);
+        change(&path, |bytes| bytes[at] ^= 8);
         assert_eq!(count(&path, gather::NAME), Ok(40), "byte {at}");
         assert!(std::fs::read(&path).unwrap() == intact, "byte {at}");
     }
     for page in [&[0; 4096][..], &intact[other..other + 4096]] {
-        change(&path, |it| it[own..own + 4096].copy_from_slice(page));
+        change(&path, |bytes| bytes[own..own + 4096].copy_from_slice(page));
         assert_eq!(
             count(&path, gather::NAME),
             Err(Some(ErrorCode::DatabaseCorrupt))

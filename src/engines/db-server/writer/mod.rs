@@ -276,7 +276,11 @@ impl Writer {
         }
 
         // A source may refuse a row, but its error does not say which transaction has written it.
-        if self.session.may_refuse() && done.as_ref().is_err_and(|it| it.data_error().is_some()) {
+        if self.session.may_refuse()
+            && done
+                .as_ref()
+                .is_err_and(|error| error.data_error().is_some())
+        {
             self.recover_position().await?;
             self.expect_intact()?;
             self.state = State::SeekingRefusal;
@@ -314,7 +318,7 @@ impl Writer {
         let mut outcomes = Vec::new();
         for entry in repeated {
             let stored = self.session.load_outcomes(entry.index).await?;
-            let stored = stored.map(|it| unpack(&it)).transpose()?;
+            let stored = stored.map(|packed| unpack(&packed)).transpose()?;
             outcomes.extend(entry.check_stored(stored)?);
         }
 
@@ -378,7 +382,7 @@ impl Writer {
         let packed = run
             .outcomes
             .iter()
-            .map(|(index, it)| pack(it).map(|it| (*index, it)));
+            .map(|(index, outcomes)| pack(outcomes).map(|packed| (*index, packed)));
         let commit = Commit {
             position: after,
             schema: alters.then_some(&*run.schema),
@@ -618,7 +622,7 @@ impl Writer {
         let found = self.session.search(&all).await?;
         all.iter()
             .zip(found)
-            .try_for_each(|(it, rows)| self.partial.load(it.search, rows))
+            .try_for_each(|(look_up, rows)| self.partial.load(look_up.search, rows))
     }
 
     /// Adds the holders of locks to an error that a lock has caused.

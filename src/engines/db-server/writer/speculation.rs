@@ -42,16 +42,21 @@ fn first_entry(batch: &ApplyBatch<'_>) -> Option<EntryIdentity> {
     else {
         return None;
     };
-    let size: u64 = transactions.iter().map(|it| changes(&it.writes)).sum();
-    let mut writes = transactions.iter().flat_map(|it| &it.writes);
-    if size > CHANGES_MAX || writes.any(|it| matches!(it, Write::Truncate { .. })) {
+    let size: u64 = transactions
+        .iter()
+        .map(|transaction| changes(&transaction.writes))
+        .sum();
+    let mut writes = transactions
+        .iter()
+        .flat_map(|transaction| &transaction.writes);
+    if size > CHANGES_MAX || writes.any(|write| matches!(write, Write::Truncate { .. })) {
         return None;
     }
-    let ids = transactions.iter().map(|it| it.id);
+    let ids = transactions.iter().map(|transaction| transaction.id);
     Some(EntryIdentity {
         term: batch.term,
         index: entry.index,
-        transactions: ids.filter(|it| !entry.skip.contains(it)).collect(),
+        transactions: ids.filter(|id| !entry.skip.contains(id)).collect(),
     })
 }
 
@@ -98,7 +103,7 @@ impl Writer {
     /// Whether the open transaction has exactly the first entry of a batch.
     pub(super) fn has_speculated(&self, batch: &ApplyBatch<'_>) -> bool {
         let prepared = self.speculation.as_ref();
-        prepared.is_some_and(|it| first_entry(batch).as_ref() == Some(&it.entry))
+        prepared.is_some_and(|speculation| first_entry(batch).as_ref() == Some(&speculation.entry))
     }
 
     /// Returns the open transaction for some entries, and those that it does not have yet.
@@ -120,7 +125,7 @@ impl Writer {
             (run, entries)
         };
         run.outcomes
-            .extend(rest.iter().map(|it| (it.index, Vec::new())));
+            .extend(rest.iter().map(|entry| (entry.index, Vec::new())));
         Ok((run, rest))
     }
 }

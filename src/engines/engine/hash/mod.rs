@@ -95,7 +95,10 @@ impl<'a> RowHasher<'a> {
     pub fn finish(self, entries: Option<Vec<i64>>) -> HashSum {
         let mut sum = self.sum;
         if let Some(entries) = entries {
-            let entries: Vec<u8> = entries.iter().flat_map(|it| it.to_le_bytes()).collect();
+            let entries: Vec<u8> = entries
+                .iter()
+                .flat_map(|entry| entry.to_le_bytes())
+                .collect();
             sum.hash = sum.hash.wrapping_add(encoded_row_hash(&entries).0);
         }
         sum

@@ -103,7 +103,8 @@ impl Inventory {
             let folded = name.name.to_lowercase();
             let mut freed = footprint.freed.iter();
             self.owns(name)
-                && freed.any(|it| it.schema == name.schema && it.name.to_lowercase() == folded)
+                && freed
+                    .any(|freed| freed.schema == name.schema && freed.name.to_lowercase() == folded)
         };
         let needed = footprint.needed.iter();
         needed.filter(move |name| self.marks.contains_key(*name) && !is_freed(name))
@@ -157,7 +158,7 @@ pub fn releasable(schema: &Schema, is_own: impl Fn(&Table) -> bool) -> Schema {
     let lost = schema.tables.values().filter(|table| !is_own(table));
     let mut lost: Vec<TableId> = lost.map(|table| table.id).collect();
     while let Some(id) = lost.pop() {
-        let name = schema.heading(id).map(|it| it.qualified());
+        let name = schema.heading(id).map(|heading| heading.qualified());
         tracing::warn!(
             name,
             "not released, because a table was dropped or replaced in the database"
@@ -171,16 +172,16 @@ pub fn releasable(schema: &Schema, is_own: impl Fn(&Table) -> bool) -> Schema {
         }
         for child in schema.tables.values() {
             if child.foreign_keys.iter().any(|key| key.parent == id) {
-                rest.tables.update(child.id, |it| {
-                    it.foreign_keys.retain(|key| key.parent != id)
+                rest.tables.update(child.id, |table| {
+                    table.foreign_keys.retain(|key| key.parent != id)
                 });
             }
         }
         let views = rest
             .views
             .values()
-            .filter(|it| !it.is_materialized() && it.depends_on(id.0));
-        lost.extend(views.map(|it| it.id));
+            .filter(|view| !view.is_materialized() && view.depends_on(id.0));
+        lost.extend(views.map(|view| view.id));
     }
     rest
 }

@@ -160,9 +160,9 @@ impl ReplicaKind {
         match self {
             ReplicaKind::Source(_) if schema.is_progress_table(id.0) => {}
             ReplicaKind::Source(EngineKind::Postgres) => {
-                names = table.relations().map(|it| relation(it.name)).collect();
+                names = table.relations().map(|part| relation(part.name)).collect();
                 let sequences = schema.sequences_of(id);
-                names.extend(sequences.filter_map(|it| name_of_object(schema, it.id)));
+                names.extend(sequences.filter_map(|sequence| name_of_object(schema, sequence.id)));
             }
             ReplicaKind::Mirror(EngineKind::Postgres) => {
                 if let PrimaryKey::Declared { name, .. } = &table.key {
@@ -170,11 +170,11 @@ impl ReplicaKind {
                 }
                 let indexes = table
                     .built_indexes()
-                    .filter(|it| it.plain_columns().is_some());
-                names.extend(indexes.map(|it| relation(&it.name)));
+                    .filter(|index| index.plain_columns().is_some());
+                names.extend(indexes.map(|index| relation(&index.name)));
             }
             ReplicaKind::Source(EngineKind::Sqlite) => {
-                names.extend(table.indexes.iter().map(|it| relation(&it.name)));
+                names.extend(table.indexes.iter().map(|index| relation(&index.name)));
             }
             // MySQL names indexes within their table, and a SQLite mirror names them by their ids.
             ReplicaKind::Source(EngineKind::Mysql) | ReplicaKind::Mirror(_) => {}
@@ -193,7 +193,9 @@ impl ReplicaKind {
                 .collect(),
             Subject::Namespace(namespace) => {
                 let found = schema.namespace_named(namespace.name());
-                Vec::from_iter(found.map(|it| ObjectName::new(NameClass::Schema, it, it.name())))
+                Vec::from_iter(found.map(|namespace| {
+                    ObjectName::new(NameClass::Schema, namespace, namespace.name())
+                }))
             }
         }
     }
@@ -237,7 +239,9 @@ impl Subject {
         use SchemaChange as Change;
         let object = |id: ObjectId| Subject::Objects(vec![id]);
         Some(match change {
-            Change::CreateNamespace(it) | Change::DropNamespace(it) => Subject::Namespace(*it),
+            Change::CreateNamespace(namespace) | Change::DropNamespace(namespace) => {
+                Subject::Namespace(*namespace)
+            }
             Change::CreateTable(table) => Subject::Table(table.id),
             Change::PutView(view) => Subject::Table(view.id),
             Change::DropTable(table)
@@ -276,10 +280,14 @@ impl Subject {
                 on: CommentTarget::Relation(ObjectId(oid)),
                 ..
             } => Subject::Table(TableId(*oid)),
-            Change::CreateSequence(it) | Change::AlterSequence(it) => object(it.id),
+            Change::CreateSequence(sequence) | Change::AlterSequence(sequence) => {
+                object(sequence.id)
+            }
             Change::PutRoutine(routine) => object(routine.id),
-            Change::PutTypes(types) => Subject::Objects(types.iter().map(|it| it.id()).collect()),
-            Change::Objects(ObjectChange::Put(it)) => object(it.id),
+            Change::PutTypes(types) => {
+                Subject::Objects(types.iter().map(|user_type| user_type.id()).collect())
+            }
+            Change::Objects(ObjectChange::Put(named)) => object(named.id),
             Change::DropSequence(id)
             | Change::DropRoutine(id)
             | Change::DropType(id)
@@ -359,7 +367,7 @@ impl Footprint {
         };
         if self
             .source
-            .is_some_and(|it| !self.schema.concerns(it, change))
+            .is_some_and(|source| !self.schema.concerns(source, change))
         {
             return self.add_managed(change);
         }
@@ -369,13 +377,13 @@ impl Footprint {
         let old = self.kind.names_of(&self.schema, &subject);
         self.schema.apply_one(change).map_err(StorageError::of)?;
         let new = self.kind.names_of(&self.schema, &subject);
-        for name in old.iter().filter(|it| !self.assigned.contains(*it)) {
+        for name in old.iter().filter(|name| !self.assigned.contains(*name)) {
             self.used.insert(name.clone());
             self.freed
                 .extend((!new.contains(name)).then(|| name.clone()));
             self.dropped.extend(new.is_empty().then(|| name.clone()));
         }
-        for name in new.into_iter().filter(|it| !old.contains(it)) {
+        for name in new.into_iter().filter(|name| !old.contains(name)) {
             if self.assigned.insert(name.clone()) && !self.reuses(&name) {
                 self.needed.push(name);
             }
@@ -389,8 +397,10 @@ impl Footprint {
             |schema: &Schema| ReplicaKind::Mirror(engine).fenced_name(schema, change.table()?);
         let old = name(&self.schema);
         self.schema.apply_one(change).map_err(StorageError::of)?;
-        let source = self.source.and_then(|it| self.schema.source_in(it));
-        if !source.is_some_and(|it| it.share.is_defining) && name(&self.schema) != old {
+        let source = self
+            .source
+            .and_then(|database| self.schema.source_in(database));
+        if !source.is_some_and(|source| source.share.is_defining) && name(&self.schema) != old {
             self.managed.extend(name(&self.schema));
         }
         Ok(())

@@ -439,7 +439,8 @@ impl SourceRequest {
 impl Following {
     /// The offset from which the server's log is read.
     pub fn start(&self) -> u64 {
-        self.landmark.map_or(self.from.offset, |it| it.offset)
+        self.landmark
+            .map_or(self.from.offset, |landmark| landmark.offset)
     }
 }
 
@@ -467,17 +468,17 @@ impl Change {
 
     /// The approximate memory that the change takes.
     pub fn bytes(&self) -> usize {
-        self.rows().map(|it| row_bytes(&it.values)).sum::<usize>() + size_of::<Change>()
+        self.rows().map(|row| row_bytes(&row.values)).sum::<usize>() + size_of::<Change>()
     }
 }
 
 impl Counter {
     /// Whether a sequence has handed out more numbers at one position than at another.
     pub fn is_ahead(sequence: &Sequence, one: SequenceValue, other: SequenceValue) -> bool {
-        let rank = |it: SequenceValue| {
+        let rank = |value: SequenceValue| {
             (
-                i128::from(it.last_value) * i128::from(sequence.increment.signum()),
-                it.is_called,
+                i128::from(value.last_value) * i128::from(sequence.increment.signum()),
+                value.is_called,
             )
         };
         rank(one) > rank(other)
@@ -485,17 +486,21 @@ impl Counter {
 
     /// The counters of a schema, each with the id of its sequence.
     pub fn of(schema: &Schema) -> impl Iterator<Item = (pyql_types::id::ObjectId, Counter)> {
-        schema.sequences.values().filter(|it| !it.hidden).map(|it| {
-            let table = it.owner.and_then(|(table, _)| schema.table(table));
-            let table = table.map(|it| it.name.clone());
-            (
-                it.id,
-                Counter {
-                    sequence: it.qualified(),
-                    table,
-                },
-            )
-        })
+        schema
+            .sequences
+            .values()
+            .filter(|sequence| !sequence.hidden)
+            .map(|sequence| {
+                let table = sequence.owner.and_then(|(table, _)| schema.table(table));
+                let table = table.map(|table| table.name.clone());
+                (
+                    sequence.id,
+                    Counter {
+                        sequence: sequence.qualified(),
+                        table,
+                    },
+                )
+            })
     }
 }
 

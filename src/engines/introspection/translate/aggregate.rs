@@ -30,7 +30,7 @@ impl Call {
         let filter = self
             .filter
             .as_ref()
-            .map(|it| format!(" FILTER (WHERE {it})"));
+            .map(|filter| format!(" FILTER (WHERE {filter})"));
         format!(
             "{name}({}{arguments}{}){}{}",
             self.distinct,
@@ -77,13 +77,17 @@ impl Scope<'_> {
             filter: function
                 .filter
                 .as_ref()
-                .map(|it| self.condition(it))
+                .map(|filter| self.condition(filter))
                 .transpose()?,
             ..Call::default()
         };
         if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
             call.distinct = "DISTINCT ";
-            call.arguments = call.arguments.iter().map(|it| self.settled(it)).collect();
+            call.arguments = call
+                .arguments
+                .iter()
+                .map(|argument| self.settled(argument))
+                .collect();
         }
         for clause in &list.clauses {
             match clause {
@@ -121,7 +125,7 @@ impl Scope<'_> {
                 let mut arguments = Vec::from_iter(
                     choices
                         .iter()
-                        .map(|it| it.derived(format!("{it}::{}", result.type_name()))),
+                        .map(|choice| choice.derived(format!("{choice}::{}", result.type_name()))),
                 );
                 if let Some(offset) = rest.first() {
                     arguments.insert(1, self.count(offset)?);
@@ -220,7 +224,7 @@ impl Scope<'_> {
             let filter = call
                 .filter
                 .take()
-                .map(|it| format!(" AND {it}"))
+                .map(|filter| format!(" AND {filter}"))
                 .unwrap_or_default();
             call.filter = Some(Term::condition(format!("{value} IS NOT NULL{filter}")));
             format!(
@@ -250,8 +254,8 @@ impl Scope<'_> {
         let found = self
             .windows
             .iter()
-            .find(|it| it.0.value.eq_ignore_ascii_case(&name.value));
-        match found.map(|it| &it.1) {
+            .find(|window| window.0.value.eq_ignore_ascii_case(&name.value));
+        match found.map(|window| &window.1) {
             Some(NamedWindowExpr::WindowSpec(window)) => self.deeper()?.window(window),
             _ => differs(format!("the window {name}")),
         }
@@ -266,17 +270,17 @@ impl Scope<'_> {
             let keys = self.terms(&window.partition_by)?;
             sql += &format!(
                 "PARTITION BY {}",
-                joined(keys.iter().map(|it| self.settled(it).sql))
+                joined(keys.iter().map(|key| self.settled(key).sql))
             );
         }
         sql += &self.inner_order(&window.order_by)?;
         let bound = |bound: &WindowFrameBound| -> Translated<String> {
             Ok(match bound {
-                WindowFrameBound::Preceding(Some(it)) => {
-                    format!("{} PRECEDING", self.count(&self.term(it)?)?)
+                WindowFrameBound::Preceding(Some(offset)) => {
+                    format!("{} PRECEDING", self.count(&self.term(offset)?)?)
                 }
-                WindowFrameBound::Following(Some(it)) => {
-                    format!("{} FOLLOWING", self.count(&self.term(it)?)?)
+                WindowFrameBound::Following(Some(offset)) => {
+                    format!("{} FOLLOWING", self.count(&self.term(offset)?)?)
                 }
                 words => words.to_string(),
             })

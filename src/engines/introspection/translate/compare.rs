@@ -23,13 +23,13 @@ impl Scope<'_> {
 
     /// The rule by which texts are compared with each other.
     pub(super) fn rule(self, terms: &[Term]) -> Rule {
-        let rules = || terms.iter().map(|it| it.letters.rule);
+        let rules = || terms.iter().map(|term| term.letters.rule);
         let chosen = if self.is_mysql() {
             rules().max()
         } else {
             rules()
-                .find(|it| *it > Rule::Exact)
-                .or_else(|| rules().find(|it| *it != Rule::Unset))
+                .find(|rule| *rule > Rule::Exact)
+                .or_else(|| rules().find(|rule| *rule != Rule::Unset))
         };
         chosen.unwrap_or_default()
     }
@@ -117,40 +117,42 @@ impl Scope<'_> {
             return Ok([left.clone(), right.clone()]);
         }
         // A word equals no number, so it does not matter which rows have numbers.
-        let has_word = pair
-            .iter()
-            .any(|it| it.constant.as_ref().is_some_and(|it| !is_number(it.trim())));
+        let has_word = pair.iter().any(|term| {
+            term.constant
+                .as_ref()
+                .is_some_and(|constant| !is_number(constant.trim()))
+        });
         if is_mixed && !(is_equality && has_word) {
             return refused();
         }
         let (left, right) = (self.plain(left)?, self.plain(right)?);
         let both = [self.adapted(&left, &right)?, self.adapted(&right, &left)?];
-        let all = |test: fn(Kind) -> bool| both.iter().all(|it| test(it.kind));
-        if all(|it| it == Kind::Text) {
+        let all = |test: fn(Kind) -> bool| both.iter().all(|term| test(term.kind));
+        if all(|kind| kind == Kind::Text) {
             let rule = self.rule(&both);
-            Ok(both.map(|it| self.key_by(rule, &it)))
+            Ok(both.map(|term| self.key_by(rule, &term)))
         } else if all(Kind::is_number) {
-            let is_float = self.is_mysql() && !all(|it| it != Kind::Float);
-            Ok(both.map(|it| {
+            let is_float = self.is_mysql() && !all(|kind| kind != Kind::Float);
+            Ok(both.map(|term| {
                 if is_float {
-                    it.widened(Kind::Float)
+                    term.widened(Kind::Float)
                 } else {
-                    it
+                    term
                 }
             }))
         } else if both[0].kind == both[1].kind && (all(Kind::is_temporal) || is_equality) {
             Ok(both)
         } else if self.is_mysql() && all(Kind::has_date) {
-            if !all(|it| it != Kind::Instant) {
+            if !all(|kind| kind != Kind::Instant) {
                 self.unless_generated("a time zone")?;
             }
             Ok(both)
         } else if !self.is_mysql()
-            && all(|it| it.is_temporal() || it == Kind::Text)
+            && all(|kind| kind.is_temporal() || kind == Kind::Text)
             && (has_word
                 || both
                     .iter()
-                    .all(|it| it.constant.is_none() && !it.letters.are_digits))
+                    .all(|term| term.constant.is_none() && !term.letters.are_digits))
         {
             // SQLite compares times as texts.
             Ok([self.text(&both[0])?, self.text(&both[1])?])
@@ -169,7 +171,7 @@ impl Scope<'_> {
                 Term::number(text, self.dialect())
             }
             (Some(_), Kind::Text, kind) if kind.is_temporal() => time_constant(term)
-                .filter(|it| is_mysql || it.kind == kind && it.form == other.form),
+                .filter(|time| is_mysql || time.kind == kind && time.form == other.form),
             (Some(_), Kind::Text, Kind::Uuid) => Some(term.cast(Kind::Uuid)),
             (Some(text), Kind::Text, Kind::Bytes) if is_mysql && text.is_ascii() => {
                 Some(Term::text(&text.replace('\\', "\\\\")).cast(Kind::Bytes))
@@ -186,7 +188,7 @@ impl Scope<'_> {
         // MariaDB rounds a quotient here, but not for IN and BETWEEN.
         let both = self
             .comparable([left, right], operator)?
-            .map(|it| it.rounded());
+            .map(|term| term.rounded());
         Ok(Term::condition(chained(&both, operator)))
     }
 
@@ -237,7 +239,7 @@ impl Scope<'_> {
         }
         others
             .iter()
-            .map(|it| self.comparable([&value, it], operator))
+            .map(|other| self.comparable([&value, other], operator))
             .collect()
     }
 
@@ -267,7 +269,7 @@ impl Scope<'_> {
         let groups = pairs
             .chunk_by(|one, other| one[0].sql == other[0].sql)
             .map(|group| {
-                let members = Vec::from_iter(group.iter().map(|it| it[1].clone()));
+                let members = Vec::from_iter(group.iter().map(|pair| pair[1].clone()));
                 format!("{} IN ({})", group[0][0], listed(&members))
             });
         Ok(Term::condition(Vec::from_iter(groups).join(" OR ")))

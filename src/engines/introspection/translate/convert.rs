@@ -41,7 +41,7 @@ impl Scope<'_> {
         let written = term
             .constant
             .as_ref()
-            .and_then(|it| Term::number(it, self.dialect()));
+            .and_then(|constant| Term::number(constant, self.dialect()));
         match (term.kind, written) {
             (Kind::Null, _) => Ok(term.cast(Kind::Integer)),
             (Kind::Text, Some(number)) if self.is_mysql() => Ok(number.widened(Kind::Float)),
@@ -86,7 +86,7 @@ impl Scope<'_> {
     }
 
     pub(super) fn texts(self, terms: &[Term]) -> Translated<Vec<Term>> {
-        terms.iter().map(|it| self.text(it)).collect()
+        terms.iter().map(|term| self.text(term)).collect()
     }
 
     /// A text that is computed from others. Only MySQL passes their collation on.
@@ -97,8 +97,8 @@ impl Scope<'_> {
             } else {
                 Rule::Unset
             },
-            encoding: parts.iter().filter_map(|it| it.letters.encoding).max(),
-            is_collated: parts.iter().any(|it| it.letters.is_collated),
+            encoding: parts.iter().filter_map(|part| part.letters.encoding).max(),
+            is_collated: parts.iter().any(|part| part.letters.is_collated),
             ..Letters::default()
         };
         Term {
@@ -110,46 +110,48 @@ impl Scope<'_> {
     /// Converts terms of which one is chosen to a common type. Also returns a term without SQL that
     /// describes the result.
     pub(super) fn common(self, terms: &[Term]) -> Translated<(Vec<Term>, Term)> {
-        let known = || terms.iter().filter(|it| it.kind != Kind::Null);
-        let Some(widest) = known().max_by_key(|it| it.kind) else {
+        let known = || terms.iter().filter(|term| term.kind != Kind::Null);
+        let Some(widest) = known().max_by_key(|term| term.kind) else {
             return Ok((terms.to_vec(), Term::null()));
         };
-        let is_alike = |it: &Term| {
-            it.kind == widest.kind && it.form == widest.form && it.type_name() == widest.type_name()
+        let is_alike = |term: &Term| {
+            term.kind == widest.kind
+                && term.form == widest.form
+                && term.type_name() == widest.type_name()
         };
         let is_converted = matches!(
             widest.kind,
             Kind::Text | Kind::Enum | Kind::Integer | Kind::Decimal | Kind::Float
         );
-        let as_widest = |it: &Term| match it.kind {
+        let as_widest = |term: &Term| match term.kind {
             Kind::Null => Some(widest.derived(format!("NULL::{}", widest.type_name()))),
-            _ if is_alike(it) => Some(it.clone()),
+            _ if is_alike(term) => Some(term.clone()),
             kind if self.is_mysql()
                 && kind.has_date()
                 && widest.kind.has_date()
                 && self.job.place != Place::Generated =>
             {
-                Some(it.cast(widest.kind))
+                Some(term.cast(widest.kind))
             }
-            _ => time_constant(it).filter(is_alike),
+            _ => time_constant(term).filter(is_alike),
         };
         if !is_converted && let Some(same) = terms.iter().map(as_widest).collect::<Option<Vec<_>>>()
         {
             let mut result = widest.derived(String::new());
-            result.digits.scale = known().map(|it| it.digits.scale).max().unwrap_or(0);
+            result.digits.scale = known().map(|term| term.digits.scale).max().unwrap_or(0);
             return Ok((same, result));
         }
         let terms: Vec<Term> = terms
             .iter()
-            .map(|it| self.plain(it))
+            .map(|term| self.plain(term))
             .collect::<Translated<_>>()?;
         if terms
             .iter()
-            .all(|it| it.kind == Kind::Null || it.kind.is_number())
+            .all(|term| term.kind == Kind::Null || term.kind.is_number())
         {
             return self.common_number(&terms);
         }
-        if self.is_mysql() && terms.iter().all(|it| it.kind != Kind::Text) {
+        if self.is_mysql() && terms.iter().all(|term| term.kind != Kind::Text) {
             return differs(format!(
                 "a choice between {} and another type",
                 widest.described()
@@ -160,7 +162,7 @@ impl Scope<'_> {
         if !self.is_mysql()
             && terms
                 .iter()
-                .any(|it| it.kind.is_number() || it.form == Form::Mixed)
+                .any(|term| term.kind.is_number() || term.form == Form::Mixed)
         {
             result.form = Form::Mixed;
         }
@@ -170,12 +172,13 @@ impl Scope<'_> {
     fn common_number(self, terms: &[Term]) -> Translated<(Vec<Term>, Term)> {
         let kind = terms
             .iter()
-            .map(|it| it.kind)
+            .map(|term| term.kind)
             .max()
             .unwrap_or(Kind::Integer);
-        let known = || terms.iter().filter(|it| it.kind != Kind::Null);
-        let scale = known().map(|it| it.digits.scale).max().unwrap_or(0);
-        let is_even = known().all(|it| it.digits.scale == scale && it.digits.unrounded.is_none());
+        let known = || terms.iter().filter(|term| term.kind != Kind::Null);
+        let scale = known().map(|term| term.digits.scale).max().unwrap_or(0);
+        let is_even =
+            known().all(|term| term.digits.scale == scale && term.digits.unrounded.is_none());
         let digits = Digits {
             scale,
             unrounded: if self.is_mysql() && !is_even {
@@ -186,19 +189,21 @@ impl Scope<'_> {
             whole: match kind {
                 _ if self.is_mysql() => Whole::Never,
                 Kind::Float
-                    if known().all(|it| it.kind == kind && it.digits.whole == Whole::Never) =>
+                    if known()
+                        .all(|term| term.kind == kind && term.digits.whole == Whole::Never) =>
                 {
                     Whole::Never
                 }
-                _ if known()
-                    .all(|it| it.kind == Kind::Integer || it.digits.whole == Whole::ByValue) =>
+                _ if known().all(|term| {
+                    term.kind == Kind::Integer || term.digits.whole == Whole::ByValue
+                }) =>
                 {
                     Whole::ByValue
                 }
                 _ => Whole::Unknown,
             },
             is_wide: kind == Kind::Float,
-            is_unprintable: known().any(|it| it.digits.is_unprintable),
+            is_unprintable: known().any(|term| term.digits.is_unprintable),
         };
         let mut numbers = Vec::new();
         for term in terms {
@@ -257,8 +262,8 @@ impl Scope<'_> {
                 let number = value
                     .constant
                     .as_ref()
-                    .and_then(|it| Term::number(it, self.dialect()));
-                number.map_or_else(refused, |it| self.assigned(&it, column))
+                    .and_then(|constant| Term::number(constant, self.dialect()));
+                number.map_or_else(refused, |number| self.assigned(&number, column))
             }
             (Kind::Float, Kind::Integer) => Ok(value.widened(Kind::Float)),
             (_, Kind::Integer | Kind::Decimal | Kind::Float) => self.number(value),
@@ -292,7 +297,7 @@ impl Scope<'_> {
         Ok(Some(match (value.kind, column.kind) {
             (Kind::Text, _) => {
                 return time_constant(value)
-                    .map(|it| self.assigned(&it, column))
+                    .map(|time| self.assigned(&time, column))
                     .transpose();
             }
             (Kind::Integer, Kind::Instant) if column.form == Form::Epoch => {

@@ -90,7 +90,7 @@ impl Scope<'_> {
             Expr::TypedString(typed) if self.is_mysql() => {
                 let name = typed.data_type.to_string().to_ascii_lowercase();
                 let time = time_constant(&self.literal(&typed.value.value)?);
-                time.filter(|it| it.kind.name() == name)
+                time.filter(|time| time.kind.name() == name)
                     .map_or_else(|| differs(expr), Ok)
             }
             Expr::UnaryOp { op, expr } => match op {
@@ -112,7 +112,7 @@ impl Scope<'_> {
             } => {
                 let results = conditions
                     .iter()
-                    .map(|it| &it.result)
+                    .map(|condition| &condition.result)
                     .chain(else_result.as_deref());
                 self.case(
                     &self.branches(operand.as_deref(), conditions)?,
@@ -145,7 +145,9 @@ impl Scope<'_> {
     pub(super) fn literal(self, value: &Value) -> Translated<Term> {
         let term = match value {
             Value::Null => Some(Term::null()),
-            Value::Boolean(it) => Term::number(if *it { "1" } else { "0" }, self.dialect()),
+            Value::Boolean(boolean) => {
+                Term::number(if *boolean { "1" } else { "0" }, self.dialect())
+            }
             Value::Number(text, false) => Term::number(text, self.dialect()),
             Value::SingleQuotedString(text) if text.contains('\0') => {
                 return differs("the character NUL");
@@ -196,12 +198,14 @@ impl Scope<'_> {
             _ => differs(word),
         };
         Ok(match expr {
-            Expr::IsNull(it) | Expr::IsUnknown(it) => is(self.term(it)?, "NULL"),
-            Expr::IsNotNull(it) | Expr::IsNotUnknown(it) => is(self.term(it)?, "NOT NULL"),
-            Expr::IsTrue(it) => is(self.condition(it)?, "TRUE"),
-            Expr::IsNotTrue(it) => is(self.condition(it)?, "NOT TRUE"),
-            Expr::IsFalse(it) => is(self.condition(it)?, "FALSE"),
-            Expr::IsNotFalse(it) => is(self.condition(it)?, "NOT FALSE"),
+            Expr::IsNull(operand) | Expr::IsUnknown(operand) => is(self.term(operand)?, "NULL"),
+            Expr::IsNotNull(operand) | Expr::IsNotUnknown(operand) => {
+                is(self.term(operand)?, "NOT NULL")
+            }
+            Expr::IsTrue(operand) => is(self.condition(operand)?, "TRUE"),
+            Expr::IsNotTrue(operand) => is(self.condition(operand)?, "NOT TRUE"),
+            Expr::IsFalse(operand) => is(self.condition(operand)?, "FALSE"),
+            Expr::IsNotFalse(operand) => is(self.condition(operand)?, "NOT FALSE"),
             Expr::Between {
                 expr,
                 negated: not,
@@ -252,14 +256,14 @@ impl Scope<'_> {
 
     /// The conditions of a CASE.
     fn branches(self, operand: Option<&Expr>, branches: &[CaseWhen]) -> Translated<Vec<Term>> {
-        let tests = self.terms(branches.iter().map(|it| &it.condition))?;
+        let tests = self.terms(branches.iter().map(|branch| &branch.condition))?;
         let Some(operand) = operand else {
-            return tests.iter().map(|it| self.truth(it)).collect();
+            return tests.iter().map(|test| self.truth(test)).collect();
         };
         let pairs = self.pairs(&self.term(operand)?, "=", &tests)?;
         Ok(pairs
             .iter()
-            .map(|it| Term::condition(chained(it, "=")))
+            .map(|pair| Term::condition(chained(pair, "=")))
             .collect())
     }
 
@@ -305,7 +309,7 @@ impl Scope<'_> {
                 let tests = Vec::from_iter(
                     first
                         .iter()
-                        .map(|it| Term::condition(format!("{it} IS NOT NULL"))),
+                        .map(|term| Term::condition(format!("{term} IS NOT NULL"))),
                 );
                 let chosen = self.case(&tests, arguments)?;
                 Ok(match chosen.kind {
@@ -316,9 +320,9 @@ impl Scope<'_> {
                 })
             }
             ("nullif", [value, other]) => {
-                let [value, other] = [value, other].map(|it| Term {
+                let [value, other] = [value, other].map(|term| Term {
                     has_affinity: false,
-                    ..it.clone()
+                    ..term.clone()
                 });
                 self.case(
                     &[self.compared(&value, "=", &other)?],

@@ -15,7 +15,7 @@ fn column_names(alias: &TableAlias) -> Vec<String> {
     alias
         .columns
         .iter()
-        .map(|it| it.name.value.clone())
+        .map(|column| column.name.value.clone())
         .collect()
 }
 
@@ -60,19 +60,22 @@ impl Scope<'_> {
     fn join(self, join: &Join, first: usize, sources: &mut Vec<Relation>) -> Translated<String> {
         use JoinOperator as J;
         let (words, constraint) = match &join.join_operator {
-            J::Join(it) | J::Inner(it) | J::CrossJoin(it) | J::StraightJoin(it) => ("JOIN", it),
-            J::Left(it) | J::LeftOuter(it) => ("LEFT JOIN", it),
-            J::Right(it) | J::RightOuter(it) => ("RIGHT JOIN", it),
-            J::FullOuter(it) => ("FULL JOIN", it),
+            J::Join(constraint)
+            | J::Inner(constraint)
+            | J::CrossJoin(constraint)
+            | J::StraightJoin(constraint) => ("JOIN", constraint),
+            J::Left(constraint) | J::LeftOuter(constraint) => ("LEFT JOIN", constraint),
+            J::Right(constraint) | J::RightOuter(constraint) => ("RIGHT JOIN", constraint),
+            J::FullOuter(constraint) => ("FULL JOIN", constraint),
             _ => return differs("this kind of join"),
         };
         let middle = sources.len();
         let table = self.table(&join.relation, sources)?;
         let visible = |side: &[Relation], name: &str| {
             side.iter()
-                .filter_map(|it| it.field(name))
-                .find(|it| !it.is_hidden)
-                .map(|it| it.term.clone())
+                .filter_map(|source| source.field(name))
+                .find(|field| !field.is_hidden)
+                .map(|field| field.term.clone())
         };
         let shared: Vec<String> = match constraint {
             JoinConstraint::On(condition) => {
@@ -83,10 +86,10 @@ impl Scope<'_> {
             JoinConstraint::Natural => {
                 let names = sources[middle..]
                     .iter()
-                    .flat_map(|it| &it.fields)
-                    .map(|it| it.name.clone());
+                    .flat_map(|source| &source.fields)
+                    .map(|field| field.name.clone());
                 names
-                    .filter(|it| visible(&sources[first..middle], it).is_some())
+                    .filter(|name| visible(&sources[first..middle], name).is_some())
                     .collect()
             }
             JoinConstraint::None => Vec::new(),
@@ -101,10 +104,12 @@ impl Scope<'_> {
                 "=",
                 &side(&sources[middle..])?,
             )?);
-            let fields = sources[middle..].iter_mut().flat_map(|it| &mut it.fields);
+            let fields = sources[middle..]
+                .iter_mut()
+                .flat_map(|source| &mut source.fields);
             fields
-                .filter(|it| it.name.eq_ignore_ascii_case(name))
-                .for_each(|it| it.is_hidden = true);
+                .filter(|field| field.name.eq_ignore_ascii_case(name))
+                .for_each(|field| field.is_hidden = true);
         }
         match words {
             _ if tests.is_empty() => Ok(format!(" {words} {table} ON true")),
@@ -130,7 +135,7 @@ impl Scope<'_> {
                 let rows = self.query(subquery)?;
                 let names = alias.as_ref().map(column_names).unwrap_or_default();
                 let (relation, columns) = rows.relation(&names, self.dialect());
-                let name = alias.as_ref().map_or("", |it| it.name.value.as_str());
+                let name = alias.as_ref().map_or("", |alias| alias.name.value.as_str());
                 let alias = self.inner(sources).free_alias(name);
                 sources.push(relation.aliased(name, alias.clone()));
                 Ok(format!("({}) AS {alias} ({columns})", rows.sql))
@@ -172,7 +177,9 @@ impl Scope<'_> {
         };
         refuse_clauses(&[(!partitions.is_empty(), "PARTITION")])?;
         let relation = self.relation(name)?;
-        let name = alias.as_ref().map_or(&relation.name, |it| &it.name.value);
+        let name = alias
+            .as_ref()
+            .map_or(&relation.name, |alias| &alias.name.value);
         let alias = self.inner(sources).free_alias(name);
         sources.push(relation.clone().aliased(name, alias.clone()));
         Ok(format!("{} AS {alias}", relation.sql))
@@ -187,7 +194,9 @@ impl Scope<'_> {
                 ..self
             };
             let name = query.alias.name.value.clone();
-            let sql = free_name(&name, |it| known.iter().any(|other| other.sql == it));
+            let sql = free_name(&name, |candidate| {
+                known.iter().any(|other| other.sql == candidate)
+            });
             let may_recurse = with.recursive || !self.is_mysql();
             let recursive = if may_recurse {
                 scope.recursive(query, &sql)?
@@ -249,11 +258,11 @@ impl Scope<'_> {
         }
         let is_limited = query.order_by.is_some() || query.limit_clause.is_some();
         refuse_clauses(&[(is_limited, "ORDER BY or LIMIT in a recursive query")])?;
-        let digits = |it: &Term| match it.kind {
+        let digits = |term: &Term| match term.kind {
             Kind::Decimal | Kind::Float if !self.is_mysql() => {
-                (0, it.renamed(String::new()).digits.whole)
+                (0, term.renamed(String::new()).digits.whole)
             }
-            Kind::Decimal => (it.digits.scale, Whole::Never),
+            Kind::Decimal => (term.digits.scale, Whole::Never),
             _ => (0, Whole::Never),
         };
         for (first, next) in start.outputs.iter_mut().zip(&step.outputs) {

@@ -89,7 +89,7 @@ impl Scope<'_> {
         let constant = number
             .constant
             .as_ref()
-            .and_then(|it| Term::number(&format!("-{it}"), self.dialect()));
+            .and_then(|constant| Term::number(&format!("-{constant}"), self.dialect()));
         let wide = number.widened(number.kind);
         Ok(constant.unwrap_or_else(|| wide.derived(format!("-{wide}")).enclosed()))
     }
@@ -152,7 +152,7 @@ impl Scope<'_> {
             || term
                 .constant
                 .as_ref()
-                .is_some_and(|it| it.parse::<f64>() != Ok(0.0))
+                .is_some_and(|constant| constant.parse::<f64>() != Ok(0.0))
         {
             return Ok(term.clone());
         }
@@ -299,7 +299,7 @@ impl Scope<'_> {
                 };
                 let mut sizes = target
                     .split(['(', ',', ')'])
-                    .filter_map(|it| it.trim().parse::<u8>().ok());
+                    .filter_map(|part| part.trim().parse::<u8>().ok());
                 let (size, scale) = (sizes.next().unwrap_or(10), sizes.next().unwrap_or(0));
                 Some(decimal(format!("{exact}::numeric({size}, {scale})"), scale))
             }

@@ -63,7 +63,7 @@ impl Language<'_> {
     }
 
     pub(super) fn has_mode(self, name: &str) -> bool {
-        self.mode.split(',').any(|it| it == name)
+        self.mode.split(',').any(|mode| mode == name)
     }
 
     /// Lets `read` parse a text, which it must use up.
@@ -98,7 +98,7 @@ impl Language<'_> {
     }
 
     fn mysql_tokens(self, sql: &str) -> Translated<Vec<Token>> {
-        if let Some(mode) = FOREIGN_MODES.iter().find(|it| self.has_mode(it)) {
+        if let Some(mode) = FOREIGN_MODES.iter().find(|mode| self.has_mode(mode)) {
             return differs(format!("SQL in the sql_mode {mode}"));
         }
         if self.has_mode("NO_BACKSLASH_ESCAPES") && sql.contains('\\') {
@@ -107,7 +107,7 @@ impl Language<'_> {
         let mut tokenizer = Tokenizer::new(&MySqlDialect {}, sql).with_unescape(false);
         let mut tokens: Vec<Token> = Vec::new();
         for token in tokenizer.tokenize().map_err(unparsed)? {
-            let follows = |word: &str| tokens.last().is_some_and(|it| is_word(it, word));
+            let follows = |word: &str| tokens.last().is_some_and(|token| is_word(token, word));
             let token = match token {
                 Token::Whitespace(_) => continue,
                 Token::DoubleQuotedString(name) if self.has_mode("ANSI_QUOTES") => {
@@ -147,7 +147,7 @@ pub(super) fn unparsed(error: impl std::fmt::Display) -> String {
 
 /// Whether a token is this word without quotes.
 pub(super) fn is_word(token: &Token, word: &str) -> bool {
-    matches!(token, Token::Word(it) if it.quote_style.is_none() && it.value.eq_ignore_ascii_case(word))
+    matches!(token, Token::Word(found) if found.quote_style.is_none() && found.value.eq_ignore_ascii_case(word))
 }
 
 /// Skips a word if it comes next.
@@ -195,7 +195,7 @@ fn sqlite_tokens(sql: &str) -> Translated<Vec<Token>> {
         .tokenize()
         .map_err(unparsed)?
     {
-        let follows_zero = matches!(tokens.last(), Some(Token::Number(it, _)) if it == "0");
+        let follows_zero = matches!(tokens.last(), Some(Token::Number(digits, _)) if digits == "0");
         match token {
             Token::Whitespace(_) => {}
             // The parser reserves these words, and SQLite does not.
@@ -356,7 +356,7 @@ fn sqlite_is(parser: &mut Parser<'_>, left: Box<Expr>) -> Result<Expr, ParserErr
         != parser.parse_keywords(&[Keyword::DISTINCT, Keyword::FROM]);
     let right = Box::new(parser.parse_subexpr(EQUALITY)?);
     let constant = match bare(&right) {
-        Expr::Value(it) => Some(it.value.clone()),
+        Expr::Value(literal) => Some(literal.value.clone()),
         _ => None,
     };
     let test = match constant {

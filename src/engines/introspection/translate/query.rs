@@ -58,16 +58,16 @@ impl Scope<'_> {
         let with = query
             .with
             .as_ref()
-            .map(|it| self.with_clause(it, &mut known))
+            .map(|with| self.with_clause(with, &mut known))
             .transpose()?;
-        let order = match query.order_by.as_ref().map(|it| &it.kind) {
+        let order = match query.order_by.as_ref().map(|order_by| &order_by.kind) {
             Some(OrderByKind::Expressions(keys)) => &keys[..],
             Some(OrderByKind::All(_)) => return differs("ORDER BY ALL"),
             None => &[],
         };
         let (limit, offset) = match &query.limit_clause {
             Some(LimitClause::LimitOffset { limit, offset, .. }) => {
-                (limit.as_ref(), offset.as_ref().map(|it| &it.value))
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
             }
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
             None => (None, None),
@@ -75,7 +75,7 @@ impl Scope<'_> {
         let limits = Vec::from_iter(
             self.row_count(limit)?
                 .into_iter()
-                .chain(rows_max.map(|it| it.to_string())),
+                .chain(rows_max.map(|rows_max| rows_max.to_string())),
         );
         let options = Options {
             order,
@@ -157,7 +157,7 @@ impl Scope<'_> {
                     let terms: Vec<Term> = scope
                         .terms(&row.content)?
                         .iter()
-                        .map(|it| scope.output(it, part))
+                        .map(|term| scope.output(term, part))
                         .collect::<Translated<_>>()?;
                     let sql = format!("SELECT {}", listed(&terms));
                     let outputs = (1..).zip(terms).map(|(number, term)| Output {
@@ -181,19 +181,19 @@ impl Scope<'_> {
     fn combined(self, parts: &[Rows], operator: &str) -> Translated<Rows> {
         let mut outputs = parts
             .first()
-            .map(|it| it.outputs.clone())
+            .map(|part| part.outputs.clone())
             .unwrap_or_default();
         let mut lists: Vec<Vec<Term>> = parts
             .iter()
-            .map(|it| it.columns(outputs.len()))
+            .map(|part| part.columns(outputs.len()))
             .collect::<Translated<_>>()?;
         for (position, output) in outputs.iter_mut().enumerate() {
-            let originals = Vec::from_iter(lists.iter().map(|it| it[position].clone()));
+            let originals = Vec::from_iter(lists.iter().map(|list| list[position].clone()));
             let (terms, mut result) = self.common(&originals)?;
             result.letters.rule = self.rule(&originals);
             result.has_affinity = originals
                 .iter()
-                .all(|it| it.has_affinity && it.kind == result.kind);
+                .all(|term| term.has_affinity && term.kind == result.kind);
             for (list, term) in lists.iter_mut().zip(terms) {
                 let own = &mut list[position];
                 *own = match result.kind {
@@ -219,8 +219,8 @@ impl Scope<'_> {
         if order.is_empty() {
             return Ok(rows);
         }
-        let renamed = |(position, it): (usize, &Output)| Output {
-            name: it.name.clone(),
+        let renamed = |(position, output): (usize, &Output)| Output {
+            name: output.name.clone(),
             term: rows.column(position),
         };
         let columns = Vec::from_iter(rows.outputs.iter().enumerate().map(renamed));
@@ -276,7 +276,7 @@ impl Scope<'_> {
         if !grouped.is_empty() {
             sql += &format!(
                 " GROUP BY {}",
-                joined(grouped.iter().map(|it| named.key_text(it)))
+                joined(grouped.iter().map(|key| named.key_text(key)))
             );
         }
         sql += &named.clause("HAVING", select.having.as_ref())?;
@@ -286,9 +286,9 @@ impl Scope<'_> {
         }
         // MariaDB and SQLite return groups in their order, which decides what LIMIT keeps.
         if keys.is_empty() && options.has_limit && !is_distinct {
-            keys.extend(grouped.into_iter().map(|it| (it, " NULLS FIRST")));
+            keys.extend(grouped.into_iter().map(|key| (key, " NULLS FIRST")));
         }
-        let list = joined(outputs.iter().map(|it| it.term.sql.clone()));
+        let list = joined(outputs.iter().map(|output| output.term.sql.clone()));
         let sql = format!(
             "SELECT {}{list}{sql}",
             if is_distinct { "DISTINCT " } else { "" }
@@ -338,7 +338,7 @@ impl Scope<'_> {
                 SelectItem::UnnamedExpr(expr) => outputs.push(Output {
                     name: name_of(expr)
                         .last()
-                        .map(|it| it.value.clone())
+                        .map(|identifier| identifier.value.clone())
                         .unwrap_or_default(),
                     term: self.term(expr)?,
                 }),
@@ -347,13 +347,13 @@ impl Scope<'_> {
                     term: self.term(expr)?,
                 }),
                 SelectItem::Wildcard(_) => {
-                    let all = || self.sources.iter().flat_map(|it| &it.fields);
+                    let all = || self.sources.iter().flat_map(|source| &source.fields);
                     // MySQL moves the shared columns to the front.
                     refuse_clauses(&[(
-                        self.is_mysql() && all().any(|it| it.is_hidden),
+                        self.is_mysql() && all().any(|field| field.is_hidden),
                         "* with USING",
                     )])?;
-                    fields.extend(all().filter(|it| !it.is_hidden));
+                    fields.extend(all().filter(|field| !field.is_hidden));
                 }
                 SelectItem::QualifiedWildcard(
                     SelectItemQualifiedWildcardKind::ObjectName(name),
@@ -374,7 +374,7 @@ impl Scope<'_> {
                     term: field.term.clone()?,
                 });
             }
-            self.limit_size(outputs.iter().map(|it| it.term.sql.len()).sum())?;
+            self.limit_size(outputs.iter().map(|output| output.term.sql.len()).sum())?;
         }
         Ok(outputs)
     }
@@ -421,12 +421,12 @@ impl Scope<'_> {
             [name] => self
                 .aliases
                 .iter()
-                .find(|it| it.name.eq_ignore_ascii_case(&name.value)),
+                .find(|alias| alias.name.eq_ignore_ascii_case(&name.value)),
             _ => None,
         };
         match (
             alias
-                .map(|it| it.term.clone())
+                .map(|alias| alias.term.clone())
                 .or_else(|| self.numbered(inner)),
             collation,
         ) {
@@ -437,7 +437,9 @@ impl Scope<'_> {
     }
 
     fn position(self, term: &Term) -> Option<usize> {
-        self.aliases.iter().position(|it| it.term.sql == term.sql)
+        self.aliases
+            .iter()
+            .position(|alias| alias.term.sql == term.sql)
     }
 
     /// Writes a key of GROUP BY or ORDER BY, where a bare constant would be a position.

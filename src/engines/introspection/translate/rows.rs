@@ -22,7 +22,7 @@ impl Rows {
                 self.outputs.len()
             ));
         }
-        Ok((0..count).map(|it| self.column(it)).collect())
+        Ok((0..count).map(|position| self.column(position)).collect())
     }
 
     pub(super) fn column(&self, position: usize) -> Term {
@@ -34,7 +34,7 @@ impl Rows {
 
     /// A query that computes values from the [columns](Rows::columns) of this query.
     pub(super) fn selected(&self, list: &str) -> String {
-        let names = joined((0..self.outputs.len()).map(|it| format!("c{it}")));
+        let names = joined((0..self.outputs.len()).map(|position| format!("c{position}")));
         format!("SELECT {list} FROM ({}) AS q ({names})", self.sql)
     }
 
@@ -43,7 +43,7 @@ impl Rows {
         if columns
             .iter()
             .enumerate()
-            .all(|(position, it)| it.sql == self.column(position).sql)
+            .all(|(position, column)| column.sql == self.column(position).sql)
         {
             return self.sql.clone();
         }
@@ -61,7 +61,9 @@ impl Rows {
             } else {
                 name.clone()
             };
-            let sql = free_name(&wanted, |it| taken.iter().any(|known| known == it));
+            let sql = free_name(&wanted, |candidate| {
+                taken.iter().any(|known| known == candidate)
+            });
             fields.push(output.field(name, sql.clone(), dialect));
             taken.push(sql);
         }

@@ -142,10 +142,10 @@ impl Field {
 
 impl Relation {
     pub(super) fn of_table(table: &Table, dialect: Dialect) -> Relation {
-        let carried = table.columns.iter().map(|it| Field {
-            is_identity: it.identity.is_some(),
-            is_generated: it.generated.is_some(),
-            ..Field::new(&it.name, Ok(Term::column(it, dialect)))
+        let carried = table.columns.iter().map(|column| Field {
+            is_identity: column.identity.is_some(),
+            is_generated: column.generated.is_some(),
+            ..Field::new(&column.name, Ok(Term::column(column, dialect)))
         });
         let omitted = table.omitted_columns.iter().map(|name| Field {
             is_generated: true,
@@ -158,7 +158,7 @@ impl Relation {
             fields: carried.chain(omitted).collect(),
             key: table
                 .primary_key()
-                .map(|it| (table.name.clone(), it.columns.clone())),
+                .map(|key| (table.name.clone(), key.columns.clone())),
         }
     }
 
@@ -167,7 +167,7 @@ impl Relation {
         for term in self
             .fields
             .iter_mut()
-            .filter_map(|it| it.term.as_mut().ok())
+            .filter_map(|field| field.term.as_mut().ok())
         {
             *term = match term.kind {
                 Kind::Null => Term::null(),
@@ -184,7 +184,7 @@ impl Relation {
     pub(super) fn field(&self, name: &str) -> Option<&Field> {
         self.fields
             .iter()
-            .find(|it| it.name.eq_ignore_ascii_case(name))
+            .find(|field| field.name.eq_ignore_ascii_case(name))
     }
 
     /// The value of a column that must exist.
@@ -238,21 +238,21 @@ impl<'a> Scope<'a> {
 
     /// This scope, and then the enclosing scopes.
     fn levels(self) -> impl Iterator<Item = Scope<'a>> {
-        std::iter::successors(Some(self), |it| it.outer.copied())
+        std::iter::successors(Some(self), |scope| scope.outer.copied())
     }
 
     /// An alias that hides no visible relation, so that a term means the same in any subquery.
     pub(super) fn free_alias(self, wanted: &str) -> String {
         let is_taken = |alias: &str| {
             self.levels()
-                .any(|level| level.sources.iter().any(|it| it.sql == alias))
+                .any(|level| level.sources.iter().any(|source| source.sql == alias))
         };
         free_name(wanted, is_taken)
     }
 
     /// The item of a FROM with this name.
     pub(super) fn source(self, name: &str) -> Option<&'a Relation> {
-        self.levels().find_map(|it| named(it.sources, name))
+        self.levels().find_map(|level| named(level.sources, name))
     }
 
     fn is_own_database(self, name: &Ident) -> bool {
@@ -264,7 +264,7 @@ impl<'a> Scope<'a> {
         let found = match &identifiers(name)[..] {
             [own] => {
                 let mut with = self.with.iter().rev();
-                with.find(|it| it.name.eq_ignore_ascii_case(&own.value))
+                with.find(|relation| relation.name.eq_ignore_ascii_case(&own.value))
                     .or_else(|| named(self.job.relations, &own.value))
             }
             [database, own] if self.is_own_database(database) => {
@@ -278,7 +278,7 @@ impl<'a> Scope<'a> {
     /// Resolves the name of a column.
     pub(super) fn column(self, parts: &[Ident]) -> Translated<Term> {
         if let Some(relation) = self.owner_of_rowid(parts) {
-            let key = relation.fields.iter().find(|it| it.is_identity);
+            let key = relation.fields.iter().find(|field| field.is_identity);
             return key.ok_or("a data cluster has no rowid")?.term.clone();
         }
         match parts {
@@ -310,12 +310,18 @@ impl<'a> Scope<'a> {
             let alias = level
                 .aliases
                 .iter()
-                .find(|it| it.name.eq_ignore_ascii_case(&name.value));
-            let fields = level.sources.iter().filter_map(|it| it.field(&name.value));
-            let fields = Vec::from_iter(fields.filter(|it| !it.is_hidden));
+                .find(|alias| alias.name.eq_ignore_ascii_case(&name.value));
+            let fields = level
+                .sources
+                .iter()
+                .filter_map(|source| source.field(&name.value));
+            let fields = Vec::from_iter(fields.filter(|field| !field.is_hidden));
             let is_alias = |field: &Field| {
                 alias.is_none_or(|alias| {
-                    field.term.as_ref().is_ok_and(|it| it.sql == alias.term.sql)
+                    field
+                        .term
+                        .as_ref()
+                        .is_ok_and(|term| term.sql == alias.term.sql)
                 })
             };
             return match (&fields[..], alias) {
@@ -343,8 +349,11 @@ impl<'a> Scope<'a> {
 
 /// Finds a relation. MySQL can have two whose names differ only in case.
 pub(super) fn named<'a>(all: &'a [Relation], name: &str) -> Option<&'a Relation> {
-    let exact = all.iter().find(|it| it.name == name);
-    exact.or_else(|| all.iter().find(|it| it.name.eq_ignore_ascii_case(name)))
+    let exact = all.iter().find(|source| source.name == name);
+    exact.or_else(|| {
+        all.iter()
+            .find(|source| source.name.eq_ignore_ascii_case(name))
+    })
 }
 
 /// A quoted name that resembles the wanted one, is not taken, and is short enough for PostgreSQL.
@@ -362,7 +371,7 @@ pub(super) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String
 pub(super) fn identifiers(name: &ObjectName) -> Vec<Ident> {
     name.0
         .iter()
-        .filter_map(|it| it.as_ident().cloned())
+        .filter_map(|part| part.as_ident().cloned())
         .collect()
 }
 
@@ -370,7 +379,7 @@ pub(super) fn identifiers(name: &ObjectName) -> Vec<Ident> {
 pub(super) fn last_name(name: &ObjectName) -> String {
     identifiers(name)
         .pop()
-        .map(|it| it.value)
+        .map(|identifier| identifier.value)
         .unwrap_or_default()
 }
 
@@ -381,5 +390,5 @@ pub(super) fn missing_column(name: &str) -> String {
 fn is_rowid(name: &Ident) -> bool {
     ["rowid", "_rowid_", "oid"]
         .iter()
-        .any(|it| name.value.eq_ignore_ascii_case(it))
+        .any(|alias| name.value.eq_ignore_ascii_case(alias))
 }

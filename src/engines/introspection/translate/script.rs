@@ -54,7 +54,10 @@ pub(super) fn skip_head(parser: &mut Parser<'_>) {
 
 fn is_at_end(parser: &Parser<'_>) -> bool {
     let next = &parser.peek_token_ref().token;
-    *next == Token::EOF || ["end", "else", "elseif"].iter().any(|it| is_word(next, it))
+    *next == Token::EOF
+        || ["end", "else", "elseif"]
+            .iter()
+            .any(|keyword| is_word(next, keyword))
 }
 
 /// Parses `= value`.
@@ -160,7 +163,7 @@ impl Script<'_> {
     fn assignment(&mut self, parser: &mut Parser<'_>, scope: Scope<'_>) -> Translated<()> {
         let target = parser
             .parse_object_name(false)
-            .map(|it| identifiers(&it))
+            .map(|name| identifiers(&name))
             .unwrap_or_default();
         let field = match &target[..] {
             [row, name] if row.value.eq_ignore_ascii_case("new") => {
@@ -180,8 +183,10 @@ impl Script<'_> {
         expect_word(parser, "sqlstate")?;
         take_word(parser, "value");
         let state = parser.parse_literal_string().map_err(unparsed)?;
-        let is_error =
-            state.chars().all(|it| it.is_ascii_alphanumeric()) && !state.starts_with("01");
+        let is_error = state
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric())
+            && !state.starts_with("01");
         refuse_clauses(&[(!is_error, "SIGNAL of a warning")])?;
         let mut message = Term::text("Unhandled user-defined exception condition");
         let mut has_more = take_word(parser, "set");
@@ -232,9 +237,9 @@ fn to_message(expr: &mut Expr) -> Translated<bool> {
         } => {
             let mut results = conditions
                 .iter_mut()
-                .map(|it| &mut it.result)
+                .map(|condition| &mut condition.result)
                 .chain(else_result.as_deref_mut());
-            return results.try_fold(false, |raises, it| Ok(to_message(it)? || raises));
+            return results.try_fold(false, |raises, result| Ok(to_message(result)? || raises));
         }
         Expr::Function(call) if last_name(&call.name).eq_ignore_ascii_case("raise") => {
             let FunctionArguments::List(list) = &call.args else {

@@ -118,7 +118,8 @@ pub(super) struct Term {
 
 impl Encoding {
     fn of(collation: &str) -> Option<Encoding> {
-        let is_among = |prefixes: &[&str]| prefixes.iter().any(|it| collation.starts_with(it));
+        let is_among =
+            |prefixes: &[&str]| prefixes.iter().any(|prefix| collation.starts_with(prefix));
         match collation {
             "" => None,
             _ if is_among(&["utf8"]) => Some(Encoding::Utf8),
@@ -221,7 +222,8 @@ impl Term {
             }
             Err(_) => Term::simple(text, Kind::Decimal),
         };
-        term.digits.scale = u8::try_from(text.split_once('.').map_or(0, |it| it.1.len())).ok()?;
+        term.digits.scale =
+            u8::try_from(text.split_once('.').map_or(0, |parts| parts.1.len())).ok()?;
         term.constant = Some(term.sql.clone());
         term.needs_parentheses = text.starts_with('-');
         Some(term)
@@ -237,7 +239,7 @@ impl Term {
         let untyped = if is_mysql { Kind::Enum } else { Kind::Text };
         let kind = column.ty.as_ref().map_or(untyped, Kind::of);
         let declared = column.declared.to_ascii_lowercase();
-        let has = |words: &[&str]| words.iter().any(|it| declared.contains(it));
+        let has = |words: &[&str]| words.iter().any(|word| declared.contains(word));
         let has_affinity = match kind {
             Kind::Text => has(&["char", "clob", "text"]) && !has(&["int"]),
             _ => !declared.is_empty() && declared != "any",
@@ -245,9 +247,11 @@ impl Term {
         let digits = Digits {
             scale: match column.ty {
                 Some(Type::Numeric(Some((_, scale)))) => u8::try_from(scale).unwrap_or(0),
-                Some(Type::Time(it) | Type::Timestamp(it) | Type::Timestamptz(it)) => {
-                    it.unwrap_or(6)
-                }
+                Some(
+                    Type::Time(precision)
+                    | Type::Timestamp(precision)
+                    | Type::Timestamptz(precision),
+                ) => precision.unwrap_or(6),
                 _ => 0,
             },
             whole: match kind {

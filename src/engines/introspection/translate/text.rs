@@ -16,7 +16,7 @@ impl Scope<'_> {
             texts.push(Term::text(""));
         }
         let mut joined = self.text_from(chained(&texts, "||"), &texts).enclosed();
-        let are_digits = |it: &String| it.bytes().all(|it| it.is_ascii_digit());
+        let are_digits = |text: &String| text.bytes().all(|byte| byte.is_ascii_digit());
         joined.letters.are_digits = !self.is_mysql()
             && matches!(parts, [first, last] if first.kind == Kind::Integer && last.constant.as_ref().is_some_and(are_digits));
         Ok(joined)
@@ -34,12 +34,13 @@ impl Scope<'_> {
         ];
         let escape = match escape {
             Some(expr) => match self.term(expr)?.constant {
-                Some(it)
-                    if it.len() == 1
-                        && !it
-                            .contains(|it: char| it.is_alphabetic() || it == '%' || it == '_') =>
+                Some(constant)
+                    if constant.len() == 1
+                        && !constant.contains(|character: char| {
+                            character.is_alphabetic() || character == '%' || character == '_'
+                        }) =>
                 {
-                    it
+                    constant
                 }
                 _ => return differs("this ESCAPE character"),
             },
@@ -49,8 +50,9 @@ impl Scope<'_> {
             None => String::new(),
         };
         // PostgreSQL fails for a pattern that ends with its escape character.
-        let is_complete =
-            |it: &String| (it.len() - it.trim_end_matches(escape.as_str()).len()).is_multiple_of(2);
+        let is_complete = |pattern: &String| {
+            (pattern.len() - pattern.trim_end_matches(escape.as_str()).len()).is_multiple_of(2)
+        };
         if !escape.is_empty() && !both[1].constant.as_ref().is_some_and(is_complete) {
             if !self.is_mysql() || escape != "\\" {
                 return differs("a pattern that can end with its ESCAPE character");
@@ -67,7 +69,7 @@ impl Scope<'_> {
                 && pattern
                     .constant
                     .as_ref()
-                    .is_some_and(|it| !it.contains('\\'));
+                    .is_some_and(|constant| !constant.contains('\\'));
         let escape = if is_default {
             String::new()
         } else {
@@ -93,13 +95,13 @@ impl Scope<'_> {
             let texts = self.texts(arguments)?;
             Ok(self.text_from(format!("{name}({})", listed(&texts)), &texts))
         };
-        let counted = |name: &str| of_texts(name).map(|it| Term::simple(it.sql, Kind::Integer));
-        let is_character = |it: &Term| {
-            it.kind == Kind::Text
-                && it
+        let counted = |name: &str| of_texts(name).map(|term| Term::simple(term.sql, Kind::Integer));
+        let is_character = |term: &Term| {
+            term.kind == Kind::Text
+                && term
                     .constant
                     .as_ref()
-                    .is_some_and(|it| it.chars().count() == 1)
+                    .is_some_and(|constant| constant.chars().count() == 1)
         };
         Ok(Some(match (name, arguments) {
             ("length" | "octet_length", [value])
@@ -196,9 +198,9 @@ impl Scope<'_> {
             ),
             _ => format!("CASE WHEN {from} < 0 THEN {end} + {from} ELSE {from} END"),
         };
-        let range = match count.map(|it| self.count(it)).transpose()? {
+        let range = match count.map(|count| self.count(count)).transpose()? {
             None => start,
-            Some(count) if self.is_mysql() || count.integer().is_some_and(|it| it >= 0) => {
+            Some(count) if self.is_mysql() || count.integer().is_some_and(|count| count >= 0) => {
                 format!("{start}, {}", at_least_zero(&count))
             }
             Some(count) => format!("{start} + least({count}, 0), abs({count})"),

@@ -58,7 +58,11 @@ fn epoch(sql: &str) -> Term {
 /// Translates the format of `date_format` or `strftime` for `to_char`.
 fn pattern(format: &Term, fields: &[(char, &str)]) -> Translated<String> {
     let refused = || differs(format!("the format {}", format.sql));
-    let Some(format) = format.constant.as_ref().filter(|it| !it.is_empty()) else {
+    let Some(format) = format
+        .constant
+        .as_ref()
+        .filter(|constant| !constant.is_empty())
+    else {
         return refused();
     };
     let (mut pattern, mut rest) = (String::new(), format.chars());
@@ -67,7 +71,7 @@ fn pattern(format: &Term, fields: &[(char, &str)]) -> Translated<String> {
             '%' => {
                 let Some((_, field)) = rest
                     .next()
-                    .and_then(|letter| fields.iter().find(|it| it.0 == letter))
+                    .and_then(|letter| fields.iter().find(|field| field.0 == letter))
                 else {
                     return refused();
                 };
@@ -107,7 +111,7 @@ impl Scope<'_> {
             Kind::Instant if value.form != Form::Epoch => format!("timezone('UTC', {value})"),
             _ => {
                 return time_constant(value)
-                    .filter(|it| it.kind.has_date())
+                    .filter(|time| time.kind.has_date())
                     .map_or_else(refused, Ok);
             }
         };
@@ -187,10 +191,10 @@ impl Scope<'_> {
         let digits = arguments
             .first()
             .and_then(Term::integer)
-            .and_then(|it| u8::try_from(it).ok())
+            .and_then(|precision| u8::try_from(precision).ok())
             .unwrap_or(0);
-        let date = |value: &Term| self.local(value).map(|it| it.cast(Kind::Date));
-        let utc = || self.now().map(|it| format!("timezone('UTC', {it})"));
+        let date = |value: &Term| self.local(value).map(|time| time.cast(Kind::Date));
+        let utc = || self.now().map(|now| format!("timezone('UTC', {now})"));
         Ok(Some(match (name, arguments) {
             ("current_timestamp" | "now" | "localtime" | "localtimestamp", _) => {
                 truncated(self.now()?, Kind::Instant, digits)
@@ -246,7 +250,7 @@ impl Scope<'_> {
     fn sqlite_time(self, name: &str, arguments: &[Term]) -> Translated<Option<Term>> {
         let seconds = |arguments: &[Term]| {
             self.moment(arguments)
-                .map(|it| truncated(&it, Kind::Timestamp, 0))
+                .map(|moment| truncated(&moment, Kind::Timestamp, 0))
         };
         Ok(Some(match (name, arguments) {
             ("current_timestamp" | "datetime", _) => seconds(arguments)?,
@@ -275,7 +279,9 @@ impl Scope<'_> {
                     }
                 } else {
                     let mut text = self.formatted(&time, &pattern)?;
-                    text.letters.are_digits = pattern.chars().all(|it| it.is_ascii_alphanumeric());
+                    text.letters.are_digits = pattern
+                        .chars()
+                        .all(|character| character.is_ascii_alphanumeric());
                     text
                 }
             }

@@ -22,7 +22,7 @@ impl<'a> Translator<'a> {
         let relations = found
             .tables
             .iter()
-            .map(|it| Relation::of_table(it, dialect))
+            .map(|table| Relation::of_table(table, dialect))
             .collect();
         Translator {
             found,
@@ -47,7 +47,7 @@ impl<'a> Translator<'a> {
     /// Returns the translated views, and the others with their reasons.
     pub fn views(&mut self) -> (Vec<Definition>, Vec<(&'a ForeignView, String)>) {
         let mut definitions = Vec::new();
-        let mut refused = Vec::from_iter(self.found.views.iter().map(|it| (it, String::new())));
+        let mut refused = Vec::from_iter(self.found.views.iter().map(|view| (view, String::new())));
         loop {
             let before = definitions.len();
             for (view, _) in std::mem::take(&mut refused) {
@@ -74,7 +74,7 @@ impl<'a> Translator<'a> {
         rows.columns(view.columns.len())?;
         let (name, columns) = (
             public(&view.name),
-            joined(view.columns.iter().map(|it| quote(it))),
+            joined(view.columns.iter().map(|column| quote(column))),
         );
         let mut create = format!("CREATE VIEW {name} ({columns}) AS {}", rows.sql);
         if let Some(level) = &view.check_option {
@@ -92,7 +92,7 @@ impl<'a> Translator<'a> {
             .outputs
             .iter()
             .zip(&view.columns)
-            .map(|(it, name)| it.field(name, quote(name), self.dialect));
+            .map(|(output, name)| output.field(name, quote(name), self.dialect));
         let relation = Relation {
             name: view.name.clone(),
             sql: name,

@@ -37,8 +37,12 @@ impl Firing {
     fn of(trigger: &ForeignTrigger) -> Firing {
         let first_of = |words: [&'static str; 3]| {
             let mut head = trigger.head.split(' ');
-            head.find_map(|word| words.into_iter().find(|it| it.eq_ignore_ascii_case(word)))
-                .unwrap_or_default()
+            head.find_map(|word| {
+                words
+                    .into_iter()
+                    .find(|keyword| keyword.eq_ignore_ascii_case(word))
+            })
+            .unwrap_or_default()
         };
         Firing {
             timing: first_of(["BEFORE", "AFTER", "INSTEAD"]),
@@ -60,12 +64,9 @@ impl Translator<'_> {
         let name = self.ordered_name(trigger);
         let mut function = format!("{}_{name}", trigger.table);
         // Table a with trigger b_c must not share its function with table a_b and trigger c.
-        if self
-            .found
-            .triggers
-            .iter()
-            .any(|it| it.table != trigger.table && format!("{}_{}", it.table, it.name) == function)
-        {
+        if self.found.triggers.iter().any(|other| {
+            other.table != trigger.table && format!("{}_{}", other.table, other.name) == function
+        }) {
             function = format!("{}.{name}", trigger.table);
         }
         let mut definitions =
@@ -77,7 +78,7 @@ impl Translator<'_> {
         Ok(TranslatedTrigger {
             definitions,
             statements,
-            new_name: Some(name).filter(|it| *it != trigger.name),
+            new_name: Some(name).filter(|name| *name != trigger.name),
             unsettled_table: self.unsettled_table(firing, table, &job),
         })
     }
@@ -97,7 +98,7 @@ impl Translator<'_> {
             .found
             .triggers
             .iter()
-            .filter(|it| it.table == table.name)
+            .filter(|trigger| trigger.table == table.name)
         {
             let (theirs, job) = (Firing::of(other), self.trigger_job(other));
             if theirs.event == firing.event
@@ -111,7 +112,7 @@ impl Translator<'_> {
         }
         written
             .into_iter()
-            .find(|it| job.read.borrow().contains(it))
+            .find(|table| job.read.borrow().contains(table))
     }
 
     fn script<'t>(
@@ -146,12 +147,16 @@ impl Translator<'_> {
                 skips.push(format!(
                     "pg_trigger_depth() > 1 AND current_setting({running}, true) = 'on'"
                 ));
-                [enter, leave] =
-                    ["on", ""].map(|it| format!("PERFORM set_config({running}, '{it}', true); "));
+                [enter, leave] = ["on", ""]
+                    .map(|setting| format!("PERFORM set_config({running}, '{setting}', true); "));
             }
             Dialect::Mysql => {
-                let own = self.found.tables.iter().filter(|it| it.name == table.name);
-                skips.extend(own.flat_map(|it| self.cascade_tests(it, event)));
+                let own = self
+                    .found
+                    .tables
+                    .iter()
+                    .filter(|found| found.name == table.name);
+                skips.extend(own.flat_map(|table| self.cascade_tests(table, event)));
             }
         }
         for condition in skips {
@@ -208,20 +213,24 @@ impl Translator<'_> {
 
     /// A name with which the trigger fires in the source's order.
     fn ordered_name(&self, trigger: &ForeignTrigger) -> String {
-        let is_peer = |it: &&ForeignTrigger| {
-            it.table == trigger.table && Firing::of(it) == Firing::of(trigger)
+        let is_peer = |other: &&ForeignTrigger| {
+            other.table == trigger.table && Firing::of(other) == Firing::of(trigger)
         };
         let names = Vec::from_iter(
             self.found
                 .triggers
                 .iter()
                 .filter(is_peer)
-                .map(|it| &it.name),
+                .map(|peer| &peer.name),
         );
         if names.is_sorted() {
             return trigger.name.clone();
         }
-        let number = names.iter().take_while(|it| ***it != trigger.name).count() + 1;
+        let number = names
+            .iter()
+            .take_while(|name| ***name != trigger.name)
+            .count()
+            + 1;
         let width = names.len().to_string().len();
         format!("{number:0width$}_{}", trigger.name)
     }

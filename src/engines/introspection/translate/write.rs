@@ -13,7 +13,7 @@ use super::term::{Kind, Term};
 use super::{Translated, differs, refuse_clauses};
 
 fn is_default(expr: &Expr) -> bool {
-    matches!(name_of(expr), [it] if it.quote_style.is_none() && it.value.eq_ignore_ascii_case("default"))
+    matches!(name_of(expr), [identifier] if identifier.quote_style.is_none() && identifier.value.eq_ignore_ascii_case("default"))
 }
 
 fn assigned_name(assignment: &Assignment) -> Translated<String> {
@@ -62,10 +62,14 @@ impl Scope<'_> {
             }
             Ok(format!("({})", joined(parts)))
         };
-        let rows = match insert.source.as_deref().map(|it| (it, &*it.body)) {
+        let rows = match insert.source.as_deref().map(|query| (query, &*query.body)) {
             None => format!(
                 "VALUES {}",
-                row(insert.assignments.iter().map(|it| &it.value).collect())?
+                row(insert
+                    .assignments
+                    .iter()
+                    .map(|assignment| &assignment.value)
+                    .collect())?
             ),
             Some((query, SetExpr::Values(values)))
                 if query.with.is_none() && query.limit_clause.is_none() =>
@@ -73,7 +77,7 @@ impl Scope<'_> {
                 let rows = values
                     .rows
                     .iter()
-                    .map(|it| row(it.content.iter().collect()));
+                    .map(|listed| row(listed.content.iter().collect()));
                 format!("VALUES {}", joined(rows.collect::<Translated<Vec<_>>>()?))
             }
             Some((query, _)) => {
@@ -86,7 +90,7 @@ impl Scope<'_> {
                 rows.converted(&values.collect::<Translated<Vec<_>>>()?)
             }
         };
-        let names = joined(fields.iter().map(|it| quote(&it.name)));
+        let names = joined(fields.iter().map(|field| quote(&field.name)));
         let ending = if skips { " ON CONFLICT DO NOTHING" } else { "" };
         Ok(format!(
             "INSERT INTO {} ({names}) {rows}{ending}",
@@ -101,7 +105,7 @@ impl Scope<'_> {
         table: &'t Relation,
     ) -> Translated<Vec<&'t Field>> {
         let mut fields: Vec<&Field> = Vec::new();
-        let names = insert.columns.iter().map(|it| Ok(last_name(it)));
+        let names = insert.columns.iter().map(|column| Ok(last_name(column)));
         for name in names.chain(insert.assignments.iter().map(assigned_name)) {
             let name = name?;
             fields.push(table.field(&name).ok_or_else(|| missing_column(&name))?);
@@ -111,7 +115,7 @@ impl Scope<'_> {
                 table
                     .fields
                     .iter()
-                    .filter(|it| self.is_mysql() || !it.is_generated),
+                    .filter(|field| self.is_mysql() || !field.is_generated),
             );
         }
         Ok(fields)
@@ -186,7 +190,7 @@ impl Scope<'_> {
                 };
                 (value.sql, Ok(column.renamed(stored)))
             };
-            values.retain(|it| it.0 != field.name);
+            values.retain(|assignment| assignment.0 != field.name);
             values.push((field.name.clone(), sql));
             // In MySQL each assignment sees the results of those before it.
             if self.is_mysql() && !self.job.language.has_mode("SIMULTANEOUS_ASSIGNMENT") {
@@ -211,7 +215,7 @@ impl Scope<'_> {
         let (FromTable::WithFromKeyword(items) | FromTable::WithoutKeyword(items)) = &delete.from;
         let is_plain = delete.tables.is_empty()
             && delete.using.is_none()
-            && matches!(&items[..], [it] if it.joins.is_empty());
+            && matches!(&items[..], [table] if table.joins.is_empty());
         refuse_clauses(&[
             (!is_plain, "DELETE with several tables"),
             (

@@ -39,7 +39,9 @@ pub(super) fn text(statement: &Translation, is_mariadb: bool) -> Result<String> 
             let mut sql = segments.next().unwrap_or_default().to_owned();
             for segment in segments {
                 sql.extend(literals.next());
-                sql.push_str(segment.trim_start_matches(|it: char| it.is_ascii_digit()));
+                sql.push_str(
+                    segment.trim_start_matches(|character: char| character.is_ascii_digit()),
+                );
             }
             sql
         },

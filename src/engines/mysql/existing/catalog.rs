@@ -114,7 +114,7 @@ fn add_field(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
         default: None,
         extra: row.string(6).to_lowercase(),
         generated: Some(printed::expression(&row.string(7), is_mariadb))
-            .filter(|it| !it.is_empty()),
+            .filter(|expression| !expression.is_empty()),
         collation: row.string(8),
         size: row.parsed(9).unwrap_or_default(),
         scale: row.parsed(10).unwrap_or_default(),
@@ -145,7 +145,7 @@ fn add_index_part(table: &mut ListedTable, row: &Record) {
 fn add_reference_part(table: &mut ListedTable, row: &Record) {
     let column = table
         .field(&row.string(2))
-        .map_or(row.string(2), |it| it.name.clone());
+        .map_or(row.string(2), |field| field.name.clone());
     let reference = table.references.entry(row.string(1)).or_default();
     reference.columns.push(column);
     reference.parent = row.parsed(3).ok();
@@ -161,9 +161,9 @@ fn add_actions(table: &mut ListedTable, row: &Record) {
 fn add_check(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
     let condition = printed::expression(&row.string(2), is_mariadb);
     // This is what MariaDB makes of the type JSON.
-    let is_json = |it: &&mut ListedColumn| {
-        matches!(it.base.as_str(), "longtext" | "json")
-            && condition.replace('`', "\"") == format!("json_valid({})", quote(&it.name))
+    let is_json = |field: &&mut ListedColumn| {
+        matches!(field.base.as_str(), "longtext" | "json")
+            && condition.replace('`', "\"") == format!("json_valid({})", quote(&field.name))
     };
     match table.fields.iter_mut().find(is_json) {
         Some(field) => field.base = "json".to_owned(),
@@ -179,12 +179,13 @@ fn add_check(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
 fn link(catalog: &mut ServerCatalog) {
     let mut ends = Vec::new();
     for table in catalog.tables.values() {
-        for it in table.references.values() {
-            ends.push((table.name.clone(), it.columns.clone()));
+        for reference in table.references.values() {
+            ends.push((table.name.clone(), reference.columns.clone()));
             ends.extend(
-                it.parent
+                reference
+                    .parent
                     .clone()
-                    .map(|parent| (parent, it.parent_columns.clone())),
+                    .map(|parent| (parent, reference.parent_columns.clone())),
             );
         }
     }
@@ -193,9 +194,11 @@ fn link(catalog: &mut ServerCatalog) {
             .tables
             .get_mut(&table)
             .into_iter()
-            .flat_map(|it| &mut it.fields)
+            .flat_map(|table| &mut table.fields)
         {
-            field.is_linked |= columns.iter().any(|it| folded(it) == folded(&field.name));
+            field.is_linked |= columns
+                .iter()
+                .any(|column| folded(column) == folded(&field.name));
         }
     }
 }

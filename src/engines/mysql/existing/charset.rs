@@ -37,7 +37,7 @@ impl Charset {
     pub(crate) fn holds(self, text: &str) -> bool {
         match self {
             Charset::Unicode | Charset::Unknown => true,
-            Charset::BasicPlane => text.chars().all(|it| it.len_utf8() < 4),
+            Charset::BasicPlane => text.chars().all(|character| character.len_utf8() < 4),
             Charset::Ascii => text.is_ascii(),
             Charset::Other(encoding) => !encoding.encode(text).2,
         }
@@ -55,15 +55,15 @@ impl Charset {
             Charset::Other(encoding) if encoding.is_single_byte() => {
                 let upper = Vec::from_iter(0x80..=0xff_u8);
                 let text = encoding.decode_without_bom_handling(&upper).0;
-                let escaped = |it: char| {
-                    if it.is_alphanumeric() {
-                        it.to_string()
+                let escaped = |character: char| {
+                    if character.is_alphanumeric() {
+                        character.to_string()
                     } else {
-                        format!("\\u{:04x}", u32::from(it))
+                        format!("\\u{:04x}", u32::from(character))
                     }
                 };
                 text.chars()
-                    .filter(|it| *it != char::REPLACEMENT_CHARACTER)
+                    .filter(|character| *character != char::REPLACEMENT_CHARACTER)
                     .map(escaped)
                     .collect()
             }

@@ -20,8 +20,9 @@ pub(super) fn carry(catalog: &ServerCatalog, listed: &ListedTable, table: &mut T
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
         column.collation = carried(catalog, listed, field);
         // As citext, a unique column would take İ for i, or I for i, which these do not.
-        let has_own_case =
-            |it: &Collation| it.name.ends_with("_as_ci") || it.locale.starts_with("tr-");
+        let has_own_case = |collation: &Collation| {
+            collation.name.ends_with("_as_ci") || collation.locale.starts_with("tr-")
+        };
         column.ignores_case &= !column.collation.as_ref().is_some_and(has_own_case);
     }
 }
@@ -38,15 +39,23 @@ fn carried(
         return None;
     }
     let locale = locale(&field.collation)?;
-    let has_field = |names: &[String]| names.iter().any(|it| it.eq_ignore_ascii_case(&field.name));
+    let has_field = |names: &[String]| {
+        names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(&field.name))
+    };
     let mut references = catalog
         .tables
         .values()
-        .flat_map(|it| it.references.values());
+        .flat_map(|table| table.references.values());
     let is_in_key = table.is_in_primary_key(field)
-        || table.references.values().any(|it| has_field(&it.columns))
-        || references
-            .any(|it| it.parent.as_ref() == Some(&table.name) && has_field(&it.parent_columns));
+        || table
+            .references
+            .values()
+            .any(|reference| has_field(&reference.columns))
+        || references.any(|reference| {
+            reference.parent.as_ref() == Some(&table.name) && has_field(&reference.parent_columns)
+        });
     (!is_in_key).then(|| Collation {
         name: field.collation.clone(),
         locale,
@@ -73,10 +82,14 @@ fn locale(collation: &str) -> Option<String> {
         .contains(word)
     };
     // MySQL 8 begins with the code of a language, and `cs` there is Czech.
-    let version = words.iter().position(|it| *it == "0900");
+    let version = words.iter().position(|word| *word == "0900");
     let language = match version {
         Some(end) => words[..end].to_vec(),
-        None => words.iter().copied().filter(|it| !is_option(it)).collect(),
+        None => words
+            .iter()
+            .copied()
+            .filter(|word| !is_option(word))
+            .collect(),
     };
     let strength = match (has("as"), rest.ends_with("_cs")) {
         (false, false) => "ks-level1",
@@ -91,7 +104,7 @@ fn locale(collation: &str) -> Option<String> {
         ["de", "pb"] => "de-u-co-phonebk",
         ["es", "trad"] => "es-u-co-trad",
         [code] if code.len() == 2 => code,
-        [name] => LANGUAGES.iter().find(|it| it.0 == name)?.1,
+        [name] => LANGUAGES.iter().find(|language| language.0 == name)?.1,
         _ => return None,
     };
     let extension = if language.contains("-u-") { "" } else { "-u" };

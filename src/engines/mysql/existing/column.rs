@@ -182,7 +182,7 @@ impl SourceColumn<'_> {
 
     fn numbering(&self, column: &Column, found: &mut Existing) -> Option<Identity> {
         let mut firsts = self.table.keys.values().filter_map(|key| key.parts.first());
-        let reason = if !firsts.any(|it| it.column == self.field.name) {
+        let reason = if !firsts.any(|part| part.column == self.field.name) {
             "it numbers each group of rows by itself"
         } else if column.ty.as_ref().is_some_and(Type::is_integer) {
             return Some(Identity { always: false });

@@ -23,10 +23,10 @@ pub(super) fn add_indexes(
 ) {
     for (name, key) in &listed.keys {
         let object = listed.object("index", name);
-        let columns: Vec<String> = key.parts.iter().map(|it| it.column.clone()).collect();
+        let columns: Vec<String> = key.parts.iter().map(|part| part.column.clone()).collect();
         if columns
             .iter()
-            .any(|it| it.starts_with(OWN) && listed.field(it).is_none())
+            .any(|column| column.starts_with(OWN) && listed.field(column).is_none())
         {
             continue;
         }
@@ -38,7 +38,7 @@ pub(super) fn add_indexes(
             }
             continue;
         }
-        let has_prefix = key.parts.iter().any(|it| it.prefix.is_some());
+        let has_prefix = key.parts.iter().any(|part| part.prefix.is_some());
         if key.is_unique {
             let folded = folded_index(listed, table, key, naming);
             table.indexes.extend(folded);
@@ -67,7 +67,10 @@ pub(super) fn add_indexes(
             });
             continue;
         }
-        let parts = key.parts.iter().map(|it| (indexed(key, it), it.descends));
+        let parts = key
+            .parts
+            .iter()
+            .map(|part| (indexed(key, part), part.descends));
         table.indexes.push(Index {
             columns: (!key.is_unique).then_some(columns),
             ..Index::over(&listed.name, new_name, key.is_unique, parts)
@@ -148,7 +151,7 @@ fn folded_index(
             }
             if ["unicode_", "_ai_ci"]
                 .iter()
-                .any(|it| collation.contains(it))
+                .any(|pattern| collation.contains(pattern))
             {
                 text = format!("replace({text}, 'ß', 'ss')");
             }
@@ -188,8 +191,8 @@ pub(super) fn foreign_key(
     let columns = reference
         .parent_columns
         .iter()
-        .filter_map(|it| parent.field(it));
-    let columns: Vec<String> = columns.map(|it| it.name.clone()).collect();
+        .filter_map(|column| parent.field(column));
+    let columns: Vec<String> = columns.map(|field| field.name.clone()).collect();
     let is_covered = |part: &ListedKeyPart| part.prefix.is_none() && columns.contains(&part.column);
     let is_key = |key: &ListedKey| {
         key.is_unique

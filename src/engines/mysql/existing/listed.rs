@@ -137,7 +137,8 @@ impl Findings {
     pub(crate) fn widen_linked(&mut self, catalog: &ServerCatalog) {
         let links = catalog.links();
         while let Some((_, narrow)) = links.iter().find(|(one, other)| {
-            let is_wide = |column: &ColumnName| self.columns.get(column).map(|it| it.is_wide);
+            let is_wide =
+                |column: &ColumnName| self.columns.get(column).map(|column| column.is_wide);
             is_wide(one) == Some(true) && is_wide(other) == Some(false)
         }) {
             self.columns.entry(narrow.clone()).or_default().is_wide = true;
@@ -157,7 +158,10 @@ impl ServerCatalog {
         for table in self.tables.values() {
             for key in table.references.values() {
                 for (own, other) in key.columns.iter().zip(&key.parent_columns) {
-                    let parent = key.parent.as_deref().and_then(|it| column(it, other));
+                    let parent = key
+                        .parent
+                        .as_deref()
+                        .and_then(|parent| column(parent, other));
                     if let Some((child, parent)) = column(&table.name, own).zip(parent) {
                         links.extend([(child.clone(), parent.clone()), (parent, child)]);
                     }
@@ -170,7 +174,7 @@ impl ServerCatalog {
     pub(crate) fn names(&self) -> Vec<String> {
         self.tables
             .keys()
-            .filter(|it| !it.starts_with(OWN))
+            .filter(|name| !name.starts_with(OWN))
             .cloned()
             .collect()
     }
@@ -194,18 +198,18 @@ impl ListedTable {
     }
 
     pub(crate) fn field(&self, name: &str) -> Option<&ListedColumn> {
-        let exact = self.fields.iter().find(|it| it.name == name);
+        let exact = self.fields.iter().find(|field| field.name == name);
         exact.or_else(|| {
             self.fields
                 .iter()
-                .find(|it| folded(&it.name) == folded(name))
+                .find(|field| folded(&field.name) == folded(name))
         })
     }
 
     pub(crate) fn is_in_primary_key(&self, field: &ListedColumn) -> bool {
         self.keys
             .get(PRIMARY)
-            .is_some_and(|key| key.parts.iter().any(|it| it.column == field.name))
+            .is_some_and(|key| key.parts.iter().any(|part| part.column == field.name))
     }
 
     /// A part of the table as reports call it.
@@ -232,7 +236,7 @@ impl ListedTable {
 pub(crate) fn storage_version(fields: &[ListedColumn]) -> String {
     let each = fields
         .iter()
-        .map(|it| format!("{} {} {}", it.name, it.declared, it.collation));
+        .map(|field| format!("{} {} {}", field.name, field.declared, field.collation));
     Vec::from_iter(each).join(",")
 }
 
@@ -261,7 +265,7 @@ impl ListedColumn {
             return false;
         };
         let sql = sql.to_lowercase();
-        self.base != "timestamp" && LOCAL_CLOCKS.iter().any(|it| sql.contains(it))
+        self.base != "timestamp" && LOCAL_CLOCKS.iter().any(|clock| sql.contains(clock))
     }
 
     pub(crate) fn is_bytes(&self) -> bool {
@@ -272,7 +276,7 @@ impl ListedColumn {
     pub(crate) fn compares_loosely(&self) -> bool {
         let is_exact = ["nopad_bin", "0900_bin"]
             .iter()
-            .any(|it| self.collation.ends_with(it));
+            .any(|suffix| self.collation.ends_with(suffix));
         !self.collation.is_empty() && !is_exact && self.base != "json"
     }
 
@@ -281,7 +285,7 @@ impl ListedColumn {
         let mut columns = table.columns.iter();
         self.compares_loosely()
             && !matches!(self.base.as_str(), "enum" | "set")
-            && !columns.any(|it| it.name == self.name && it.collation.is_some())
+            && !columns.any(|column| column.name == self.name && column.collation.is_some())
     }
 
     pub(crate) fn ignores_case(&self) -> bool {
@@ -300,14 +304,15 @@ impl ListedColumn {
         self.is_date()
             && self
                 .constant()
-                .is_some_and(|it| it.starts_with(b"0000-00-00"))
+                .is_some_and(|constant| constant.starts_with(b"0000-00-00"))
     }
 
     /// Whether the catalog may show another constant than the default is. It has `?` for what
     /// is not in utf8mb3. MySQL ends bytes at a zero, and shows a timestamp in its creator's zone.
     pub(crate) fn has_doubtful_default(&self) -> bool {
-        let is_doubtful =
-            |it: &[u8]| it.contains(&b'?') || self.is_bytes() || self.base == "timestamp";
+        let is_doubtful = |constant: &[u8]| {
+            constant.contains(&b'?') || self.is_bytes() || self.base == "timestamp"
+        };
         self.constant().is_some_and(is_doubtful) && !self.has_zero_default()
     }
 
@@ -325,11 +330,11 @@ impl ListedColumn {
             " NOT NULL"
         };
         change += &match &self.default {
-            Some(ListedDefault::Constant(it)) if self.base == "bit" => {
-                format!(" DEFAULT {}", String::from_utf8_lossy(it))
+            Some(ListedDefault::Constant(constant)) if self.base == "bit" => {
+                format!(" DEFAULT {}", String::from_utf8_lossy(constant))
             }
-            Some(ListedDefault::Constant(it)) => {
-                format!(" DEFAULT {}", text(&String::from_utf8_lossy(it)))
+            Some(ListedDefault::Constant(constant)) => {
+                format!(" DEFAULT {}", text(&String::from_utf8_lossy(constant)))
             }
             Some(ListedDefault::Expression(sql)) => format!(" DEFAULT ({sql})"),
             None => String::new(),

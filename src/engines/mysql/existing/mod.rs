@@ -57,7 +57,7 @@ pub(crate) async fn examine(
     findings
         .notes
         .extend(catalog::stored_programs(session).await?);
-    for table in catalog.chosen(names).filter(|it| it.is_stored()) {
+    for table in catalog.chosen(names).filter(|table| table.is_stored()) {
         scan::values(
             session,
             table,

@@ -42,15 +42,15 @@ impl FromIterator<String> for UsedNames {
 pub(super) fn avoided(catalog: &ServerCatalog, known: &Schema) -> Vec<String> {
     let mut names = Vec::new();
     for table in known.tables.values() {
-        let has = |name: &str| table.indexes.iter().any(|it| it.name == name);
+        let has = |name: &str| table.indexes.iter().any(|index| index.name == name);
         let listed = catalog
             .tables
             .get(&table.name)
             .into_iter()
-            .flat_map(|it| it.keys.keys());
+            .flat_map(|listed| listed.keys.keys());
         names.extend(
             listed
-                .filter(|it| !has(it) && has(&format!("{}_{it}", table.name)))
+                .filter(|name| !has(name) && has(&format!("{}_{name}", table.name)))
                 .cloned(),
         );
     }
@@ -66,7 +66,7 @@ pub(super) struct Naming {
 
 impl Naming {
     pub(super) fn new(catalog: &ServerCatalog, taken: &[String]) -> Naming {
-        let mut uses: HashMap<String, usize> = taken.iter().map(|it| (it.clone(), 1)).collect();
+        let mut uses: HashMap<String, usize> = taken.iter().map(|name| (name.clone(), 1)).collect();
         for table in catalog.chosen(&catalog.names()) {
             let own = [table.name.clone(), format!("{}_pkey", table.name)];
             for name in table.keys.keys().cloned().chain(own) {

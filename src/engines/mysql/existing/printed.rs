@@ -43,9 +43,12 @@ pub(super) fn expression(printed: &str, is_mariadb: bool) -> String {
     let Some((text, "")) = literal(&quoted) else {
         return printed.to_owned();
     };
-    let bytes: Option<Vec<u8>> = text.chars().map(|it| u8::try_from(it).ok()).collect();
+    let bytes: Option<Vec<u8>> = text
+        .chars()
+        .map(|character| u8::try_from(character).ok())
+        .collect();
     bytes
-        .and_then(|it| String::from_utf8(it).ok())
+        .and_then(|bytes| String::from_utf8(bytes).ok())
         .unwrap_or(text)
 }
 
@@ -62,7 +65,7 @@ pub(super) fn default(
     is_mariadb: bool,
 ) -> Option<ListedDefault> {
     let quoted = |prefix: &str| printed.strip_prefix(prefix)?.strip_suffix('\'');
-    let bits = quoted("b'").and_then(|it| u64::from_str_radix(it, 2).ok());
+    let bits = quoted("b'").and_then(|bits| u64::from_str_radix(bits, 2).ok());
     let bytes = quoted("x'")
         .or(printed.strip_prefix("0x"))
         .and_then(hexadecimal);

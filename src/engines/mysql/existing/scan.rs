@@ -46,7 +46,7 @@ async fn count(session: &mut Session, from: &str, conditions: Vec<String>) -> Re
     let counts = joined(
         conditions
             .iter()
-            .map(|it| format!("count(if({it}, 1, NULL))")),
+            .map(|condition| format!("count(if({condition}, 1, NULL))")),
     );
     let rows = session
         .fetch(&format!("SELECT {counts} FROM {from}"))
@@ -67,7 +67,7 @@ pub(super) async fn values(
     let mut conditions = Vec::new();
     for field in &table.fields {
         let column = known
-            .and_then(|it| it.column_named(&field.name))
+            .and_then(|table| table.column_named(&field.name))
             .map(|(_, column)| column);
         let own = [
             wide_condition(field),
@@ -78,7 +78,7 @@ pub(super) async fn values(
                     backquoted(&field.name)
                 )
             }),
-            flaw(table, field).map(|it| it.condition),
+            flaw(table, field).map(|flaw| flaw.condition),
         ];
         let own = if column.is_none() {
             own
@@ -96,11 +96,13 @@ pub(super) async fn values(
             asked.map(|is_asked| is_asked.then(|| counts.next()).flatten().unwrap_or(0));
         findings
             .refusals
-            .extend(flaw(table, field).and_then(|it| it.found_in(flawed)));
+            .extend(flaw(table, field).and_then(|flaw| flaw.found_in(flawed)));
         let finding = ColumnFindings {
-            is_wide: wide > 0 || known.is_some_and(|it| is_wide_type(field, &it.ty)),
+            is_wide: wide > 0 || known.is_some_and(|column| is_wide_type(field, &column.ty)),
             has_zero_date: zero > 0
-                || field.is_date() && !field.is_nullable && known.is_some_and(|it| !it.not_null),
+                || field.is_date()
+                    && !field.is_nullable
+                    && known.is_some_and(|column| !column.not_null),
             default: default(session, table, field).await?,
         };
         findings
@@ -170,7 +172,7 @@ fn flaw(table: &ListedTable, field: &ListedColumn) -> Option<Flaw> {
     let labels = joined(
         labels(&field.declared)
             .iter()
-            .map(|it| Literal::Bytes(it.as_bytes().into()).to_string()),
+            .map(|label| Literal::Bytes(label.as_bytes().into()).to_string()),
     );
     Some(Flaw::new(
         format!(

@@ -50,7 +50,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
         let mut taken: UsedNames = table
             .constraints
             .iter()
-            .filter_map(|it| it.name.clone())
+            .filter_map(|constraint| constraint.name.clone())
             .collect();
         for (wanted, constraint) in constraints(catalog, listed, &table, &mut found) {
             let name = taken.take(&wanted);
@@ -67,7 +67,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
             });
         }
         for (column, wanted, limit) in limits {
-            if table.columns.iter().all(|it| it.name != column) {
+            if table.columns.iter().all(|other| other.name != column) {
                 continue;
             }
             table.constraints.push(Constraint {
@@ -117,7 +117,7 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
         .columns
         .iter()
         .zip(&listed.fields)
-        .filter(|(column, it)| it.generated.is_none() && column.ty.is_some());
+        .filter(|(column, field)| field.generated.is_none() && column.ty.is_some());
     let plain = Table {
         columns: plain.map(|(column, _)| column.clone()).collect(),
         ..Table::default()
@@ -204,13 +204,16 @@ fn report_storage(listed: &ListedTable, found: &mut Existing) {
 }
 
 fn report_texts(listed: &ListedTable, table: &Table, found: &mut Existing) {
-    let loose = listed.fields.iter().filter(|it| it.lacks_collation(table));
-    for collation in BTreeSet::from_iter(loose.clone().map(|it| &it.collation)) {
+    let loose = listed
+        .fields
+        .iter()
+        .filter(|field| field.lacks_collation(table));
+    for collation in BTreeSet::from_iter(loose.clone().map(|field| &field.collation)) {
         let names = joined(
             loose
                 .clone()
-                .filter(|it| it.collation == *collation)
-                .map(|it| it.name.clone()),
+                .filter(|field| field.collation == *collation)
+                .map(|field| field.name.clone()),
         );
         let how = if collation.ends_with("_ci") {
             "as citext they ignore case, but accents and trailing blanks count"
@@ -230,10 +233,12 @@ fn report_texts(listed: &ListedTable, table: &Table, found: &mut Existing) {
 
 fn add_comments(listed: &ListedTable, found: &mut Existing) {
     let table = public(&listed.name);
-    let columns = listed
-        .fields
-        .iter()
-        .map(|it| (format!("COLUMN {table}.{}", quote(&it.name)), &it.comment));
+    let columns = listed.fields.iter().map(|field| {
+        (
+            format!("COLUMN {table}.{}", quote(&field.name)),
+            &field.comment,
+        )
+    });
     for (object, text) in columns.chain([(format!("TABLE {table}"), &listed.comment)]) {
         if !text.is_empty() {
             found.comments.push(Comment {

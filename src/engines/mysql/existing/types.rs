@@ -190,7 +190,7 @@ pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType
         // MariaDB has no place for a version from 8 on with a variant up to 0x80.
         "uuid" => MappedType::limited(Type::Uuid, VALUES_LIMIT, format!("{name}::text !~ '^.{{14}}[89a-f].{{4}}(0[1-9a-f]|[1-7].|80)'")),
         "inet4" | "inet6" => address(field),
-        base => spatial(field, SPATIAL.iter().find(|it| it.0 == base)?.1),
+        base => spatial(field, SPATIAL.iter().find(|entry| entry.0 == base)?.1),
     })
 }
 
@@ -322,7 +322,11 @@ pub(super) fn text_limit(field: &ListedColumn) -> Option<ValueLimit> {
 
 /// The labels of an enum or set as literals of PostgreSQL.
 pub(super) fn literals(field: &ListedColumn) -> String {
-    joined(labels(&field.declared).iter().map(|it| quote_literal(it)))
+    joined(
+        labels(&field.declared)
+            .iter()
+            .map(|label| quote_literal(label)),
+    )
 }
 
 fn labelled(field: &ListedColumn, is_wide: bool) -> MappedType {
@@ -331,10 +335,10 @@ fn labelled(field: &ListedColumn, is_wide: bool) -> MappedType {
     let text = |condition| MappedType::limited(Type::Text, VALUES_LIMIT, condition);
     if field.base == "set" {
         let members = format!("string_to_array({name}, ',')");
-        let sorted = labels(&field.declared).into_iter().map(|it| {
+        let sorted = labels(&field.declared).into_iter().map(|label| {
             format!(
                 "CASE WHEN {0} = ANY ({members}) THEN {0} END",
-                quote_literal(&it)
+                quote_literal(&label)
             )
         });
         return text(format!(
@@ -347,7 +351,7 @@ fn labelled(field: &ListedColumn, is_wide: bool) -> MappedType {
     }
     let has_long_label = labels(&field.declared)
         .iter()
-        .any(|it| it.len() > MAX_NAME_BYTES);
+        .any(|label| label.len() > MAX_NAME_BYTES);
     if is_wide {
         text(format!("{name} IN ({literals}) OR {name} = ''"))
             .altered("it becomes a text, since it has values that are none of its labels")

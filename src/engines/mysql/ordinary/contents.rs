@@ -74,7 +74,7 @@ fn is_kept(json: &str, is_mariadb: bool) -> bool {
     });
     let is_exact = |word: &str| match (word.parse::<f64>(), Numeric::parse(word)) {
         (Ok(float), Ok(number)) if word.parse::<i64>().is_err() => {
-            Numeric::parse(&float.to_string()).is_ok_and(|it| it.compare(&number).is_eq())
+            Numeric::parse(&float.to_string()).is_ok_and(|parsed| parsed.compare(&number).is_eq())
         }
         _ => true,
     };

@@ -54,7 +54,7 @@ impl<'a> Expressions<'a> {
         if is_constant(&bound) {
             let conversion =
                 TypeConversion::parse(text, self.table, &self.context.schema, &field.column.ty);
-            let value = conversion.and_then(|it| it.of(&[])).ok()?;
+            let value = conversion.and_then(|conversion| conversion.of(&[])).ok()?;
             let literal = field.literal(&value)?;
             // In MySQL, only an expression can be the default of a long column.
             return match field.bytes {
@@ -63,7 +63,7 @@ impl<'a> Expressions<'a> {
             };
         }
         let mut is_date = field.column.ty == Type::Date;
-        let is = |it: &Expression, words: [&str; 2]| matches!(self.value(it), Some(Value::Text(text)) if words.contains(&&*text));
+        let is = |expression: &Expression, words: [&str; 2]| matches!(self.value(expression), Some(Value::Text(text)) if words.contains(&&*text));
         let mut inner = &bound;
         let mut names_utc = false;
         // The clocks of tables that came from MySQL are cut to the digits of their columns.
@@ -127,7 +127,7 @@ impl<'a> Expressions<'a> {
             };
             let is_of_column = self
                 .field(left)
-                .is_some_and(|it| it.position == field.position);
+                .is_some_and(|other| other.position == field.position);
             is_of_column
                 && match (function.operator, self.value(right)) {
                     (Some(">="), Some(Value::Int(min))) => min <= 0,
@@ -154,7 +154,7 @@ impl<'a> Expressions<'a> {
         else {
             return None;
         };
-        let integer = |it: &Expression| match self.value(it)? {
+        let integer = |expression: &Expression| match self.value(expression)? {
             Value::Int(number) => u32::try_from(number).ok(),
             _ => None,
         };
@@ -195,7 +195,7 @@ impl<'a> Expressions<'a> {
         let not = |negated: &bool| if *negated { "NOT " } else { "" };
         let truths = |all: &[Expression]| {
             all.iter()
-                .map(|it| self.truth(it))
+                .map(|operand| self.truth(operand))
                 .collect::<Option<Vec<_>>>()
         };
         Some(match &expression.kind {
@@ -211,7 +211,7 @@ impl<'a> Expressions<'a> {
             Kind::Or(all) => format!("({})", truths(all)?.join(" OR ")),
             Kind::Not(operand) => format!("(NOT {})", self.truth(operand)?),
             Kind::IsNull { operand, negated } if !operand.ty.is_composite() => {
-                let name = self.field(operand).map(|it| quote(&it.name));
+                let name = self.field(operand).map(|field| quote(&field.name));
                 format!(
                     "({} IS {}NULL)",
                     name.or_else(|| self.write(operand))?,
@@ -242,7 +242,7 @@ impl<'a> Expressions<'a> {
                 let list: Option<Vec<_>> = array
                     .values
                     .iter()
-                    .map(|it| self.constant(it, &operand.ty))
+                    .map(|value| self.constant(value, &operand.ty))
                     .collect();
                 format!(
                     "({} {}IN ({}))",
@@ -260,7 +260,7 @@ impl<'a> Expressions<'a> {
     }
 
     fn call(&self, function: FunctionRef, arguments: &[Expression]) -> Option<String> {
-        let all = |is: fn(&Type) -> bool| arguments.iter().all(|it| is(&it.ty));
+        let all = |is: fn(&Type) -> bool| arguments.iter().all(|argument| is(&argument.ty));
         let written = self.list(arguments)?;
         let Some(name) = function.operator else {
             let name = match function.intrinsic? {
@@ -276,7 +276,9 @@ impl<'a> Expressions<'a> {
         };
         Some(match (name, written.as_slice()) {
             ("=" | "<>", [left, right]) => format!("({left} {name} {right})"),
-            ("<" | "<=" | ">" | ">=", [left, right]) if all(|it| it.shape().is_none()) => {
+            ("<" | "<=" | ">" | ">=", [left, right])
+                if all(|argument| argument.shape().is_none()) =>
+            {
                 format!("({left} {name} {right})")
             }
             ("+" | "-" | "*" | "%", [left, right]) if all(Type::is_number) => {
@@ -290,14 +292,16 @@ impl<'a> Expressions<'a> {
     }
 
     fn list(&self, all: &[Expression]) -> Option<Vec<String>> {
-        all.iter().map(|it| self.write(it)).collect()
+        all.iter()
+            .map(|expression| self.write(expression))
+            .collect()
     }
 
     fn field(&self, expression: &Expression) -> Option<&OrdinaryColumn> {
         let Kind::Column { column, .. } = expression.kind else {
             return None;
         };
-        self.fields.iter().find(|it| it.position == column)
+        self.fields.iter().find(|field| field.position == column)
     }
 
     fn value(&self, expression: &Expression) -> Option<Value> {
@@ -319,8 +323,10 @@ impl<'a> Expressions<'a> {
 
     /// The servers store expressions as text, and read some characters back as others.
     fn stored(&self, literal: &Literal<'_>) -> Option<String> {
-        let is_kept = |it: char| {
-            it != '\\' && !it.is_control() && (self.is_mariadb || it != '\'' && it.len_utf8() < 4)
+        let is_kept = |character: char| {
+            character != '\\'
+                && !character.is_control()
+                && (self.is_mariadb || character != '\'' && character.len_utf8() < 4)
         };
         match literal {
             Literal::Text(text) if !text.chars().all(is_kept) => None,

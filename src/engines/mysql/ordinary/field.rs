@@ -104,14 +104,15 @@ impl OrdinaryColumn {
                 let labels: Vec<&str> = defined
                     .labels()
                     .iter()
-                    .map(|it| label::text(&it.value))
+                    .map(|label| label::text(&label.value))
                     .collect();
-                let is_kept =
-                    |it: &&str| !it.ends_with(' ') && it.chars().all(|it| it.len_utf8() < 4);
+                let is_kept = |label: &&str| {
+                    !label.ends_with(' ') && label.chars().all(|character| character.len_utf8() < 4)
+                };
                 if !labels.is_empty() && labels.iter().all(is_kept) {
                     self.declared = format!(
                         "ENUM({})",
-                        joined(labels.iter().map(|it| Literal::text(it).to_string()))
+                        joined(labels.iter().map(|label| Literal::text(label).to_string()))
                     );
                     self.bytes = Some(2);
                 } else {
@@ -165,7 +166,7 @@ impl OrdinaryColumn {
             (Native::Decimal(_, own), Native::Decimal(_, scale)) if self.native != other.native => {
                 // The digits are remembered, so that no other key undoes the choice.
                 let [ours, theirs] =
-                    [self.seen, other.seen].map(|it| it.digits.unwrap_or_default());
+                    [self.seen, other.seen].map(|seen| seen.digits.unwrap_or_default());
                 let digits = (ours.0.max(theirs.0), ours.1.max(theirs.1));
                 self.seen.digits = Some(digits);
                 widest_decimal(digits, own.max(scale)).unwrap_or(self.native)
@@ -187,7 +188,7 @@ impl OrdinaryColumn {
     pub(super) fn is_string(&self) -> bool {
         ["VAR", "CHAR"]
             .iter()
-            .any(|it| self.declared.starts_with(it))
+            .any(|prefix| self.declared.starts_with(prefix))
     }
 
     /// The column's name, type and nullability in SQL.
@@ -209,7 +210,7 @@ impl OrdinaryColumn {
         let (literal, is_exact) = self.native.nearest(value, ty);
         let is_padded = || {
             matches!((value, self.native), (Value::Numeric(number), Native::Decimal(precision, scale))
-            if matches!(number, Numeric::Finite { .. }) && number.fit(precision, scale).is_ok_and(|it| it.compare(number).is_eq()))
+            if matches!(number, Numeric::Finite { .. }) && number.fit(precision, scale).is_ok_and(|fitted| fitted.compare(number).is_eq()))
         };
         (is_exact || is_padded()).then_some(literal)
     }
@@ -229,9 +230,9 @@ fn room_in_keys(table: &Table, id: ColumnId) -> Option<usize> {
     let unique = table
         .indexes
         .iter()
-        .filter(|it| it.unique && it.predicate.is_none())
-        .filter_map(|it| it.plain_columns());
-    let foreign = table.foreign_keys.iter().map(|it| it.columns.clone());
+        .filter(|index| index.unique && index.predicate.is_none())
+        .filter_map(|index| index.plain_columns());
+    let foreign = table.foreign_keys.iter().map(|key| key.columns.clone());
     let keys = unique
         .chain(foreign)
         .chain(table.primary_key())
@@ -239,8 +240,8 @@ fn room_in_keys(table: &Table, id: ColumnId) -> Option<usize> {
     let rooms = keys.map(|key| {
         let sizes = key
             .iter()
-            .filter(|it| **it != id)
-            .filter_map(|it| Native::of(&table.column(*it)?.ty).bytes());
+            .filter(|column| **column != id)
+            .filter_map(|column| Native::of(&table.column(*column)?.ty).bytes());
         let short: Vec<usize> = sizes
             .filter(|bytes| *bytes <= KEY_BYTES_MAX / key.len())
             .collect();

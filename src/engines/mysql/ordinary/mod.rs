@@ -83,11 +83,11 @@ impl Ordinary {
     }
 
     pub(super) fn field(&self, id: ColumnId) -> Option<&OrdinaryColumn> {
-        self.fields.iter().find(|it| it.column.id == id)
+        self.fields.iter().find(|field| field.column.id == id)
     }
 
     pub(super) fn field_mut(&mut self, id: ColumnId) -> Option<&mut OrdinaryColumn> {
-        self.fields.iter_mut().find(|it| it.column.id == id)
+        self.fields.iter_mut().find(|field| field.column.id == id)
     }
 
     fn expressions(&self) -> Expressions<'_> {
@@ -150,12 +150,16 @@ impl Ordinary {
         let integers = self
             .fields
             .iter()
-            .filter(|it| it.column.ty.is_integer() && it.column.not_null);
-        let counted = integers
-            .filter_map(|it| Some((it, stored::numbering_sequence(&it.column, &self.schema)?)));
+            .filter(|field| field.column.ty.is_integer() && field.column.not_null);
+        let counted = integers.filter_map(|field| {
+            Some((
+                field,
+                stored::numbering_sequence(&field.column, &self.schema)?,
+            ))
+        });
         counted
             .filter(|(_, sequence)| sequence.increment > 0)
-            .min_by_key(|(it, _)| !key.contains(&it.column.id))
+            .min_by_key(|(field, _)| !key.contains(&field.column.id))
     }
 
     /// The index that AUTO_INCREMENT needs, unless its column is the primary key.
@@ -175,7 +179,12 @@ impl Ordinary {
     pub(super) fn indexes(&mut self) -> Vec<String> {
         let mut all = Vec::new();
         let mut names = NameAllocator::of_indexes();
-        for index in self.table.indexes.iter().filter(|it| !it.options.primary) {
+        for index in self
+            .table
+            .indexes
+            .iter()
+            .filter(|index| !index.options.primary)
+        {
             let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
             match self.index_parts(index) {
                 Some(parts) if index.unique => all.push(format!("UNIQUE {name} ({parts})")),

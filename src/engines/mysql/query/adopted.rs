@@ -80,7 +80,7 @@ impl Translator<'_> {
             && !list.is_empty()
             && list.iter().all(is_fixed);
         let found = is_plain.then(|| self.wrapped(operand)).flatten();
-        let Some((own, detail)) = found.filter(|it| it.1.ends_with("_ci")) else {
+        let Some((own, detail)) = found.filter(|wrapped| wrapped.1.ends_with("_ci")) else {
             return Ok(None);
         };
         let (charset, binary) = (detail.split('_').next().unwrap_or_default(), self.collation);
@@ -163,5 +163,8 @@ fn holds(charset: &str, text: &str) -> bool {
         "utf8" | "utf8mb3" => 3,
         _ => 1,
     };
-    !text.contains(NUL_SUBSTITUTE) && text.chars().all(|it| it.len_utf8() <= bytes_max)
+    !text.contains(NUL_SUBSTITUTE)
+        && text
+            .chars()
+            .all(|character| character.len_utf8() <= bytes_max)
 }

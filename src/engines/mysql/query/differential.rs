@@ -82,7 +82,7 @@ struct Sample {
 
 impl Sample {
     fn all() -> Vec<Sample> {
-        let classes = EQUATED.iter().map(|it| it.0).chain([Class::Other]);
+        let classes = EQUATED.iter().map(|entry| entry.0).chain([Class::Other]);
         let mut all = Vec::new();
         for class in classes {
             for &(ty, values) in samples(class) {
@@ -137,7 +137,9 @@ impl Comparison {
         let mut both = Comparison::new(&sql).await;
         for sample in samples {
             let twice = sample.values.iter().chain(sample.values.first());
-            let rows = twice.enumerate().map(|(id, it)| format!("{id}|{it}|{it}"));
+            let rows = twice
+                .enumerate()
+                .map(|(id, value)| format!("{id}|{value}|{value}"));
             both.insert(&sample.table, rows).await;
         }
         both
@@ -214,7 +216,7 @@ impl Comparison {
             Err(QueryFailure::Database(error)) => panic!("{sql}: {error}"),
         };
         let [expected, found] = [self.expected(sql), found].map(|rows| {
-            let mut lines: Vec<String> = rows?.iter().map(|it| format!("{it:?}")).collect();
+            let mut lines: Vec<String> = rows?.iter().map(|row| format!("{row:?}")).collect();
             if !sql.contains("ORDER BY") {
                 lines.sort();
             }
@@ -233,14 +235,21 @@ impl Comparison {
             reason.contains("different precisions")
                 || reason.contains("warning") && sql.contains("9999-12-31 23:59:59.999999")
         };
-        if let Some(reason) = self.compare(sql).await.filter(|it| !is_of_rounding(it)) {
+        if let Some(reason) = self
+            .compare(sql)
+            .await
+            .filter(|refusal| !is_of_rounding(refusal))
+        {
             self.wrong.push(format!("{sql}\n  not sent: {reason}"));
         }
     }
 
     async fn is_refused(&mut self, sql: &str, reason: &str) {
         let found = self.compare(sql).await;
-        if !found.as_ref().is_some_and(|it| it.starts_with(reason)) {
+        if !found
+            .as_ref()
+            .is_some_and(|refusal| refusal.starts_with(reason))
+        {
             self.wrong.push(format!("{sql}\n  refused for {found:?}"));
         }
     }
@@ -250,10 +259,12 @@ impl Comparison {
     async fn check(&mut self, operation: &Operation, operands: &[&Sample]) {
         let aliases = || operands.iter().zip(["a", "b"]);
         let listed = |part: fn(&Sample, &str) -> String| {
-            let parts: Vec<String> = aliases().map(|(it, alias)| part(it, alias)).collect();
+            let parts: Vec<String> = aliases()
+                .map(|(sample, alias)| part(sample, alias))
+                .collect();
             parts.join(", ")
         };
-        let from = listed(|it, alias| format!("{} {alias}", it.table));
+        let from = listed(|sample, alias| format!("{} {alias}", sample.table));
         let ids = listed(|_, alias| format!("{alias}.id AS {alias}_id"));
         let is_like = matches!(operation.name, Name::Like { .. });
         for written in spellings(operation, operands.len()) {
@@ -269,8 +280,7 @@ impl Comparison {
             } else if !is_like {
                 self.is_sent(&format!("{all}) s")).await;
             }
-            let is_comparison =
-                matches!(operation.name, Name::Operator(it) if it.starts_with(['<', '=', '>']));
+            let is_comparison = matches!(operation.name, Name::Operator(operator) if operator.starts_with(['<', '=', '>']));
             if let [left, right] = operands
                 && (is_like || is_comparison)
                 && !(is_like && left.ty.starts_with("char"))
@@ -340,15 +350,17 @@ fn spellings(operation: &Operation, operands: usize) -> Vec<String> {
         Name::Like { negated: true } => vec!["{0} NOT LIKE {1}".to_owned()],
         Name::Function(intrinsic) | Name::Aggregate(intrinsic) => {
             // Of several names for one function, the shortest has all overloads.
-            let functions = registry::all().filter(|it| it.is(intrinsic));
-            let name = functions.map(|it| it.name).min_by_key(|it| it.len());
+            let functions = registry::all().filter(|function| function.is(intrinsic));
+            let name = functions
+                .map(|function| function.name)
+                .min_by_key(|name| name.len());
             vec![format!("{}({{0}})", name.unwrap())]
         }
         Name::Cast(Class::Integer) if !operation.can_fail => vec!["{0}::int4".to_owned()],
         Name::Cast(class) => {
             let types = samples(class)
                 .iter()
-                .filter_map(|it| it.0.split('(').next());
+                .filter_map(|sample| sample.0.split('(').next());
             types.map(|ty| format!("{{0}}::{ty}")).collect()
         }
     };
@@ -364,10 +376,14 @@ async fn operations_give_the_same_results() {
     let pairs = samples
         .iter()
         .flat_map(|one| samples.iter().map(move |other| vec![one, other]));
-    let combinations: Vec<Vec<&Sample>> = samples.iter().map(|it| vec![it]).chain(pairs).collect();
+    let combinations: Vec<Vec<&Sample>> = samples
+        .iter()
+        .map(|sample| vec![sample])
+        .chain(pairs)
+        .collect();
     for operation in OPERATIONS {
         for operands in &combinations {
-            let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
+            let classes: Vec<Class> = operands.iter().map(|operand| operand.class).collect();
             if operation.takes(&classes) && !pads_varchar(operands) {
                 both.check(operation, operands).await;
             }
@@ -378,7 +394,7 @@ async fn operations_give_the_same_results() {
 
 /// Whether `char(n)` meets `varchar`, which is then cast to ignore its trailing blanks.
 fn pads_varchar(operands: &[&Sample]) -> bool {
-    let has = |ty: &str| operands.iter().any(|it| it.ty.starts_with(ty));
+    let has = |ty: &str| operands.iter().any(|operand| operand.ty.starts_with(ty));
     has("char") && has("varchar")
 }
 
@@ -415,7 +431,8 @@ async fn types_are_sorted_grouped_and_joined_alike() {
                 "SELECT avg(v), avg(DISTINCT v) FROM {a} GROUP BY id % 3"
             ));
         }
-        let is_comparable = |it: &&Sample| it.class == one.class && it.class != Class::Other;
+        let is_comparable =
+            |sample: &&Sample| sample.class == one.class && sample.class != Class::Other;
         for other in samples.iter().filter(is_comparable) {
             if !pads_varchar(&[one, other]) {
                 queries.extend(joins(one, other));
@@ -457,7 +474,11 @@ fn joins(one: &Sample, other: &Sample) -> Vec<String> {
     if !one.ty.starts_with("char") && !other.ty.starts_with("char") {
         let literals = other.literals();
         for step in [1, 2] {
-            let list: Vec<&str> = literals.iter().step_by(step).map(|it| &**it).collect();
+            let list: Vec<&str> = literals
+                .iter()
+                .step_by(step)
+                .map(|literal| &**literal)
+                .collect();
             let list = list.join(", ");
             queries.extend([
                 format!("SELECT id FROM {a} WHERE w IN ({list})"),

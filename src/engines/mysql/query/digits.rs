@@ -48,7 +48,7 @@ impl Digits {
         let whole = number.abs().to_string().split('.').next()?.len();
         let whole = u16::try_from(whole)
             .ok()
-            .filter(|it| *it <= DECIMAL_MAX.0)?;
+            .filter(|whole| *whole <= DECIMAL_MAX.0)?;
         Digits::new(whole, scale).fitting()
     }
 
@@ -71,18 +71,18 @@ impl Digits {
     pub(super) fn added(all: &[Digits]) -> Option<Digits> {
         let mut sum = Digits::either(all)?;
         sum.whole += 1;
-        sum.least_scale = all.iter().map(|it| it.least_scale).max()?;
+        sum.least_scale = all.iter().map(|digits| digits.least_scale).max()?;
         sum.fitting()
     }
 
     pub(super) fn multiplied(all: &[Digits]) -> Option<Digits> {
-        let parts = all.iter().flat_map(|it| [it.whole, it.scale]);
-        let words: u16 = parts.map(|it| it.div_ceil(WORD_DIGITS)).sum();
-        let least_scale: u16 = all.iter().map(|it| it.least_scale).sum();
+        let parts = all.iter().flat_map(|digits| [digits.whole, digits.scale]);
+        let words: u16 = parts.map(|count| count.div_ceil(WORD_DIGITS)).sum();
+        let least_scale: u16 = all.iter().map(|digits| digits.least_scale).sum();
         let product = Digits {
-            whole: all.iter().map(|it| it.whole).sum(),
+            whole: all.iter().map(|digits| digits.whole).sum(),
             least_scale: least_scale.min(Digits::NULL.least_scale),
-            scale: all.iter().map(|it| it.scale).sum(),
+            scale: all.iter().map(|digits| digits.scale).sum(),
         };
         if words > WORDS_MAX {
             return None;

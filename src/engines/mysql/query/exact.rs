@@ -172,16 +172,18 @@ impl Operation {
     pub(super) fn find(name: Name, classes: &[Class]) -> Option<&'static Operation> {
         OPERATIONS
             .iter()
-            .find(|it| it.name == name && it.takes(classes))
+            .find(|operation| operation.name == name && operation.takes(classes))
     }
 
     pub(super) fn takes(&self, classes: &[Class]) -> bool {
-        self.operands.iter().any(|it| match (*it, classes) {
-            (One(all), [only]) => all.contains(only),
-            (Two(all), [left, right]) => left == right && all.contains(left),
-            (Mixed(one, other), _) => classes == [one, other] || classes == [other, one],
-            _ => false,
-        })
+        self.operands
+            .iter()
+            .any(|operands| match (*operands, classes) {
+                (One(all), [only]) => all.contains(only),
+                (Two(all), [left, right]) => left == right && all.contains(left),
+                (Mixed(one, other), _) => classes == [one, other] || classes == [other, one],
+                _ => false,
+            })
     }
 
     const fn fallible(mut self) -> Operation {

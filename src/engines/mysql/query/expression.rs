@@ -25,7 +25,7 @@ impl Translator<'_> {
             if self.level.relations.contains(&relation));
         let is_of_group = |keys: &mut Vec<Expression>| is_own_column || keys.contains(expression);
         let keys = self.level.having_keys.take_if(is_of_group);
-        let mut term = self.nested(|it| it.variable(expression))?;
+        let mut term = self.nested(|translator| translator.variable(expression))?;
         if keys.is_some() {
             term.sql = format!("MIN({})", term.sql);
             self.level.having_keys = keys;
@@ -35,7 +35,9 @@ impl Translator<'_> {
     }
 
     fn terms<'e>(&mut self, all: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Term>> {
-        all.into_iter().map(|it| self.term(it)).collect()
+        all.into_iter()
+            .map(|expression| self.term(expression))
+            .collect()
     }
 
     /// Translates an expression whose value depends on rows.
@@ -63,9 +65,12 @@ impl Translator<'_> {
             },
             Kind::Coalesce(all) => {
                 let all = self.terms(all)?;
-                let sql = format!("COALESCE({})", joined(all.iter().map(|it| it.sql.clone())));
+                let sql = format!(
+                    "COALESCE({})",
+                    joined(all.iter().map(|term| term.sql.clone()))
+                );
                 let mut term = one_of(sql, &all)?;
-                term.is_nullable = all.iter().all(|it| it.is_nullable);
+                term.is_nullable = all.iter().all(|term| term.is_nullable);
                 Ok(term)
             }
             Kind::NullIf { left, right, equal } => {
@@ -105,7 +110,7 @@ impl Translator<'_> {
                 value,
                 negated,
             } => {
-                let value = value.map_or("NULL", |it| if it { "TRUE" } else { "FALSE" });
+                let value = value.map_or("NULL", |is_true| if is_true { "TRUE" } else { "FALSE" });
                 format!("({} IS {}{value})", self.term(operand)?.sql, not(negated))
             }
             Kind::IsDistinct {
@@ -182,7 +187,7 @@ impl Translator<'_> {
     }
 
     fn connected(&mut self, all: &[Expression], word: &str) -> Result<String> {
-        let all: Vec<String> = self.terms(all)?.into_iter().map(|it| it.sql).collect();
+        let all: Vec<String> = self.terms(all)?.into_iter().map(|term| term.sql).collect();
         Ok(format!("({})", all.join(word)))
     }
 
@@ -192,7 +197,7 @@ impl Translator<'_> {
         };
         let ty = array.ty.element().by_itself();
         let values = values.values.iter();
-        values.map(|it| self.value(it.clone(), ty)).collect()
+        values.map(|value| self.value(value.clone(), ty)).collect()
     }
 
     fn among(&mut self, operand: &Expression, list: &[Term], negated: bool) -> Result<String> {
@@ -202,11 +207,11 @@ impl Translator<'_> {
             return refuse("a list of times, which may have different precisions");
         }
         list.iter()
-            .try_for_each(|it| self.equate(&mut operand, it))?;
+            .try_for_each(|term| self.equate(&mut operand, term))?;
         if list.is_empty() {
             return Ok(format!("(1 = {})", u8::from(negated)));
         }
-        let list = joined(list.iter().map(|it| it.sql.clone()));
+        let list = joined(list.iter().map(|term| term.sql.clone()));
         let is_among = format!("({} IN ({list}))", operand.sql);
         // For NOT IN, MariaDB skips entries of an index if a value does not fit the column.
         Ok(if negated {
@@ -241,11 +246,11 @@ impl Translator<'_> {
             _ => self.terms(arguments)?,
         };
         self.operate(name, &operands, ty).or_else(|reason| {
-            let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
+            let classes: Vec<Class> = operands.iter().map(|operand| operand.class).collect();
             if Operation::find(name, &classes).is_some() {
                 return Err(reason);
             }
-            let types = joined(arguments.iter().map(|it| it.ty.to_string()));
+            let types = joined(arguments.iter().map(|argument| argument.ty.to_string()));
             refuse(format!("{} for {types}", described(function)))
         })
     }
@@ -279,7 +284,7 @@ impl Translator<'_> {
 
     /// Applies a row of the table of operations.
     fn operate(&mut self, name: Name, operands: &[Term], ty: &Type) -> Result<Term> {
-        let classes: Vec<Class> = operands.iter().map(|it| it.class).collect();
+        let classes: Vec<Class> = operands.iter().map(|operand| operand.class).collect();
         let class = Class::of(ty);
         let operation = match Operation::find(name, &classes) {
             Some(operation) if class != Class::Other => operation,
@@ -292,19 +297,19 @@ impl Translator<'_> {
         } else {
             "{0}"
         };
-        let sql = Vec::from_iter(operands.iter().map(|it| fill(form, &[&it.sql])));
+        let sql = Vec::from_iter(operands.iter().map(|operand| fill(form, &[&operand.sql])));
         let sql: Vec<&str> = sql.iter().map(String::as_str).collect();
         let mut term = Term::new(fill(operation.sql, &sql), class);
         if class == Class::Decimal {
-            let digits: Vec<Digits> = operands.iter().map(|it| it.digits).collect();
+            let digits: Vec<Digits> = operands.iter().map(|operand| operand.digits).collect();
             term.digits = (operation.digits)(&digits).map_or_else(too_many_digits, Ok)?;
         }
         if operation.can_fail {
             self.can_fail = true;
             term.sql = within_range(term.sql, ty);
         }
-        term.is_long &= operands.iter().any(|it| it.is_long);
-        term.is_nullable = operands.iter().any(|it| it.is_nullable);
+        term.is_long &= operands.iter().any(|operand| operand.is_long);
+        term.is_nullable = operands.iter().any(|operand| operand.is_nullable);
         Ok(term)
     }
 
@@ -317,9 +322,9 @@ impl Translator<'_> {
         let outer = self.case_operands.len();
         let operand = self.terms(operand)?;
         self.case_operands.extend(operand);
-        let conditions = self.terms(branches.iter().map(|it| &it.0))?;
+        let conditions = self.terms(branches.iter().map(|branch| &branch.0))?;
         self.case_operands.truncate(outer);
-        let results = self.terms(branches.iter().map(|it| &it.1).chain(otherwise))?;
+        let results = self.terms(branches.iter().map(|branch| &branch.1).chain(otherwise))?;
         let mut sql = "(CASE".to_owned();
         for (at, result) in results.iter().enumerate() {
             sql += &match conditions.get(at) {
@@ -339,15 +344,19 @@ impl Translator<'_> {
     ) -> Result<Term> {
         let mut is_own = true;
         for part in call.arguments.iter().chain(&call.filter) {
-            visit::columns(part, &mut |it, _| {
-                is_own &= self.level.relations.contains(&it);
+            visit::columns(part, &mut |relation, _| {
+                is_own &= self.level.relations.contains(&relation);
             });
         }
         if !is_own {
             return refuse("an aggregate over columns of another query");
         }
         let unknown = || {
-            let types = joined(call.arguments.iter().map(|it| it.ty.to_string()));
+            let types = joined(
+                call.arguments
+                    .iter()
+                    .map(|argument| argument.ty.to_string()),
+            );
             refuse(format!("aggregate {}({types})", call.function.name))
         };
         let is_plain = call.arguments.len() <= 1 && call.order_by.is_empty();
@@ -356,7 +365,7 @@ impl Translator<'_> {
             _ => return unknown(),
         };
         let keys = self.level.having_keys.take();
-        let mut argument = self.nested(|it| it.aggregated(call))?;
+        let mut argument = self.nested(|translator| translator.aggregated(call))?;
         self.level.having_keys = keys;
         if intrinsic == Intrinsic::Count {
             let mut count = Term::new(format!("COUNT({})", argument.sql), Class::Integer);
@@ -433,16 +442,16 @@ fn is_membership(operator: &FunctionRef, all: bool) -> bool {
 
 /// The term for SQL that returns one of these values, or NULL.
 fn one_of(sql: String, all: &[Term]) -> Result<Term> {
-    let class = all.first().map_or(Class::Other, |it| it.class);
-    if class == Class::Other || all.iter().any(|it| it.class != class) {
+    let class = all.first().map_or(Class::Other, |term| term.class);
+    if class == Class::Other || all.iter().any(|term| term.class != class) {
         return refuse("a choice among values of this type");
     }
     let mut term = Term::new(sql, class);
     if class == Class::Decimal {
-        let digits: Vec<Digits> = all.iter().map(|it| it.digits).collect();
+        let digits: Vec<Digits> = all.iter().map(|term| term.digits).collect();
         term.digits = Digits::either(&digits).map_or_else(too_many_digits, Ok)?;
     }
-    term.is_long = all.iter().any(|it| it.is_long);
+    term.is_long = all.iter().any(|term| term.is_long);
     Ok(term)
 }
 

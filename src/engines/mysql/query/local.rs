@@ -65,7 +65,7 @@ fn calls_locally(function: &Function, call: &Expression) -> bool {
         Volatility::Stable if function.operator.is_some() => {
             walk::children(call).into_iter().all(is_temporal)
         }
-        Volatility::Stable => OF_TIME.iter().any(|it| function.is(*it)),
+        Volatility::Stable => OF_TIME.iter().any(|intrinsic| function.is(*intrinsic)),
         Volatility::Volatile => false,
     };
     is_repeatable && function.is_scalar() && !function.calls_routine()

@@ -96,12 +96,16 @@ impl Translator<'_> {
                 context: context.over(&context.schema),
                 can_fail: self.can_fail,
                 with_literals: self.with_literals(&sql),
-                checks: Vec::from_iter(self.approximating.iter().map(|it| exactness_check(it))),
+                checks: Vec::from_iter(self.approximating.iter().map(|term| exactness_check(term))),
             },
             query: PushdownQuery {
                 text,
                 parameters,
-                columns: query.columns.iter().map(|it| it.ty.clone()).collect(),
+                columns: query
+                    .columns
+                    .iter()
+                    .map(|column| column.ty.clone())
+                    .collect(),
             },
         })
     }
@@ -170,11 +174,12 @@ impl Selected {
             _ => ty.clone(),
         };
         let mut known = self.list.iter().zip(&self.types);
-        let position = known.position(|it| it == (&term.sql, &received));
+        let position = known.position(|known| known == (&term.sql, &received));
         let position = position.unwrap_or_else(|| {
             self.list.push(term.sql);
             self.types.push(received);
-            self.converted.push(term.converted.map(|it| *it));
+            self.converted
+                .push(term.converted.map(|converted| *converted));
             self.list.len() - 1
         });
         Ok(Expression::column(RECEIVED, position, ty.clone()))

@@ -117,7 +117,7 @@ impl<'a> Cursor<'a> {
         has_own_snapshot: bool,
     ) -> Result<Cursor<'a>> {
         let reception = reception
-            .filter(|it| it.text == query.text)
+            .filter(|reception| reception.text == query.text)
             .ok_or_else(|| StorageError::failed("the query is not the one translated last"))?;
         Ok(Cursor {
             connection: session.lend()?,
@@ -156,7 +156,7 @@ impl<'a> Cursor<'a> {
             }
         });
         let all = iter([Ok::<_, QueryFailure>(first)]).chain(rest);
-        let mut batches = yield_between(all.try_filter(|it| ready(!it.is_empty())).boxed());
+        let mut batches = yield_between(all.try_filter(|batch| ready(!batch.is_empty())).boxed());
         if !can_fail {
             return Ok(batches);
         }

@@ -53,7 +53,7 @@ impl Translator<'_> {
             relations: relations.clone(),
             having_keys: None,
         };
-        let items = select.from.iter().map(|it| self.item(it));
+        let items = select.from.iter().map(|from_item| self.item(from_item));
         let mut from = joined(items.collect::<Result<Vec<_>>>()?);
         if from.is_empty() {
             // As in `SELECT EXISTS (…)`.
@@ -63,7 +63,7 @@ impl Translator<'_> {
             from = "DUAL".to_owned();
         }
         let filter = select.filter.as_ref();
-        let filter = filter.map(|it| self.condition(it, &relations));
+        let filter = filter.map(|filter| self.condition(filter, &relations));
         Ok(Clauses {
             select,
             columns,
@@ -101,7 +101,9 @@ impl Translator<'_> {
             "SELECT {distinct}{} FROM {}{}{}{}{}",
             aliased(list),
             clauses.from,
-            filter.map(|it| format!(" WHERE {it}")).unwrap_or_default(),
+            filter
+                .map(|filter| format!(" WHERE {filter}"))
+                .unwrap_or_default(),
             clauses.groups,
             order_by(&clauses.order),
             self.limit(clauses.limit, clauses.offset)
@@ -128,7 +130,10 @@ impl Translator<'_> {
             let alias = format!("c{}", list.len());
             list.push(std::mem::replace(&mut key.sql, alias));
         }
-        let filter = clauses.filter.as_ref().map(|it| format!("{it} AND "));
+        let filter = clauses
+            .filter
+            .as_ref()
+            .map(|filter| format!("{filter} AND "));
         let head = format!(
             "SELECT {} FROM {} WHERE {}{first} IS",
             aliased(&list),
@@ -169,7 +174,7 @@ impl Translator<'_> {
                 left,
                 right,
                 on,
-            } => self.nested(|it| it.join(*kind, [left, right], on.as_ref())),
+            } => self.nested(|translator| translator.join(*kind, [left, right], on.as_ref())),
             From::Common { .. } => refuse("WITH"),
             From::Function { .. } => refuse("a function in FROM"),
         }
@@ -179,13 +184,13 @@ impl Translator<'_> {
         let schema: &Arc<_> = self.call.schema;
         let stored = schema.table(table.id);
         let Some(stored) =
-            stored.filter(|it| !schema.is_partitioned(it.id) && self.layouts.has(it.id))
+            stored.filter(|table| !schema.is_partitioned(table.id) && self.layouts.has(table.id))
         else {
             return refuse("a table that the replica does not store");
         };
         let positions = table.columns.iter().map(|column| {
             let position = stored.position(column.id);
-            position.filter(|it| stored.columns[*it].ty == column.ty)
+            position.filter(|position| stored.columns[*position].ty == column.ty)
         });
         let Some(positions) = positions.collect() else {
             return refuse("a table that has changed");
@@ -210,18 +215,20 @@ impl Translator<'_> {
             JoinKind::Full => return refuse("FULL JOIN"),
         };
         let (left, right) = (self.item(sides[0])?, self.item(sides[1])?);
-        let optional = optional.map(|it| visit::relations_of(from_ref(it)));
+        let optional = optional.map(|side| visit::relations_of(from_ref(side)));
         self.optional.extend(optional.iter().flatten());
         // MySQL makes it a semijoin, and then skips conditions on the rows that have no partner.
-        let mut is_subquery = |it: &Expression| visit::subquery(it).is_some();
+        let mut is_subquery = |expression: &Expression| visit::subquery(expression).is_some();
         if !self.is_mariadb
             && optional.is_some()
-            && on.is_some_and(|it| visit::any(it, &mut is_subquery))
+            && on.is_some_and(|condition| visit::any(condition, &mut is_subquery))
         {
             return refuse("a subquery in the condition of an outer join");
         }
         let searched = optional.unwrap_or_else(|| self.level.relations.clone());
-        let on = on.map(|it| self.condition(it, &searched)).transpose()?;
+        let on = on
+            .map(|condition| self.condition(condition, &searched))
+            .transpose()?;
         let on = on.as_deref().unwrap_or("TRUE");
         Ok(format!("({left} {word} {right} ON {on})"))
     }
@@ -232,7 +239,9 @@ impl Translator<'_> {
         let mut parts = Vec::new();
         for part in conjuncts(all) {
             parts.push(match part.kind {
-                Kind::AnyQuery { .. } => self.nested(|it| it.membership(part, true))?,
+                Kind::AnyQuery { .. } => {
+                    self.nested(|translator| translator.membership(part, true))?
+                }
                 _ => self.term(part)?.sql,
             });
             parts.extend(self.index_search(part)?);
@@ -255,8 +264,8 @@ impl Translator<'_> {
         let mut sql = String::new();
         for key in &select.group_by {
             let mut is_own = false;
-            visit::columns(key, &mut |it, _| {
-                is_own |= self.level.relations.contains(&it)
+            visit::columns(key, &mut |relation, _| {
+                is_own |= self.level.relations.contains(&relation)
             });
             if !is_own {
                 return refuse("a constant in GROUP BY");
@@ -280,7 +289,7 @@ impl Translator<'_> {
                 SortBy::Expression(by) => Some(by),
                 SortBy::Column(position) => select.projection.get(*position),
             };
-            let Some(by) = by.filter(|it| !is_fixed(it)) else {
+            let Some(by) = by.filter(|expression| !is_fixed(expression)) else {
                 return refuse("a constant in ORDER BY");
             };
             let mut term = self.term(by)?;
@@ -338,17 +347,17 @@ impl Translator<'_> {
     ) -> Result<(String, Vec<Term>)> {
         self.has_subquery = true;
         let outer = std::mem::take(&mut self.level);
-        let translated = self.nested(|it| {
-            let mut clauses = it.clauses(query)?;
+        let translated = self.nested(|translator| {
+            let mut clauses = translator.clauses(query)?;
             if !adapt(&mut clauses)? {
-                return Ok((it.assemble(&clauses, &[]), Vec::new()));
+                return Ok((translator.assemble(&clauses, &[]), Vec::new()));
             }
             if clauses.lacks_aggregate() {
                 return refuse("a subquery with one group that selects no aggregate");
             }
-            let columns = it.columns(&clauses)?;
-            let list: Vec<String> = columns.iter().map(|it| it.sql.clone()).collect();
-            Ok((it.assemble(&clauses, &list), columns))
+            let columns = translator.columns(&clauses)?;
+            let list: Vec<String> = columns.iter().map(|column| column.sql.clone()).collect();
+            Ok((translator.assemble(&clauses, &list), columns))
         });
         self.level = outer;
         translated.map(|(sql, columns)| (format!("({sql})"), columns))
@@ -407,7 +416,7 @@ fn select_of(query: &Query) -> Result<&Select> {
         _ if !query.locks.is_empty() => refuse("a locking clause"),
         Body::Values(_) => refuse("VALUES"),
         Body::SetOperation { .. } => refuse("a set operation"),
-        Body::Select(it) if matches!(it.distinct, Distinct::On(_)) => refuse("DISTINCT ON"),
+        Body::Select(select) if matches!(select.distinct, Distinct::On(_)) => refuse("DISTINCT ON"),
         Body::Select(select) => Ok(select),
     }
 }

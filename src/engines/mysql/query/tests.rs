@@ -66,9 +66,9 @@ fn translate(sql: &str, parameters: &[Value]) -> Result<Translated, Untranslatab
 /// The statement without quotes and the numbers of relations.
 fn text(sql: &str) -> String {
     let text = translate(sql, &[]).unwrap().query.text.replace('`', "");
-    (0..9).fold(text, |text, it| {
-        text.replace(&format!(" AS r{it}"), "")
-            .replace(&format!("r{it}."), "")
+    (0..9).fold(text, |text, number| {
+        text.replace(&format!(" AS r{number}"), "")
+            .replace(&format!("r{number}."), "")
     })
 }
 
@@ -77,7 +77,11 @@ fn values_are_parameters() {
     let sql = "SELECT id FROM orders WHERE note = 'secret' AND customer = $1 LIMIT 5";
     let query = translate(sql, &[Value::Int(7)]).unwrap().query;
     assert!(!query.text.contains("secret"), "{}", query.text);
-    let values: Vec<Value> = query.parameters.into_iter().map(|it| it.1).collect();
+    let values: Vec<Value> = query
+        .parameters
+        .into_iter()
+        .map(|parameter| parameter.1)
+        .collect();
     assert_eq!(
         values,
         [Value::text("secret"), Value::Int(7), Value::Int(5)]

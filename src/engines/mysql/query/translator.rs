@@ -169,7 +169,7 @@ impl<'a> Translator<'a> {
             (_, Type::Char(_)) => Class::Text,
             _ => Class::of(&ty),
         };
-        let Some((_, sql)) = EQUATED.iter().find(|it| it.0 == class) else {
+        let Some((_, sql)) = EQUATED.iter().find(|entry| entry.0 == class) else {
             return refuse(format!("a value of type {ty}"));
         };
         let digits = match &value {
@@ -232,7 +232,7 @@ impl<'a> Translator<'a> {
             Some(Relation::Derived(columns))
                 if !self.is_mariadb
                     && self.optional.contains(&relation)
-                    && columns.iter().any(|it| it.sql.contains(MARK)) =>
+                    && columns.iter().any(|column| column.sql.contains(MARK)) =>
             {
                 return refuse("a constant in the subquery of an outer join");
             }
@@ -329,7 +329,10 @@ impl<'a> Translator<'a> {
         for (at, part) in sql.split(MARK).enumerate() {
             if at % 2 == 0 {
                 text.push_str(part);
-            } else if let Some(bound) = part.parse().ok().and_then(|it: usize| self.values.get(it))
+            } else if let Some(bound) = part
+                .parse()
+                .ok()
+                .and_then(|position: usize| self.values.get(position))
             {
                 text.push('?');
                 bytes += row_bytes(std::slice::from_ref(&bound.1));
@@ -348,8 +351,10 @@ impl<'a> Translator<'a> {
         for (at, part) in sql.split(MARK).enumerate() {
             if at % 2 == 0 {
                 text.push_str(part);
-            } else if let Some((ty, value)) =
-                part.parse().ok().and_then(|it: usize| self.values.get(it))
+            } else if let Some((ty, value)) = part
+                .parse()
+                .ok()
+                .and_then(|position: usize| self.values.get(position))
             {
                 text.push_str(&Native::of(ty).nearest(value, ty).0.to_string());
             }
@@ -361,9 +366,9 @@ impl<'a> Translator<'a> {
 /// Whether a column can hold a value of its class, or of one that it is compared with.
 fn holds(native: Native, (ty, value): &(Type, Value)) -> bool {
     match (native, value) {
-        (Native::Smallint, Value::Int(it)) => i16::try_from(*it).is_ok(),
-        (Native::Int, Value::Int(it)) => i32::try_from(*it).is_ok(),
-        (Native::Varchar(length), Value::Text(it)) => it.len() <= length as usize,
+        (Native::Smallint, Value::Int(integer)) => i16::try_from(*integer).is_ok(),
+        (Native::Int, Value::Int(integer)) => i32::try_from(*integer).is_ok(),
+        (Native::Varchar(length), Value::Text(text)) => text.len() <= length as usize,
         (Native::Date, Value::Timestamp(_)) => false,
         _ => native.nearest(value, ty).1,
     }

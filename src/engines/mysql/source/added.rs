@@ -34,20 +34,21 @@ pub(super) fn offer(
         let Some((known, listed)) = known.zip(catalog.tables.get(&table.name)) else {
             continue;
         };
-        let is_new =
-            |it: &ListedColumn| it.generated.is_none() && known.column_named(&it.name).is_none();
+        let is_new = |field: &ListedColumn| {
+            field.generated.is_none() && known.column_named(&field.name).is_none()
+        };
         let Some(first) = listed.fields.iter().position(is_new) else {
             continue;
         };
-        for field in listed.fields.iter().filter(|it| is_new(it)) {
+        for field in listed.fields.iter().filter(|field| is_new(field)) {
             let key = (table.name.clone(), field.name.clone());
             let fill = earlier.get(&key).cloned().or_else(|| assumed(field));
-            fills.extend(fill.map(|it| (key, it)));
+            fills.extend(fill.map(|fill| (key, fill)));
         }
         let growth = growth(table, listed, first, &examined.schema, fills);
         let object = Object::Table(&table.name);
         let mut definitions = examined.definitions.before_rows.iter_mut();
-        if let Some(definition) = definitions.find(|it| it.identity() == object) {
+        if let Some(definition) = definitions.find(|definition| definition.identity() == object) {
             definition.growth = Some(growth.unwrap_or_default());
         }
     }
@@ -77,8 +78,8 @@ fn growth(
     for (field, column) in added.iter().zip(columns) {
         let stored = values::stored(planned, planned.column_named(&field.name)?.1, field);
         let fill = fills.get(&(table.name.clone(), field.name.clone()))?;
-        let fill = Some(value(fill.as_deref(), &stored)?).filter(|it| !it.is_null());
-        let fill = fill.map(|it| text::to_text(&it, &stored.ty, Io::stored()));
+        let fill = Some(value(fill.as_deref(), &stored)?).filter(|fill| !fill.is_null());
+        let fill = fill.map(|fill| text::to_text(&fill, &stored.ty, Io::stored()));
         growth.add_column(
             &public(&table.name),
             &field.name,
@@ -91,8 +92,8 @@ fn growth(
 
 /// Reads one of the [`Fills`]; `None` if the data cluster's column cannot hold it.
 pub(super) fn value(fill: Option<&str>, column: &StoredColumn) -> Option<Value> {
-    fill.map_or(Some(Value::Null), |it| {
-        values::decode(it.as_bytes(), column).ok()
+    fill.map_or(Some(Value::Null), |fill| {
+        values::decode(fill.as_bytes(), column).ok()
     })
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn translate(
         .change
         .table()
         .and_then(|id| step.before.table(id).or(step.after.table(id)));
-    let Some(table) = table.filter(|it| it.namespace == Namespace::Public) else {
+    let Some(table) = table.filter(|table| table.namespace == Namespace::Public) else {
         return Ok(Err("schemas, views, functions or types".to_owned()));
     };
     let renames = matches!(
@@ -62,7 +62,7 @@ pub(super) async fn translate(
         let clause = adopting(session, &table.name, clause).await?;
         *sql = format!("{start}{clause}");
     }
-    Ok(translated.map(|it| it.map(Alteration::from).unwrap_or_default()))
+    Ok(translated.map(|statement| statement.map(Alteration::from).unwrap_or_default()))
 }
 
 /// The clause of ALTER TABLE that makes a change, if there is one.
@@ -91,7 +91,7 @@ async fn translator<'a>(
                 .fetch(&format!("SHOW CREATE TABLE {}", quote(&table.name)))
                 .await?
                 .iter()
-                .map(|it| it.string(1)),
+                .map(|row| row.string(1)),
         );
     }
     Ok(Translator {
@@ -126,21 +126,25 @@ impl Translator<'_> {
             SchemaChange::DropTable(_) => Some(format!("DROP TABLE {name}")),
             _ => self
                 .alteration()?
-                .map(|it| format!("ALTER TABLE {name} {it}")),
+                .map(|alteration| format!("ALTER TABLE {name} {alteration}")),
         })
     }
 
     /// Refuses new names that the server would reject, since it cannot undo a transaction's earlier changes.
     fn check_names(&self) -> Translation<()> {
         let (before, after) = (self.step.before.table(self.table.id), self.after());
-        if before.is_none_or(|it| it.name != after.name) && !is_table_name(&after.name) {
+        if before.is_none_or(|before| before.name != after.name) && !is_table_name(&after.name) {
             return Err(format!("the table name {}", quote(&after.name)));
         }
         let is_new = |column: &Column| {
-            let former = before.and_then(|it| it.column(column.id));
-            former.is_none_or(|it| it.name != column.name)
+            let former = before.and_then(|before| before.column(column.id));
+            former.is_none_or(|former| former.name != column.name)
         };
-        let mut columns = Vec::from_iter(after.visible().map(|(_, it)| (is_new(it), &it.name)));
+        let mut columns = Vec::from_iter(
+            after
+                .visible()
+                .map(|(_, column)| (is_new(column), &column.name)),
+        );
         // Existing columns take their names first.
         columns.sort();
         let mut names = NameAllocator::of_columns();
@@ -161,19 +165,19 @@ impl Translator<'_> {
     }
 
     fn name(&self, id: ColumnId) -> String {
-        quote(self.table.column(id).map_or("", |it| &it.name))
+        quote(self.table.column(id).map_or("", |column| &column.name))
     }
 
     fn create(&self) -> Translation<String> {
         let table = self.table;
         let mut parts = table
             .visible()
-            .map(|(_, it)| self.definition(it))
+            .map(|(_, column)| self.definition(column))
             .collect::<Translation<Vec<_>>>()?;
         parts.extend(table.primary_key().map(|key| {
             format!(
                 "PRIMARY KEY ({})",
-                joined(key.iter().map(|it| self.name(*it)))
+                joined(key.iter().map(|id| self.name(*id)))
             )
         }));
         for index in &table.indexes {
@@ -217,7 +221,7 @@ impl Translator<'_> {
                 let definition = self
                     .after()
                     .column(*column)
-                    .map(|it| self.definition(it))
+                    .map(|column| self.definition(column))
                     .transpose()?
                     .unwrap_or_default();
                 format!(
@@ -244,12 +248,14 @@ impl Translator<'_> {
             SchemaChange::AddCheck { check, .. } => format!("ADD {}", self.check(check.id)?),
             SchemaChange::AddForeignKey { key, .. } => format!("ADD {}", self.foreign_key(key)?),
             SchemaChange::DropIndex { index, .. } => {
-                return Ok(self.own_index(*index).map(|it| format!("DROP INDEX {it}")));
+                return Ok(self
+                    .own_index(*index)
+                    .map(|index| format!("DROP INDEX {index}")));
             }
             SchemaChange::RenameIndex { index, name, .. } => {
                 return Ok(self
                     .own_index(*index)
-                    .map(|it| format!("RENAME INDEX {it} TO {}", quote(name))));
+                    .map(|index| format!("RENAME INDEX {index} TO {}", quote(name))));
             }
             SchemaChange::DropConstraint { constraint, .. } => {
                 return self.drop_constraint(*constraint);
@@ -262,7 +268,10 @@ impl Translator<'_> {
     /// The server gives the existing rows the default, which must then be what the data cluster has given them.
     fn add_column(&self, column: &Column, fill: &pyql_types::Value) -> Translation<String> {
         let definition = self.definition(column)?;
-        let is_constant = column.default.as_ref().is_none_or(|it| !it.has_calls())
+        let is_constant = column
+            .default
+            .as_ref()
+            .is_none_or(|default| !default.has_calls())
             && !definition.to_uppercase().contains("CURRENT_");
         if !fill.is_null()
             && (!is_constant
@@ -282,18 +291,25 @@ impl Translator<'_> {
                 format!("{ty} COLLATE {collation}")
             }
         };
-        if let Some(field) = self.listed(table).and_then(|it| it.field(&column.name)) {
+        if let Some(field) = self
+            .listed(table)
+            .and_then(|listed| listed.field(&column.name))
+        {
             return Ok(collated(&field.declared, &field.collation));
         }
         // Both ends of a foreign key must have the same type.
-        let last = self.step.last.table(table.id).map_or(table, |it| it);
-        for key in last.foreign_keys.iter().filter(|it| it.parent != table.id) {
-            let own = key.columns.iter().position(|it| *it == column.id);
+        let last = self.step.last.table(table.id).map_or(table, |last| last);
+        for key in last
+            .foreign_keys
+            .iter()
+            .filter(|key| key.parent != table.id)
+        {
+            let own = key.columns.iter().position(|id| *id == column.id);
             let parent = self
                 .step
                 .last
                 .table(key.parent)
-                .filter(|it| self.listed(it).is_some());
+                .filter(|parent| self.listed(parent).is_some());
             if let Some((parent, other)) = parent
                 .zip(own)
                 .and_then(|(parent, own)| Some((parent, parent.column(key.parent_columns[own])?)))
@@ -340,7 +356,7 @@ impl Translator<'_> {
         let mut ordinary = self.ordinary();
         ordinary
             .fields
-            .retain(|it| it.column.id == column.id && it.name == column.name);
+            .retain(|field| field.column.id == column.id && field.name == column.name);
         ordinary
             .field_mut(column.id)
             .ok_or("a column of this name")?
@@ -361,15 +377,18 @@ impl Translator<'_> {
         let line = self
             .shown
             .lines()
-            .find_map(|it| it.strip_prefix(&start))
+            .find_map(|line| line.strip_prefix(&start))
             .unwrap_or_default();
         let field = self
             .listed(self.table)
             .zip(self.table.column(id))
-            .and_then(|(listed, it)| listed.field(&it.name));
+            .and_then(|(listed, column)| listed.field(&column.name));
         format!(
             "MODIFY{start}{}",
-            field.map_or_else(String::new, |it| change(it, line.trim_end_matches(',')))
+            field.map_or_else(String::new, |field| change(
+                field,
+                line.trim_end_matches(',')
+            ))
         )
     }
 
@@ -386,7 +405,7 @@ impl Translator<'_> {
         Ok(joined(
             columns
                 .iter()
-                .filter_map(|it| self.table.column(*it))
+                .filter_map(|column| self.table.column(*column))
                 .map(part)
                 .collect::<Translation<Vec<_>>>()?,
         ))
@@ -405,8 +424,8 @@ impl Translator<'_> {
         let is_loose = |id: &ColumnId| {
             self.listed(self.table)
                 .zip(self.table.column(*id))
-                .and_then(|(listed, it)| listed.field(&it.name))
-                .is_some_and(|it| it.collation.ends_with("_bin") && it.compares_loosely())
+                .and_then(|(listed, column)| listed.field(&column.name))
+                .is_some_and(|field| field.collation.ends_with("_bin") && field.compares_loosely())
         };
         if index.unique && columns.iter().any(is_loose) {
             return Err(
@@ -427,10 +446,10 @@ impl Translator<'_> {
             .table
             .indexes
             .iter()
-            .find(|it| it.id == id)
-            .filter(|it| !is_generated(&it.name))?;
+            .find(|index| index.id == id)
+            .filter(|index| !is_generated(&index.name))?;
         let keys = &self.listed(self.table)?.keys;
-        let first = index.columns.first().and_then(|it| match it.key {
+        let first = index.columns.first().and_then(|part| match part.key {
             IndexKey::Column(id) => self.table.column(id),
             IndexKey::Expression(..) => None,
         });
@@ -438,13 +457,13 @@ impl Translator<'_> {
         let names = [Some(&*index.name), renamed].into_iter().flatten();
         let name = names
             .into_iter()
-            .find(|it| *it != PRIMARY && keys.contains_key(*it))?;
+            .find(|name| *name != PRIMARY && keys.contains_key(*name))?;
         // The server refuses to drop the index that a foreign key needs.
         let is_needed = first.is_some_and(|first| {
             self.after()
                 .foreign_keys
                 .iter()
-                .any(|it| it.columns.first() == Some(&first.id))
+                .any(|key| key.columns.first() == Some(&first.id))
         });
         (!is_needed || index.unique).then(|| quote(name))
     }
@@ -454,7 +473,7 @@ impl Translator<'_> {
             .after()
             .checks
             .iter()
-            .find(|it| it.id == id && !it.not_valid)
+            .find(|check| check.id == id && !check.not_valid)
             .ok_or("a check that is NOT VALID")?;
         Ok(format!(
             "CONSTRAINT {} {}",
@@ -473,11 +492,11 @@ impl Translator<'_> {
         for (own, other) in key
             .columns
             .iter()
-            .filter_map(|it| self.table.column(*it))
+            .filter_map(|column| self.table.column(*column))
             .zip(
                 key.parent_columns
                     .iter()
-                    .filter_map(|it| parent.column(*it)),
+                    .filter_map(|column| parent.column(*column)),
             )
         {
             if comparable(&self.declared(self.table, own)?)
@@ -498,7 +517,7 @@ impl Translator<'_> {
         Ok(format!(
             "CONSTRAINT {} FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {} ON UPDATE {}",
             quote(&key.name),
-            joined(key.columns.iter().map(|it| self.name(*it))),
+            joined(key.columns.iter().map(|column| self.name(*column))),
             quote(&parent.name),
             joined(names),
             key.on_delete.words(),
@@ -508,16 +527,16 @@ impl Translator<'_> {
 
     fn drop_constraint(&self, id: ObjectId) -> Translation<Option<String>> {
         let listed = self.listed(self.table);
-        if let Some(key) = self.table.foreign_keys.iter().find(|it| it.id == id) {
-            let exists = listed.is_some_and(|it| it.references.contains_key(&key.name));
+        if let Some(key) = self.table.foreign_keys.iter().find(|key| key.id == id) {
+            let exists = listed.is_some_and(|listed| listed.references.contains_key(&key.name));
             return Ok(exists.then(|| format!("DROP FOREIGN KEY {}", quote(&key.name))));
         }
         let name = self
             .table
             .checks
             .iter()
-            .find(|it| it.id == id)
-            .map_or("", |it| &it.name);
+            .find(|check| check.id == id)
+            .map_or("", |check| &check.name);
         let exists = self
             .shown
             .contains(&format!("CONSTRAINT {} CHECK", quote(name)));
@@ -546,7 +565,7 @@ fn with_nullability(line: &str, not_null: bool) -> String {
         " CHECK ",
     ]
     .into_iter()
-    .filter_map(|it| line.find(it));
+    .filter_map(|keyword| line.find(keyword));
     let (ty, rest) = line.split_at(later.min().unwrap_or(line.len()));
     format!("{ty} {}{rest}", if not_null { "NOT NULL" } else { "NULL" })
 }

@@ -137,8 +137,8 @@ struct Group {
 /// Whether no column was added since a change was decoded.
 fn has_all_columns(change: &Change, following: &Following) -> bool {
     let table = following.schema.table(change.table());
-    let width = table.map(|it| it.visible().count());
-    change.rows().all(|it| Some(it.values.len()) == width)
+    let width = table.map(|table| table.visible().count());
+    change.rows().all(|row| Some(row.values.len()) == width)
 }
 
 fn unreadable(error: impl std::fmt::Display) -> SourceError {
@@ -240,7 +240,7 @@ impl LogReader<'_> {
                 )?);
             }
             Some(EventData::TableMapEvent(_))
-                if self.group.as_ref().is_some_and(|it| it.is_repeated) => {}
+                if self.group.as_ref().is_some_and(|group| group.is_repeated) => {}
             Some(EventData::TableMapEvent(map)) => self.rows.map(map)?,
             Some(EventData::RowsEvent(rows)) => {
                 if let Some(number) = self.rows.heartbeat(&rows) {
@@ -282,7 +282,7 @@ impl LogReader<'_> {
     }
 
     async fn prepare(&mut self, is_committed: bool) -> Result<(), SourceError> {
-        if let Some((id, changes, _)) = self.group.as_mut().and_then(|it| it.xa.take()) {
+        if let Some((id, changes, _)) = self.group.as_mut().and_then(|group| group.xa.take()) {
             if is_committed {
                 self.emit(changes).await?;
             } else {
@@ -319,7 +319,7 @@ impl LogReader<'_> {
             Statement::XaStart => {
                 (group.is_transaction, group.xa, ends) = (true, Some(Default::default()), false)
             }
-            Statement::XaEnd(id) => group.xa.iter_mut().for_each(|it| it.0 = id.to_owned()),
+            Statement::XaEnd(id) => group.xa.iter_mut().for_each(|xa| xa.0 = id.to_owned()),
             Statement::XaCommit(id) => {
                 let unknown = || {
                     SourceError::Outdated(
@@ -328,7 +328,11 @@ impl LogReader<'_> {
                     )
                 };
                 let changes = end_xa(id)
-                    .filter(|changes| changes.iter().all(|it| has_all_columns(it, following)))
+                    .filter(|changes| {
+                        changes
+                            .iter()
+                            .all(|change| has_all_columns(change, following))
+                    })
                     .or(following.tables.is_empty().then(Vec::new))
                     .ok_or_else(unknown)?;
                 self.emit(changes).await?;
@@ -369,8 +373,8 @@ impl LogReader<'_> {
         let is_garbled = sql.contains(char::REPLACEMENT_CHARACTER);
         let is_named = |id: &&TableId| {
             let table = self.following.schema.table(**id);
-            table.is_some_and(|it| {
-                names.contains(&it.name.to_lowercase()) || is_garbled && !it.name.is_ascii()
+            table.is_some_and(|table| {
+                names.contains(&table.name.to_lowercase()) || is_garbled && !table.name.is_ascii()
             })
         };
         let tables = Vec::from_iter(self.following.tables.iter().filter(is_named).copied());
@@ -386,13 +390,13 @@ impl LogReader<'_> {
         let waiting = self
             .group
             .iter()
-            .flat_map(|it| &it.xa)
-            .flat_map(|it| &it.1)
+            .flat_map(|group| &group.xa)
+            .flat_map(|xa| &xa.1)
             .map(Change::table);
         let tables = BTreeSet::from_iter(
             self.group
                 .iter()
-                .flat_map(|it| it.written.iter().copied())
+                .flat_map(|group| group.written.iter().copied())
                 .chain(waiting),
         );
         if tables.is_empty() {

@@ -45,12 +45,16 @@ pub(super) struct LogEnd {
 impl LogEnd {
     /// Whether `binlog_do_db` or `binlog_ignore_db` is set.
     pub(super) fn is_filtered(&self) -> bool {
-        self.filters.iter().any(|it| !it.is_empty())
+        self.filters.iter().any(|filter| !filter.is_empty())
     }
 
     /// Returns the advice if those settings keep the database out of the log.
     pub(super) fn obstacle(&self, names: &LoggedNames) -> Option<String> {
-        let lists = |filter: &String| filter.split(',').any(|it| names.is_database(it));
+        let lists = |filter: &String| {
+            filter
+                .split(',')
+                .any(|database| names.is_database(database))
+        };
         let [only, except] = &self.filters;
         let is_logged = if only.is_empty() {
             !lists(except)
@@ -125,8 +129,8 @@ pub(super) async fn log_end(connection: &mut SourceConnection) -> Result<LogEnd>
     let field = |result: usize, position| {
         results
             .get(result)
-            .and_then(|it| it.first())
-            .map_or_else(String::new, |it| it.string(position))
+            .and_then(|rows| rows.first())
+            .map_or_else(String::new, |row| row.string(position))
     };
     let file = field(1, 0);
     let stem = file.rsplit_once('.').unwrap_or_default().0.to_owned();
@@ -179,12 +183,12 @@ pub(super) async fn open_snapshot(
         schema
             .tables
             .values()
-            .filter_map(|it| catalog.tables.get(&it.name)),
+            .filter_map(|table| catalog.tables.get(&table.name)),
     );
     let locked = tables
         .iter()
-        .filter(|it| !is_mariadb || !it.is_transactional());
-    let locked = joined(locked.map(|it| format!("{} READ", quote(&it.name))));
+        .filter(|table| !is_mariadb || !table.is_transactional());
+    let locked = joined(locked.map(|table| format!("{} READ", quote(&table.name))));
     let _lock = if locked.is_empty() {
         None
     } else {
@@ -201,19 +205,19 @@ pub(super) async fn open_snapshot(
         let value = |name: &str| {
             status
                 .iter()
-                .find(|it| it.string(0).ends_with(name))
-                .map_or_else(String::new, |it| it.string(1))
+                .find(|row| row.string(0).ends_with(name))
+                .map_or_else(String::new, |row| row.string(1))
         };
         offset = offset_of(&value("file"), value("position").parse().unwrap_or(0))?;
     }
     for (number, table) in tables
         .iter()
-        .filter(|it| !it.is_transactional())
+        .filter(|table| !table.is_transactional())
         .enumerate()
     {
         // With the usual priority it would queue behind the writers that wait for the lock.
         let copy = format!("_pyql_copy_{number}");
-        let columns = joined(table.fields.iter().map(|it| quote(&it.name)));
+        let columns = joined(table.fields.iter().map(|field| quote(&field.name)));
         connection
             .run(&format!(
                 "CREATE TEMPORARY TABLE {copy} ENGINE = MyISAM SELECT HIGH_PRIORITY {columns} FROM {}",

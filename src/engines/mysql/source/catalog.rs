@@ -48,19 +48,19 @@ impl Listing {
                 .tables
                 .get(&row.string(0))
                 .into_iter()
-                .flat_map(|it| &it.fields);
+                .flat_map(|table| &table.fields);
             ForeignView {
                 name: row.string(0),
-                columns: fields.map(|it| it.name.clone()).collect(),
+                columns: fields.map(|field| field.name.clone()).collect(),
                 query: row.string(1),
-                check_option: Some(row.string(2)).filter(|it| it != "NONE"),
+                check_option: Some(row.string(2)).filter(|setting| setting != "NONE"),
             }
         });
         let views = views.collect();
         let triggers = fence::user_triggers(connection)
             .await?
             .into_iter()
-            .map(|it| it.trigger)
+            .map(|saved| saved.trigger)
             .collect();
         Ok(Listing {
             database,
@@ -95,20 +95,20 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
     let layouts = schema
         .tables
         .values()
-        .filter(|it| stores_rows(schema, it.id))
+        .filter(|table| stores_rows(schema, table.id))
         .filter_map(|table| {
             let listed = catalog
                 .tables
                 .get(&table.name)
-                .filter(|it| it.is_stored())?;
+                .filter(|listed| listed.is_stored())?;
             let columns = table.visible().map(|(_, column)| {
                 Some(values::stored(table, column, listed.field(&column.name)?))
             });
-            let unknown = listed.fields.iter().find(|it| {
-                !it.extra.contains(" generated") && table.column_named(&it.name).is_none()
+            let unknown = listed.fields.iter().find(|field| {
+                !field.extra.contains(" generated") && table.column_named(&field.name).is_none()
             });
             let layout = Layout {
-                unknown_column: unknown.map(|it| it.name.clone()),
+                unknown_column: unknown.map(|field| field.name.clone()),
                 table: table.clone(),
                 name: quote(&table.name),
                 columns: columns.collect::<Option<_>>()?,
@@ -134,8 +134,8 @@ impl Catalog for SourceConnection {
             mut triggers,
         } = Listing::read(self).await?;
         let mut names = catalog.names();
-        names.retain(|it| scope.chosen.is_empty() || scope.chosen.contains(it));
-        triggers.retain(|it| names.contains(&it.table));
+        names.retain(|name| scope.chosen.is_empty() || scope.chosen.contains(name));
+        triggers.retain(|trigger| names.contains(&trigger.table));
         let session = self.session().await?;
         let found = existing::examine(session, &catalog, &names, scope).await?;
         session.run(crate::session::SETTINGS).await?;
@@ -144,7 +144,7 @@ impl Catalog for SourceConnection {
         }
         let probe = self.records("SELECT round(2 / 3 * 3, 4) > 2").await?;
         let existing = Existing {
-            rounds_quotients: probe.iter().any(|it| it.string(0) == "1"),
+            rounds_quotients: probe.iter().any(|row| row.string(0) == "1"),
             database,
             views,
             triggers,
@@ -161,7 +161,7 @@ impl Catalog for SourceConnection {
         );
         examined.definitions.fingerprint = fingerprint;
         let report = &mut examined.definitions.report;
-        let missing = scope.chosen.iter().filter(|it| !names.contains(it));
+        let missing = scope.chosen.iter().filter(|name| !names.contains(name));
         report
             .refusals
             .extend(missing.map(|name| format!("table {name}: the database has none")));
@@ -200,7 +200,7 @@ impl Catalog for SourceConnection {
         let list = joined(
             columns
                 .iter()
-                .map(|it| it.selected.replace(PLAIN, &it.name)),
+                .map(|column| column.selected.replace(PLAIN, &column.name)),
         );
         let sql = format!("SELECT {list} FROM {}", quote(&heading.name));
         Queries::open(self, &sql, &columns.into()).await
@@ -255,12 +255,15 @@ impl Catalog for SourceConnection {
 
     async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
         let present = self.records("SHOW TABLES").await?;
-        let present = Vec::from_iter(present.iter().map(|it| it.string(0)));
+        let present = Vec::from_iter(present.iter().map(|row| row.string(0)));
         let triggers = fence::triggers_aside(self).await?;
         let ids = Vec::from_iter(schema.tables.keys().chain(schema.views.keys()).copied());
         let mut creation = Creation::new();
         for id in ids {
-            let Some(table) = schema.heading(id).filter(|it| present.contains(&it.name)) else {
+            let Some(table) = schema
+                .heading(id)
+                .filter(|heading| present.contains(&heading.name))
+            else {
                 continue;
             };
             let shown = match fence::shown(self, "TABLE", &table.name).await {
@@ -268,16 +271,16 @@ impl Catalog for SourceConnection {
                 Err(_) if schema.views.contains_key(&id) => continue,
                 shown => shown?,
             };
-            let create = shown.iter().map(|it| {
+            let create = shown.iter().map(|row| {
                 format!(
                     "SET sql_mode = '', foreign_key_checks = 0{AFTER_SETTINGS}{}",
-                    it.string(1)
+                    row.string(1)
                 )
             });
             let own = triggers
                 .iter()
-                .filter(|it| it.table == table.name)
-                .map(|it| it.create.clone());
+                .filter(|trigger| trigger.table == table.name)
+                .map(|trigger| trigger.create.clone());
             creation.insert(id, create.chain(own).collect());
         }
         Ok(creation)

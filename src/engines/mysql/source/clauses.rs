@@ -47,7 +47,7 @@ impl AlterTable {
         // The meaning of these depends on the session's mode, its character set and the server's version.
         if ["\\'", "\\\"", "\u{fffd}", "/*!", "/*M!"]
             .iter()
-            .any(|it| sql.contains(it))
+            .any(|pattern| sql.contains(pattern))
         {
             return None;
         }
@@ -61,7 +61,9 @@ impl AlterTable {
         };
         let terms = terms(rest);
         let terms = Vec::from_iter(terms.iter().map(String::as_str));
-        let clauses = terms.split(|it| *it == ",").filter(|it| !is_harmless(it));
+        let clauses = terms
+            .split(|term| *term == ",")
+            .filter(|clause| !is_harmless(clause));
         let columns = clauses.map(ColumnClause::parse).collect::<Option<_>>()?;
         Some(AlterTable {
             database,
@@ -88,7 +90,8 @@ fn terms(tokens: &[&str]) -> Vec<String> {
 }
 
 fn is_numeral(term: &str) -> bool {
-    term.chars().all(|it| matches!(it, '0'..='9' | '.' | '-'))
+    term.chars()
+        .all(|character| matches!(character, '0'..='9' | '.' | '-'))
 }
 
 fn unquoted(token: &str) -> String {
@@ -112,7 +115,7 @@ fn is_harmless(clause: &[&str]) -> bool {
             rest @ ..,
         ] => !rest
             .iter()
-            .any(|it| matches!(*it, "primary" | "cascade" | "set" | "partition")),
+            .any(|term| matches!(*term, "primary" | "cascade" | "set" | "partition")),
         ["drop", "index" | "key" | "check", name] => unquoted(name) != "primary",
         [
             "comment" | "algorithm" | "lock" | "auto_increment",
@@ -259,7 +262,7 @@ mod tests {
         let columns = found
             .columns
             .iter()
-            .map(|it| format!("{} {} {:?}", it.name, it.ty, it.default));
+            .map(|column| format!("{} {} {:?}", column.name, column.ty, column.default));
         assert_eq!(
             Vec::from_iter(columns),
             [

@@ -150,7 +150,9 @@ pub(super) fn closed() -> StorageError {
 
 /// Undoes [`quote`].
 fn unquoted(name: &str) -> String {
-    let inner = name.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let inner = name
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
     inner.unwrap_or(name).replace("\"\"", "\"")
 }
 
@@ -160,7 +162,7 @@ fn decoded(record: &Record, columns: &[StoredColumn]) -> Result<Row> {
         row.push(
             record
                 .bytes(position)
-                .map_or(Ok(Value::Null), |it| values::decode(it, column))?,
+                .map_or(Ok(Value::Null), |bytes| values::decode(bytes, column))?,
         );
     }
     Ok(row)
@@ -186,7 +188,7 @@ impl Queries for SourceConnection {
         // This may fail, which must leave nothing in the session's queue.
         let all: Vec<Vec<Text>> = statements
             .iter()
-            .map(|it| texts(&SYNTAX, it))
+            .map(|statement| texts(&SYNTAX, statement))
             .collect::<Result<_>>()?;
         let session = self.session().await?;
         let (mut queries, mut proven) = (Vec::new(), BTreeSet::new());
@@ -247,7 +249,10 @@ impl Queries for SourceConnection {
         if let Some(query) = &mut self.query
             && let Some(page) = query.pages.recv().await
         {
-            return page.iter().map(|it| decoded(it, &query.columns)).collect();
+            return page
+                .iter()
+                .map(|record| decoded(record, &query.columns))
+                .collect();
         }
         self.session().await.map(|_| Vec::new())
     }
@@ -256,7 +261,7 @@ impl Queries for SourceConnection {
         self.records(sql)
             .await?
             .iter()
-            .map(|it| decoded(it, columns))
+            .map(|record| decoded(record, columns))
             .collect()
     }
 }

@@ -42,7 +42,7 @@ const TRIGGERS: &str = "SELECT trigger_name, event_object_table, event_manipulat
 
 /// The body of the write fence's triggers. The text of an error has at most 128 characters.
 fn body(shard: Shard) -> String {
-    let [writer, guard, edits] = ["writer", "guard", "edits"].map(|it| shard.name(it));
+    let [writer, guard, edits] = ["writer", "guard", "edits"].map(|name| shard.name(name));
     format!(
         "BEGIN \
     DECLARE closed, refusing BOOL; DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
@@ -142,7 +142,7 @@ impl WriteFence for SourceConnection {
         for table in schema
             .tables
             .values()
-            .filter(|it| stores_rows(schema, it.id))
+            .filter(|table| stores_rows(schema, table.id))
         {
             for event in ["INSERT", "UPDATE", "DELETE"] {
                 if !found
@@ -198,7 +198,7 @@ impl WriteFence for SourceConnection {
     /// After a restart of MySQL, a prepared transaction has lost its lock on the write fence's row, but
     /// still locks its tables. New triggers wait for that lock, and so does a followed source's snapshot.
     async fn await_unlisted(&mut self, schema: &Schema) -> Result<()> {
-        let is_followed = schema.sources().any(|it| it.has_stream);
+        let is_followed = schema.sources().any(|source| source.has_stream);
         if is_followed || self.records("XA RECOVER").await.is_ok() {
             return Ok(());
         }
@@ -246,17 +246,19 @@ impl WriteFence for SourceConnection {
 
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let mut triggers = user_triggers(self).await?;
-        triggers.retain(|it| {
+        triggers.retain(|saved| {
             schema
                 .tables
                 .values()
-                .any(|table| table.name == it.trigger.table)
+                .any(|table| table.name == saved.trigger.table)
         });
         let (_, mut all) = state::get::<Vec<SetAside>>(self, SET_ASIDE)
             .await?
             .unwrap_or_default();
         let mut statements = Vec::new();
-        for ForeignTrigger { name, table, .. } in triggers.into_iter().map(|it| it.trigger) {
+        for ForeignTrigger { name, table, .. } in
+            triggers.into_iter().map(|trigger| trigger.trigger)
+        {
             statements.push(format!("DROP TRIGGER IF EXISTS {}", quote(&name)));
             for row in shown(self, "TRIGGER", &name).await? {
                 let (mode, text, collation) = (row.string(1), row.string(2), row.string(4));
@@ -267,7 +269,7 @@ impl WriteFence for SourceConnection {
                     "utf8mb4".to_owned()
                 };
                 let [mode, charset, collation] =
-                    [&mode, &charset, &collation].map(|it| Literal::text(it));
+                    [&mode, &charset, &collation].map(|setting| Literal::text(setting));
                 let settings = format!(
                     "SET sql_mode = {mode}, character_set_client = {charset}, collation_connection = {collation}"
                 );
@@ -276,7 +278,7 @@ impl WriteFence for SourceConnection {
                     table: table.clone(),
                     create: format!("{settings}{AFTER_SETTINGS}{text}"),
                 };
-                match all.iter_mut().find(|it| it.name == name) {
+                match all.iter_mut().find(|saved| saved.name == name) {
                     Some(earlier) => *earlier = trigger,
                     None => all.push(trigger),
                 }
@@ -293,10 +295,10 @@ impl WriteFence for SourceConnection {
             return Ok(Vec::new());
         };
         let present = user_triggers(self).await?;
-        all.retain(|it| present.iter().all(|found| found.trigger.name != it.name));
+        all.retain(|saved| present.iter().all(|found| found.trigger.name != saved.name));
         Ok(all
             .into_iter()
-            .map(|it| it.create)
+            .map(|saved| saved.create)
             .chain([state::removal(self.syntax(), SET_ASIDE)])
             .collect())
     }
@@ -308,7 +310,7 @@ pub(super) async fn has_triggers_aside(
     table: &str,
 ) -> Result<bool> {
     let all = triggers_aside(connection).await?;
-    Ok(all.iter().any(|it| it.table == table))
+    Ok(all.iter().any(|pending| pending.table == table))
 }
 
 pub(super) async fn triggers_aside(connection: &mut SourceConnection) -> Result<Vec<SetAside>> {

@@ -36,10 +36,10 @@ fn check_size(value: &Value<'_>, depth: usize, left: &mut usize) -> io::Result<(
         check_size(&inner, depth + 1, left)
     };
     match value {
-        Value::SmallArray(items) => items.iter().try_for_each(|it| check(it?)),
-        Value::LargeArray(items) => items.iter().try_for_each(|it| check(it?)),
-        Value::SmallObject(members) => members.iter().try_for_each(|it| check(it?.1)),
-        Value::LargeObject(members) => members.iter().try_for_each(|it| check(it?.1)),
+        Value::SmallArray(items) => items.iter().try_for_each(|element| check(element?)),
+        Value::LargeArray(items) => items.iter().try_for_each(|element| check(element?)),
+        Value::SmallObject(members) => members.iter().try_for_each(|member| check(member?.1)),
+        Value::LargeObject(members) => members.iter().try_for_each(|member| check(member?.1)),
         _ => Ok(()),
     }
 }
@@ -56,23 +56,23 @@ fn print(value: &JsonDom) -> String {
             format!("{{{}}}", Vec::from_iter(members).join(", "))
         }
         JsonDom::Scalar(JsonScalar::Null) => "null".to_owned(),
-        JsonDom::Scalar(JsonScalar::Boolean(it)) => it.to_string(),
-        JsonDom::Scalar(JsonScalar::Number(it)) => number(it),
-        JsonDom::Scalar(JsonScalar::String(it)) => string(it),
-        JsonDom::Scalar(JsonScalar::DateTime(it)) => format!("\"{it:.6}\""),
-        JsonDom::Scalar(JsonScalar::Opaque(it)) => string(&in_lines(&it.to_string())),
+        JsonDom::Scalar(JsonScalar::Boolean(boolean)) => boolean.to_string(),
+        JsonDom::Scalar(JsonScalar::Number(scalar)) => number(scalar),
+        JsonDom::Scalar(JsonScalar::String(text)) => string(text),
+        JsonDom::Scalar(JsonScalar::DateTime(time)) => format!("\"{time:.6}\""),
+        JsonDom::Scalar(JsonScalar::Opaque(opaque)) => string(&in_lines(&opaque.to_string())),
     }
 }
 
 fn number(value: &JsonNumber) -> String {
     match value {
-        JsonNumber::Decimal(it) => it.to_string(),
-        JsonNumber::Double(it) if it.fract() == 0.0 && it.abs() < EXPONENT_FROM => {
-            format!("{it:.1}")
+        JsonNumber::Decimal(decimal) => decimal.to_string(),
+        JsonNumber::Double(double) if double.fract() == 0.0 && double.abs() < EXPONENT_FROM => {
+            format!("{double:.1}")
         }
-        JsonNumber::Double(it) => format!("{it:e}"),
-        JsonNumber::Int(it) => it.to_string(),
-        JsonNumber::Uint(it) => it.to_string(),
+        JsonNumber::Double(double) => format!("{double:e}"),
+        JsonNumber::Int(integer) => integer.to_string(),
+        JsonNumber::Uint(integer) => integer.to_string(),
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn doubles_keep_the_scale_that_mysql_prints() {
-        let printed = [100.0, 1e15, 1.5e-16].map(|it| number(&JsonNumber::Double(it)));
+        let printed = [100.0, 1e15, 1.5e-16].map(|double| number(&JsonNumber::Double(double)));
         assert_eq!(printed, ["100.0", "1e15", "1.5e-16"]);
     }
 }

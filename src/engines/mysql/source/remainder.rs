@@ -72,12 +72,12 @@ pub(super) async fn add(
             ));
         }
     }
-    let is_known = |word: &str| KNOWN_EXTRAS.split(' ').any(|it| word.starts_with(it));
+    let is_known = |word: &str| KNOWN_EXTRAS.split(' ').any(|extra| word.starts_with(extra));
     for table in catalog.chosen(names) {
         for field in table
             .fields
             .iter()
-            .filter(|it| !it.extra.split_whitespace().all(is_known))
+            .filter(|field| !field.extra.split_whitespace().all(is_known))
         {
             let object = format!("an attribute of {}", table.object("column", &field.name));
             report.leave_out(
@@ -91,7 +91,7 @@ pub(super) async fn add(
     let accounts = connection.records(ACCOUNTS).await?;
     let accounts: String = accounts
         .iter()
-        .map(|it| " ".to_owned() + &it.string(0))
+        .map(|account| " ".to_owned() + &account.string(0))
         .collect();
     report.notes.push(format!(
         "the server's accounts{accounts} and their grants are left out: all objects belong to the owner of the pyql database"
@@ -133,12 +133,16 @@ async fn add_zone(connection: &mut SourceConnection, found: &mut Definitions) ->
 }
 
 async fn name_variables(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
-    let is_strict = |mode: &str| STRICT_MODES.iter().any(|it| mode.starts_with(it));
-    let names = VARIABLES.map(|it| it.0).join("', '");
+    let is_strict = |mode: &str| {
+        STRICT_MODES
+            .iter()
+            .any(|strict_mode| mode.starts_with(strict_mode))
+    };
+    let names = VARIABLES.map(|variable| variable.0).join("', '");
     let sql = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ('sql_mode', '{names}')");
     for row in connection.records(&sql).await? {
         let (name, value) = (row.string(0), row.string(1));
-        let is_usual = match VARIABLES.iter().find(|it| it.0 == name) {
+        let is_usual = match VARIABLES.iter().find(|variable| variable.0 == name) {
             Some((_, usual)) => usual.contains(&value.as_str()),
             None => value.contains("STRICT_") && value.split(',').all(is_strict),
         };

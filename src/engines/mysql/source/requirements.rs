@@ -38,16 +38,16 @@ pub(super) async fn check(
     if report.stream_obstacles.is_empty() {
         check_privileges(connection, catalog, names, &grantee, report).await?;
     }
-    for table in catalog.chosen(names).filter(|it| it.is_table()) {
-        let unknown = table.fields.iter().filter(|it| {
-            text::charset(&it.collation) == text::UNREADABLE
-                || it.declared.contains("COMPRESSED")
-                || it.declared.contains("mariadb-5.3")
+    for table in catalog.chosen(names).filter(|table| table.is_table()) {
+        let unknown = table.fields.iter().filter(|field| {
+            text::charset(&field.collation) == text::UNREADABLE
+                || field.declared.contains("COMPRESSED")
+                || field.declared.contains("mariadb-5.3")
         });
-        report.stream_obstacles.extend(unknown.map(|it| {
+        report.stream_obstacles.extend(unknown.map(|field| {
             format!(
                 "{}: its character set or format cannot be read from the binary log. Convert it.",
-                table.object("column", &it.name)
+                table.object("column", &field.name)
             )
         }));
     }
@@ -87,7 +87,7 @@ async fn check_privileges(
     let session = connection.session().await?;
     let needs_copies = catalog
         .chosen(names)
-        .any(|it| it.is_stored() && !it.is_transactional());
+        .any(|table| table.is_stored() && !table.is_transactional());
     let needed = [
         (
             needs_copies || !session.is_mariadb,
@@ -100,7 +100,7 @@ async fn check_privileges(
             "CREATE TEMPORARY TABLE _pyql_never LIKE _pyql_none",
         ),
     ];
-    for (_, privilege, probe) in needed.into_iter().filter(|it| it.0) {
+    for (_, privilege, probe) in needed.into_iter().filter(|need| need.0) {
         if is_denied(session, probe).await? {
             report.stream_obstacles.push(format!(
                 "a snapshot needs a privilege. Run: GRANT {privilege} ON {}.* TO {grantee};",
@@ -144,23 +144,26 @@ async fn check_triggers(
     let mut global = grants
         .iter()
         .map(|row| row.string(0))
-        .filter(|it| it.contains(" ON *.* "));
-    let may_impersonate = global.any(|it| {
+        .filter(|grant| grant.contains(" ON *.* "));
+    let may_impersonate = global.any(|grant| {
         OF_ANY_DEFINER
             .iter()
-            .any(|privilege| it.contains(privilege))
+            .any(|privilege| grant.contains(privilege))
     });
-    for it in fence::user_triggers(connection)
+    for saved in fence::user_triggers(connection)
         .await?
         .iter()
-        .filter(|it| names.contains(&it.trigger.table))
+        .filter(|saved| names.contains(&saved.trigger.table))
     {
-        let object = format!("trigger {} of table {}", it.trigger.name, it.trigger.table);
+        let object = format!(
+            "trigger {} of table {}",
+            saved.trigger.name, saved.trigger.table
+        );
         report.set_aside.push(format!("{object} is removed from the source until the cutback, since the server cannot silence it"));
-        if it.definer != user && !may_impersonate {
+        if saved.definer != user && !may_impersonate {
             report.cutover_obstacles.push(format!(
                 "{object}: it could not be brought back in the name of {}. Grant SET USER (MySQL: SET_ANY_DEFINER), or join as that user.",
-                it.definer
+                saved.definer
             ));
         }
     }
@@ -198,13 +201,18 @@ async fn check_written_tables(
     names: &[String],
     report: &mut Report,
 ) -> Result<()> {
-    let tables = catalog.tables.values().filter(|it| it.is_table());
-    let tables = Vec::from_iter(tables.map(|it| (it.name.clone(), names.contains(&it.name))));
+    let tables = catalog.tables.values().filter(|table| table.is_table());
+    let tables =
+        Vec::from_iter(tables.map(|table| (table.name.clone(), names.contains(&table.name))));
     let triggers = fence::user_triggers(connection).await?;
-    let triggers = Vec::from_iter(triggers.into_iter().map(|it| it.trigger));
+    let triggers = Vec::from_iter(triggers.into_iter().map(|trigger| trigger.trigger));
     let sql = "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_schema = database()";
     let routines = connection.records(sql).await?;
-    let routines = Vec::from_iter(routines.iter().map(|it| [it.string(0), it.string(1)]));
+    let routines = Vec::from_iter(
+        routines
+            .iter()
+            .map(|routine| [routine.string(0), routine.string(1)]),
+    );
     report
         .refusals
         .extend(crossing_triggers(&tables, &triggers, &routines));

@@ -87,7 +87,7 @@ impl RowDecoder {
                 .fetch("SHOW VARIABLES LIKE 'innodb_native_foreign_keys'")
                 .await?
                 .iter()
-                .all(|it| it.text(1) != Some("ON"));
+                .all(|row| row.text(1) != Some("ON"));
         }
         let mut catalog = catalog::read(session).await?;
         let decoders = text_decoders(session, &catalog).await?;
@@ -125,7 +125,8 @@ impl RowDecoder {
             let oldest = self.maps.keys().min().copied().unwrap_or_default();
             self.maps.remove(&oldest);
         }
-        self.heartbeat.take_if(|it| *it == map.table_id());
+        self.heartbeat
+            .take_if(|table_id| *table_id == map.table_id());
         if !self.names.is_database(&map.database_name()) {
             return Ok(());
         }
@@ -138,7 +139,7 @@ impl RowDecoder {
         };
         let width = map.columns_count() as usize;
         self.widths.insert(*id, width);
-        let logged = logged.clone().filter(|it| it.reads(width));
+        let logged = logged.clone().filter(|logged| logged.reads(width));
         let logged = logged.ok_or_else(|| {
             SourceError::Outdated(
                 vec![*id],
@@ -175,7 +176,11 @@ impl RowDecoder {
                 index => index.ok_or_else(needs_copy)?,
             };
             let field = &table.fields[index];
-            let stays = |after: &String| table.index_of(after).is_some_and(|it| it + 1 == index);
+            let stays = |after: &String| {
+                table
+                    .index_of(after)
+                    .is_some_and(|position| position + 1 == index)
+            };
             if !clause.declares(&field.listed, &table.collation) || !clause.after.iter().all(stays)
             {
                 return Err(needs_copy());
@@ -188,7 +193,9 @@ impl RowDecoder {
             let value = added::value(fill.as_deref(), column).ok_or_else(needs_copy)?;
             match &field.fill {
                 // A hidden column of earlier rows was taken for this one.
-                _ if self.widths.get(id).is_some_and(|it| *it > index) => return Err(needs_copy()),
+                _ if self.widths.get(id).is_some_and(|width| *width > index) => {
+                    return Err(needs_copy());
+                }
                 Some(assumed) if *assumed == value => {}
                 Some(_) if clause.verb == Verb::Add => {
                     fills.insert(
@@ -228,13 +235,16 @@ impl RowDecoder {
         let table = logged.layout.table.id;
         let images = [event.columns_before_image(), event.columns_after_image()];
         let present = images.map(|image| {
-            image.map(|it| Vec::from_iter(it.iter().by_vals().take(map.columns_count() as usize)))
+            image.map(|image| {
+                Vec::from_iter(image.iter().by_vals().take(map.columns_count() as usize))
+            })
         });
-        if present
-            .iter()
-            .flatten()
-            .any(|it| !it.iter().take(logged.fields.len()).all(|it| *it))
-        {
+        if present.iter().flatten().any(|columns| {
+            !columns
+                .iter()
+                .take(logged.fields.len())
+                .all(|is_present| *is_present)
+        }) {
             return Err(SourceError::Refused("the binary log has only parts of rows: a session does not have binlog_row_image = FULL".to_owned()));
         }
         let cascades = self.leaves_out_cascades
@@ -247,7 +257,7 @@ impl RowDecoder {
             let mut image = |at: usize| {
                 present[at]
                     .as_ref()
-                    .map(|it| logged.row(map, it, at == 0, &mut input))
+                    .map(|columns| logged.row(map, columns, at == 0, &mut input))
                     .transpose()
             };
             let outdated = |error: io::Error| {
@@ -307,7 +317,8 @@ impl LoggedTable {
             LoggedField {
                 position,
                 labels: labels(&listed.declared),
-                fill: fill.and_then(|it| added::value(it.as_deref(), &layout.columns[position?])),
+                fill: fill
+                    .and_then(|fill| added::value(fill.as_deref(), &layout.columns[position?])),
                 text: decoders[charset(&listed.collation)].clone(),
                 listed,
             }
@@ -326,17 +337,17 @@ impl LoggedTable {
         let (logged, later) = self.fields.split_at(width.min(self.fields.len()));
         logged
             .iter()
-            .all(|it| it.position.is_some() || it.listed.generated.is_some())
+            .all(|field| field.position.is_some() || field.listed.generated.is_some())
             && later
                 .iter()
-                .all(|it| it.position.is_none() || it.fill.is_some())
+                .all(|field| field.position.is_none() || field.fill.is_some())
     }
 
     fn index_of(&self, name: &str) -> Option<usize> {
         let name = folded(name);
         self.fields
             .iter()
-            .position(|it| folded(&it.listed.name) == name)
+            .position(|field| folded(&field.listed.name) == name)
     }
 
     fn row(
@@ -346,7 +357,7 @@ impl LoggedTable {
         is_old: bool,
         input: &mut ParseBuf<'_>,
     ) -> io::Result<PartialRow> {
-        let indexes = Vec::from_iter((0..present.len()).filter(|it| present[*it]));
+        let indexes = Vec::from_iter((0..present.len()).filter(|index| present[*index]));
         let nulls: &[u8] = input.parse(indexes.len().div_ceil(8))?;
         let columns = &self.layout.columns;
         let key = self.layout.table.key_positions();
@@ -367,7 +378,7 @@ impl LoggedTable {
                 .ok_or(io::ErrorKind::InvalidData)?;
             let meta = map.get_column_metadata(index).unwrap_or_default();
             let field = self.fields.get(index);
-            let wanted = field.and_then(|it| Some((it, it.position?)));
+            let wanted = field.and_then(|field| Some((field, field.position?)));
             let wanted = wanted
                 .filter(|(_, position)| !is_old || self.needs_old_rows || key.contains(position));
             let raw = take(kind, meta, input)?;
@@ -434,12 +445,12 @@ impl LoggedField {
             }
             MYSQL_TYPE_BIT => big_endian(raw).to_string(),
             MYSQL_TYPE_YEAR => Some(little_endian(raw))
-                .filter(|it| *it > 0)
-                .map_or(0, |it| it + 1900)
+                .filter(|year| *year > 0)
+                .map_or(0, |year| year + 1900)
                 .to_string(),
             MYSQL_TYPE_ENUM => (little_endian(raw) as usize)
                 .checked_sub(1)
-                .and_then(|it| self.labels.get(it))
+                .and_then(|position| self.labels.get(position))
                 .cloned()
                 .unwrap_or_default(),
             MYSQL_TYPE_SET => {

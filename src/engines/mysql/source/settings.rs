@@ -102,7 +102,7 @@ pub(super) async fn check(connection: &mut SourceConnection, report: &mut Report
             .map(|row| row.string(1))
     };
     for (name, wanted, takes_restart) in SETTINGS {
-        if value(name).is_some_and(|it| it != wanted) {
+        if value(name).is_some_and(|setting| setting != wanted) {
             let advice = if takes_restart {
                 "Restart the server with --log-bin.".to_owned()
             } else {
@@ -120,7 +120,7 @@ pub(super) async fn check(connection: &mut SourceConnection, report: &mut Report
         .into_iter()
         .take(1 + usize::from(is_logged))
     {
-        if value(name).is_some_and(|it| it != "1") {
+        if value(name).is_some_and(|setting| setting != "1") {
             report.notes.push(format!("{name} is not 1: after the server's machine has crashed, verify that both sides are equal"));
         }
     }

@@ -39,10 +39,10 @@ impl Statement<'_> {
 
 /// The words and quoted names of a statement in lower case, without comments and texts.
 fn words(sql: &str) -> Vec<String> {
-    let is_word = |it: &&str| it.starts_with(is_letter) || it.starts_with(['`', '"']);
+    let is_word = |token: &&str| token.starts_with(is_letter) || token.starts_with(['`', '"']);
     let words = tokens(sql).into_iter().filter(is_word);
     words
-        .map(|it| it.trim_matches(['`', '"']).to_lowercase())
+        .map(|word| word.trim_matches(['`', '"']).to_lowercase())
         .collect()
 }
 
@@ -58,8 +58,8 @@ pub(super) fn classify<'a>(sql: &'a str, current: &str, database: &str) -> State
     if let ["set", "statement", ..] = words {
         words = &words[words
             .iter()
-            .position(|it| *it == "for")
-            .map_or(0, |it| it + 1)..];
+            .position(|word| *word == "for")
+            .map_or(0, |position| position + 1)..];
     }
     let id = || sql.splitn(3, ' ').nth(2).unwrap_or_default().trim();
     let is_ours =
@@ -84,17 +84,17 @@ pub(super) fn classify<'a>(sql: &'a str, current: &str, database: &str) -> State
 /// Classifies a statement that is no step of a transaction.
 fn of_tables(words: &[&str], database: &str) -> Statement<'static> {
     let names =
-        |names: &[&str]| Statement::Rewrite(names.iter().map(|it| (*it).to_owned()).collect());
+        |names: &[&str]| Statement::Rewrite(names.iter().map(|name| (*name).to_owned()).collect());
     // The name after TABLE, which may follow that of a database or IF EXISTS.
     let first_names = |words: &[&str]| {
-        let after = words.split(|it| *it == "table").skip(1);
-        let after = after.map(|it| it.strip_prefix(&["if", "exists"]).unwrap_or(it));
+        let after = words.split(|word| *word == "table").skip(1);
+        let after = after.map(|rest| rest.strip_prefix(&["if", "exists"]).unwrap_or(rest));
         let name = |words: &[&str]| {
             words
                 .iter()
                 .take(2)
-                .filter(|it| **it == words[0] || words[0].eq_ignore_ascii_case(database))
-                .map(|it| (*it).to_owned())
+                .filter(|word| **word == words[0] || words[0].eq_ignore_ascii_case(database))
+                .map(|word| (*word).to_owned())
                 .collect::<Vec<_>>()
         };
         Statement::Rewrite(after.flat_map(name).collect())
@@ -126,8 +126,9 @@ mod tests {
 
     #[test]
     fn statements_are_classified_by_what_they_do_to_rows() {
-        let rewrite =
-            |names: &[&str]| Statement::Rewrite(names.iter().map(|it| (*it).to_owned()).collect());
+        let rewrite = |names: &[&str]| {
+            Statement::Rewrite(names.iter().map(|name| (*name).to_owned()).collect())
+        };
         let cases = [
             ("/* app */ UPDATE t SET a = 1", "shop", Statement::Write),
             ("UPDATE shop.t SET a = 1", "other", Statement::Write),

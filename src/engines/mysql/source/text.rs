@@ -55,12 +55,15 @@ impl TextDecoder {
         match self {
             TextDecoder::Unchanged => Some(bytes),
             TextDecoder::Utf16(unit) => {
-                let units = bytes.chunks(2).map(|it| it.try_into().ok().map(*unit));
+                let units = bytes
+                    .chunks(2)
+                    .map(|chunk| chunk.try_into().ok().map(*unit));
                 let units = units.collect::<Option<Vec<u16>>>()?;
                 Some(String::from_utf16(&units).ok()?.into_bytes())
             }
             TextDecoder::Utf32 => {
-                let character = |it: &[u8]| char::from_u32(u32::from_be_bytes(it.try_into().ok()?));
+                let character =
+                    |bytes: &[u8]| char::from_u32(u32::from_be_bytes(bytes.try_into().ok()?));
                 Some(
                     bytes
                         .chunks(4)

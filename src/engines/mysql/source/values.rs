@@ -38,7 +38,7 @@ pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> St
     let ty = &column.ty;
     let is_in_key = table
         .primary_key()
-        .is_some_and(|it| it.contains(&column.id));
+        .is_some_and(|key| key.contains(&column.id));
     let detail = match field.is_date() {
         true if is_in_key => AS_INFINITY,
         true if !column.not_null => AS_NULL,
@@ -116,9 +116,9 @@ fn labels_of(ty: &Type) -> Vec<String> {
     let labels = defined
         .labels()
         .iter()
-        .map(|it| label::text(&it.value).as_bytes());
+        .map(|label| label::text(&label.value).as_bytes());
     labels
-        .map(|it| Literal::Bytes(it.into()).to_string())
+        .map(|label| Literal::Bytes(label.into()).to_string())
         .collect()
 }
 
@@ -138,8 +138,8 @@ pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
         }
         (Type::Date | Type::Timestamp(_) | Type::Timestamptz(_), (_, invalid)) => {
             let valid = Some(bytes)
-                .filter(|it| !it.starts_with(b"0000"))
-                .and_then(|it| column_types::read(it, ty));
+                .filter(|bytes| !bytes.starts_with(b"0000"))
+                .and_then(|bytes| column_types::read(bytes, ty));
             valid.or_else(|| match invalid {
                 AS_NULL => Some(Value::Null),
                 AS_INFINITY if bytes.starts_with(b"0000-00-00") => input("-infinity"),
@@ -148,9 +148,11 @@ pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
         }
         (Type::Bool, _) => matches!(bytes, b"0" | b"1").then(|| Value::Bool(bytes == b"1")),
         (_, ("inet4" | "inet6", _)) => {
-            utf8().and_then(|it| input(&it.parse::<IpAddr>().ok()?.to_string()))
+            utf8().and_then(|text| input(&text.parse::<IpAddr>().ok()?.to_string()))
         }
-        _ if bytes.contains(&0) => utf8().and_then(|it| input(&it.replace('\0', NUL_SUBSTITUTE))),
+        _ if bytes.contains(&0) => {
+            utf8().and_then(|text| input(&text.replace('\0', NUL_SUBSTITUTE)))
+        }
         _ => utf8().and_then(input),
     };
     value.ok_or_else(|| {

@@ -86,9 +86,9 @@ pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report)
         let is_carried = access
             .roles
             .iter()
-            .any(|it| it.name == name && !it.is_superuser);
+            .any(|role| role.name == name && !role.is_superuser);
         let mut roles = access.roles.iter_mut();
-        let Some(role) = roles.find(|it| it.name == member && !it.is_superuser) else {
+        let Some(role) = roles.find(|role| role.name == member && !role.is_superuser) else {
             continue;
         };
         let reason = if !is_carried {
@@ -111,7 +111,7 @@ pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report)
 
 fn privileges(words: &str) -> Privileges {
     let known = words.split(' ').filter_map(Privileges::named);
-    known.fold(Privileges::NONE, |all, it| all | it)
+    known.fold(Privileges::NONE, |all, privilege| all | privilege)
 }
 
 fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
@@ -171,7 +171,7 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
             "roles without privileges of their own in this database are left out",
         ),
     ];
-    for (names, note) in notes.into_iter().filter(|it| !it.0.is_empty()) {
+    for (names, note) in notes.into_iter().filter(|note| !note.0.is_empty()) {
         let more = if names.len() > LISTED_MAX {
             ", and more"
         } else {
@@ -196,9 +196,9 @@ fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {
         words,
         option,
     ] = row;
-    let given = |text: String| Some(text).filter(|it| !it.is_empty());
-    let unknown = words.split_whitespace().filter(|it| {
-        grantee != owner && (Privileges::named(it).is_none() || grantee.starts_with("pg_"))
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    let unknown = words.split_whitespace().filter(|word| {
+        grantee != owner && (Privileges::named(word).is_none() || grantee.starts_with("pg_"))
     });
     for word in unknown {
         let object = format!("the grant of {word} to role {grantee}");
@@ -210,13 +210,15 @@ fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {
         );
     }
     let kinds = [Kind::Table, Kind::Sequence, Kind::Routine, Kind::Namespace];
-    let future = kinds.into_iter().find(|it| kind.as_bytes() == [*it as u8]);
+    let future = kinds
+        .into_iter()
+        .find(|candidate| kind.as_bytes() == [*candidate as u8]);
     let is_carried = || {
         owner == access.login
             || access
                 .roles
                 .iter()
-                .any(|it| it.name == owner && !it.is_superuser)
+                .any(|role| role.name == owner && !role.is_superuser)
     };
     let target = match (kind.as_str(), future) {
         ("relation", _) => Target::Relation(namespace, name),

@@ -67,13 +67,15 @@ impl Attributes {
         let tree = schema.partition_tree(table.id);
         let mut each = tree
             .iter()
-            .filter(|it| !schema.is_partitioned(**it))
+            .filter(|id| !schema.is_partitioned(**id))
             .map(|id| {
                 let mut own = self.of(schema.table(*id)?).iter();
-                own.find(|it| it.name == name && !it.is_generated && !it.follows_drop)
+                own.find(|column| {
+                    column.name == name && !column.is_generated && !column.follows_drop
+                })
             });
         let first = each.next()??;
-        each.all(|it| it.is_some_and(|it| it.fill == first.fill))
+        each.all(|column| column.is_some_and(|column| column.fill == first.fill))
             .then_some(first)
     }
 }

@@ -47,13 +47,13 @@ fn publishable(schema: &Schema) -> String {
     let tables = schema
         .tables
         .values()
-        .filter(|it| stores_rows(schema, it.id));
+        .filter(|table| stores_rows(schema, table.id));
     format!(
         "FROM pg_catalog.unnest(ARRAY[{}]::text[]) AS name JOIN pg_class c ON c.oid = to_regclass(name), \
          LATERAL (SELECT {HAS_KEY}) AS k (has_key) \
          WHERE relpersistence = 'p' AND (has_key \
              OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v'))",
-        joined(tables.map(|it| text(&it.qualified())))
+        joined(tables.map(|table| text(&table.qualified())))
     )
 }
 
@@ -81,7 +81,7 @@ impl Capture for SourceConnection {
             let (_, mut all) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
                 .await?
                 .unwrap_or_default();
-            all.retain(|(oid, _)| found.iter().all(|it| it[0] != oid.to_string()));
+            all.retain(|(oid, _)| found.iter().all(|row| row[0] != oid.to_string()));
             all.extend(
                 found
                     .iter()
@@ -205,7 +205,7 @@ impl Capture for SourceConnection {
              FROM pg_replication_slots WHERE slot_name = {slot}"
         );
         let bytes = state::number(self, &sql).await?;
-        Ok(bytes.map_or(0, |it| it.max(0).unsigned_abs()))
+        Ok(bytes.map_or(0, |bytes| bytes.max(0).unsigned_abs()))
     }
 
     async fn retained_bytes(&mut self) -> Result<Option<u64>> {
@@ -215,6 +215,6 @@ impl Capture for SourceConnection {
         );
         Ok(state::number(self, &sql)
             .await?
-            .map(|it| it.max(0).unsigned_abs()))
+            .map(|bytes| bytes.max(0).unsigned_abs()))
     }
 }

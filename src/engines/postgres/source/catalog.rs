@@ -120,7 +120,8 @@ impl Catalog for SourceConnection {
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {
         let mut found = vec![None; counters.len()];
-        let names = pyql_types::name::joined(counters.iter().map(|it| text(&it.sequence)));
+        let names =
+            pyql_types::name::joined(counters.iter().map(|counter| text(&counter.sequence)));
         let sql = format!(
             "SELECT n - 1 FROM pg_catalog.unnest(ARRAY[{names}]::text[]) WITH ORDINALITY AS s (name, n) \
              JOIN pg_namespace p ON nspname = (parse_ident(name))[1] \
@@ -130,13 +131,13 @@ impl Catalog for SourceConnection {
             self.list(&sql)
                 .await?
                 .iter()
-                .filter_map(|it| it.parse::<usize>().ok()),
+                .filter_map(|number| number.parse::<usize>().ok()),
         );
         for part in readable.chunks(COUNTERS_MAX) {
-            let each = part.iter().map(|it| {
+            let each = part.iter().map(|position| {
                 format!(
-                    "SELECT {it}, last_value, is_called FROM {}",
-                    counters[*it].sequence
+                    "SELECT {position}, last_value, is_called FROM {}",
+                    counters[*position].sequence
                 )
             });
             for [position, last, is_called] in self

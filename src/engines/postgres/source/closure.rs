@@ -75,14 +75,14 @@ pub(super) async fn check(
             .into_iter()
             .map(|[flat, root]| (flat, chosen.has(&root))),
     );
-    if tables.iter().all(|it| it.1) {
+    if tables.iter().all(|table| table.1) {
         return Ok(foreign);
     }
     let uses = connection
         .texts::<2>(&format!("{COMMON}{SEQUENCES}"))
         .await?;
     for users in uses.chunk_by(|one, other| one[0] == other[0]) {
-        match [true, false].map(|side| users.iter().find(|it| chosen.has(&it[1]) == side)) {
+        match [true, false].map(|side| users.iter().find(|user| chosen.has(&user[1]) == side)) {
             [Some([sequence, inside]), Some([_, outside])] => report.refusals.push(format!(
                 "sequence {sequence}: it numbers the tables {inside} and {outside}, and only one of them is imported. Import both, or give each its own sequence."
             )),

@@ -160,7 +160,7 @@ impl SourceConnection {
         };
         Ok(rows
             .iter()
-            .map(|row| std::array::from_fn(|it| text(&row[it])))
+            .map(|row| std::array::from_fn(|position| text(&row[position])))
             .collect())
     }
 
@@ -172,7 +172,12 @@ impl SourceConnection {
 
     /// Runs a query with one column.
     pub(super) async fn list(&mut self, sql: &str) -> Result<Vec<String>> {
-        Ok(self.texts(sql).await?.into_iter().map(|[it]| it).collect())
+        Ok(self
+            .texts(sql)
+            .await?
+            .into_iter()
+            .map(|[text]| text)
+            .collect())
     }
 }
 
@@ -198,7 +203,7 @@ impl OpenQuery {
             for (position, column) in self.columns.iter().enumerate() {
                 let text = found.try_get(position).map_err(storage_error)?;
                 bytes += text.map_or(0, str::len);
-                row.push(text.map_or(Ok(Value::Null), |it| decode(it, column))?);
+                row.push(text.map_or(Ok(Value::Null), |text| decode(text, column))?);
             }
             rows.push(row);
         }
@@ -239,7 +244,10 @@ impl Queries for SourceConnection {
 
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {
         // The weaker lock, which lets writers pass, is the one for which autovacuum gives way.
-        let (first, sql) = sql.split_at(sql.find(WAIT_MARK).map_or(0, |it| it + WAIT_MARK.len()));
+        let (first, sql) = sql.split_at(
+            sql.find(WAIT_MARK)
+                .map_or(0, |position| position + WAIT_MARK.len()),
+        );
         let done = self
             .run(&format!(
                 "BEGIN; {first}SET LOCAL lock_timeout = '{BRIEF_WAIT}'; {sql}; COMMIT"

@@ -24,7 +24,7 @@ pub(super) struct Chosen<'a>(pub(super) &'a [String]);
 impl Chosen<'_> {
     /// Whether an object of this table, or of none if the name is empty, is imported.
     pub(super) fn has(self, table: &str) -> bool {
-        self.0.is_empty() || table.is_empty() || self.0.iter().any(|it| it == table)
+        self.0.is_empty() || table.is_empty() || self.0.iter().any(|other| other == table)
     }
 }
 
@@ -52,12 +52,16 @@ pub(super) async fn read(
     draft.set_access(access);
     let foreign = closure::check(connection, chosen, draft.report()).await?;
     let first = objects(connection, queries::BEFORE_TABLES, chosen).await?;
-    draft.offer(first.into_iter().filter(|it| !foreign.contains(&it.object)));
+    draft.offer(
+        first
+            .into_iter()
+            .filter(|definition| !foreign.contains(&definition.object)),
+    );
     let tables = connection
         .texts::<14>(&format!("{COMMON}{}", queries::TABLES))
         .await?;
     for name in chosen.0 {
-        let reason = match tables.iter().find(|it| it[2] == *name) {
+        let reason = match tables.iter().find(|table| table[2] == *name) {
             None => "the database has none".to_owned(),
             Some([_, root, ..]) if !chosen.has(root) => {
                 format!("it is a partition of table {root}. Import that table.")
@@ -70,7 +74,7 @@ pub(super) async fn read(
             .push(format!("table {name}: {reason}"));
     }
     let attributes = Attributes::read(connection).await?;
-    for table in tables.iter().filter(|it| chosen.has(&it[1])) {
+    for table in tables.iter().filter(|table| chosen.has(&table[1])) {
         let own = columns.remove(&table[0]).unwrap_or_default();
         add_table(
             &mut draft,
@@ -137,7 +141,7 @@ async fn objects(
     chosen: Chosen<'_>,
 ) -> Result<Vec<Definition>> {
     let rows = connection.texts::<5>(&format!("{COMMON}{query}")).await?;
-    let rows = rows.into_iter().filter(|it| chosen.has(&it[0]));
+    let rows = rows.into_iter().filter(|row| chosen.has(&row[0]));
     let definition = |[_, object, create, drop, letters]: [String; 5]| Definition {
         fallback: letters.contains('v').then(|| format!("{create} NOT VALID")),
         is_property: letters.contains('p'),
@@ -173,7 +177,7 @@ fn table_definition(
         key,
         ..,
     ] = table;
-    let key = Some(key.clone()).filter(|it| !it.is_empty());
+    let key = Some(key.clone()).filter(|key| !key.is_empty());
     let create = if parent.is_empty() {
         let parts = parts.iter().take(parts.len().saturating_sub(added));
         format!(
@@ -181,7 +185,7 @@ fn table_definition(
             joined(parts.cloned().chain(key))
         )
     } else {
-        let own = key.map_or_else(String::new, |it| format!("({it})"));
+        let own = key.map_or_else(String::new, |key| format!("({key})"));
         format!("CREATE TABLE {qualified} PARTITION OF {parent} {own} {bound} {by}")
     };
     // An array with the id of the file, and the number of each column.
@@ -194,7 +198,7 @@ fn table_definition(
     Definition {
         version: format!(
             "{oid} {file}}} {}",
-            joined(columns.map(|it| it[1..6].join(" ")))
+            joined(columns.map(|column| column[1..6].join(" ")))
         ),
         ..Definition::new(
             format!("table {flat}"),
@@ -215,15 +219,16 @@ fn growth(
 ) -> Option<Growth> {
     let [_, _, _, namespace, name, qualified, ..] = table;
     let known = schema.table_named(schema.namespace_named(namespace)?, name)?;
-    let is_new = |it: &ListedColumn| it[4].is_empty() && known.column_named(&it[1]).is_none();
+    let is_new =
+        |column: &ListedColumn| column[4].is_empty() && known.column_named(&column[1]).is_none();
     let added = &columns[columns.iter().position(is_new)?..];
     let mut declared = parts.iter().skip(parts.len().saturating_sub(added.len()));
     let mut growth = Growth::default();
     for [_, name, _, not_null, _, _, identity, ..] in added {
         let attribute = attributes.added(schema, known, name);
-        let Some(attribute) =
-            attribute.filter(|it| identity.is_empty() && (it.fill.is_some() || not_null != "t"))
-        else {
+        let Some(attribute) = attribute.filter(|attribute| {
+            identity.is_empty() && (attribute.fill.is_some() || not_null != "t")
+        }) else {
             return Some(Growth::default());
         };
         if let Some(part) = declared.next() {
@@ -266,7 +271,7 @@ fn add_table(
     let is_virtual = version >= 18
         && key.is_empty()
         && parent.is_empty()
-        && columns.iter().any(|it| it[5] == "v");
+        && columns.iter().any(|column| column[5] == "v");
     let is_streamed = persistence == "p" && !is_virtual;
     if !is_streamed {
         draft.report().notes.push(format!("{object} is not followed, since the server does not send its changes: each cutover copies it again"));
@@ -288,12 +293,17 @@ fn add_table(
 
 /// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out.
 fn column_definitions(draft: &mut Draft, table: &str, columns: &[ListedColumn]) -> Vec<String> {
-    let typed = Vec::from_iter(
-        columns
-            .iter()
-            .map(|it| format!("{} {}", quote(&it[1]), carried_type(draft, table, it))),
-    );
-    let plain = typed.iter().zip(columns).filter(|(_, it)| it[4].is_empty());
+    let typed = Vec::from_iter(columns.iter().map(|column| {
+        format!(
+            "{} {}",
+            quote(&column[1]),
+            carried_type(draft, table, column)
+        )
+    }));
+    let plain = typed
+        .iter()
+        .zip(columns)
+        .filter(|(_, column)| column[4].is_empty());
     let plain = joined(plain.map(|(typed, _)| typed.clone()));
     let mut parts = Vec::new();
     for (typed, [_, name, _, not_null, generated, _, identity, ..]) in typed.iter().zip(columns) {
@@ -327,7 +337,7 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
         draft.accepts(&probe).is_ok()
     };
     let is_built_in =
-        pyql_types::Type::named(declared).is_some_and(|it| it.is_storable() && !it.is_reg());
+        pyql_types::Type::named(declared).is_some_and(|ty| ty.is_storable() && !ty.is_reg());
     let is_foreign = !is_built_in && (declared.starts_with("reg") || !accepts(draft, declared));
     let lacks_order = |draft: &Draft| match collation.as_str() {
         "" => !is_deterministic.is_empty() && draft.found.locale.is_none(),

@@ -43,7 +43,7 @@ impl KnownTypes {
     /// Asks the server unless the table is known. No statement may be queued.
     async fn table(&mut self, session: &mut Session, target: &Target) -> Result<ServerTable> {
         let known = self.0.get(&target.name);
-        if known.is_some_and(|it| !Arc::ptr_eq(&it.columns, &target.columns))
+        if known.is_some_and(|known| !Arc::ptr_eq(&known.columns, &target.columns))
             || self.0.len() > TABLES_MAX
         {
             self.0.clear();
@@ -64,11 +64,11 @@ impl KnownTypes {
             .columns
             .iter()
             .zip(converted)
-            .map(|(it, converted)| ServerColumn {
-                name: it.name.clone(),
-                ty: it.ty.clone(),
+            .map(|(column, converted)| ServerColumn {
+                name: column.name.clone(),
+                ty: column.ty.clone(),
                 converted,
-                is_generated: it.assignment == Assignment::Never,
+                is_generated: column.assignment == Assignment::Never,
             });
         Ok(ServerTable {
             name: target.name.clone(),
@@ -90,7 +90,7 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
             target
                 .columns
                 .iter()
-                .map(|it| format!("pg_catalog.pg_typeof(COALESCE(t.{}, NULL))", it.name))
+                .map(|column| format!("pg_catalog.pg_typeof(COALESCE(t.{}, NULL))", column.name))
         )
     );
     let rows = session.fetch(&sql, Vec::new()).await?;
@@ -180,7 +180,7 @@ async fn queue(
         Action::Delete => {
             let keys = Vec::from_iter(
                 rows.iter()
-                    .map(|row| Row::from_iter(key.iter().map(|it| row[*it].clone()))),
+                    .map(|row| Row::from_iter(key.iter().map(|position| row[*position].clone()))),
             );
             table.delete(session, key, &keys).await
         }

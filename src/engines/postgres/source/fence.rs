@@ -28,7 +28,7 @@ const SET_ASIDE: &str = "triggers";
 
 /// The statements that create the function of a shard's triggers.
 fn create_function(shard: Shard) -> String {
-    let [function, guard, edits] = [FUNCTION, "guard", "edits"].map(|it| shard.name(it));
+    let [function, guard, edits] = [FUNCTION, "guard", "edits"].map(|name| shard.name(name));
     let lock = lock_keys(shard, FENCE_LOCK);
     format!(
         r#"
@@ -84,8 +84,10 @@ WHERE NOT seqcycle AND has_sequence_privilege(seqrelid, 'UPDATE') AND has_sequen
 /// The quoted names of the source's tables. Materialized views cannot be written.
 fn tables(schema: &Schema) -> impl Iterator<Item = String> {
     let own = schema.tables.values();
-    own.filter(|it| !schema.views.contains_key(&it.id) && !schema.is_progress_table(it.id.0))
-        .map(|it| it.qualified())
+    own.filter(|table| {
+        !schema.views.contains_key(&table.id) && !schema.is_progress_table(table.id.0)
+    })
+    .map(|table| table.qualified())
 }
 
 #[boxed_async]
@@ -122,13 +124,13 @@ impl WriteFence for SourceConnection {
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let is_own = is_fence_of(self.config.shard);
-        let [pass, function] = ["on", FUNCTION].map(|it| self.config.shard.name(it));
+        let [pass, function] = ["on", FUNCTION].map(|name| self.config.shard.name(name));
         let found = self
             .texts::<3>(&format!("{TRIGGERS} WHERE {is_own}"))
             .await?;
         let missing = tables(schema).filter_map(|table| {
             let enable = format!("ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {NAME}");
-            let sql = match found.iter().find(|it| it[0] == table) {
+            let sql = match found.iter().find(|trigger| trigger[0] == table) {
                 Some([.., enabled]) if enabled == "A" => return None,
                 Some(_) => enable,
                 None => format!(
@@ -253,7 +255,7 @@ impl WriteFence for SourceConnection {
             ))
             .await?;
         // The data cluster has these triggers, too, also those that were made through it.
-        found.retain(|it| tables(schema).any(|table| table == it[0]));
+        found.retain(|trigger| tables(schema).any(|table| table == trigger[0]));
         if !found.is_empty() {
             let (_, mut all) = state::get::<Vec<[String; 3]>>(self, SET_ASIDE)
                 .await?
@@ -279,7 +281,7 @@ impl WriteFence for SourceConnection {
             .await?;
         let left = all
             .iter()
-            .filter(|it| disabled.iter().any(|found| found[..2] == it[..2]));
+            .filter(|trigger| disabled.iter().any(|found| found[..2] == trigger[..2]));
         let enable = |[table, name, enabled]: &[String; 3]| {
             let when = if enabled == "A" { "ALWAYS" } else { "REPLICA" };
             locking(

@@ -35,22 +35,25 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
     let layouts = schema
         .tables
         .values()
-        .filter(|it| stores_rows(schema, it.id))
+        .filter(|table| stores_rows(schema, table.id))
         .filter_map(|table| {
             let own = by_table.get(&(table.namespace.name(), &table.name))?;
             let columns = table.visible().map(|(_, column)| {
-                Some(stored(column, own.iter().find(|it| it[2] == column.name)?))
+                Some(stored(
+                    column,
+                    own.iter().find(|row| row[2] == column.name)?,
+                ))
             });
-            let unknown = own.iter().find(|it| {
-                !it[2].is_empty() && it[5].is_empty() && table.column_named(&it[2]).is_none()
+            let unknown = own.iter().find(|row| {
+                !row[2].is_empty() && row[5].is_empty() && table.column_named(&row[2]).is_none()
             });
             let layout = Layout {
-                unknown_column: unknown.map(|it| it[2].clone()),
+                unknown_column: unknown.map(|row| row[2].clone()),
                 table: table.clone(),
                 name: table.qualified(),
                 columns: columns.collect::<Option<_>>()?,
                 shape: xxh3_64(
-                    Vec::from_iter(own.iter().map(|it| &*it[7]))
+                    Vec::from_iter(own.iter().map(|row| &*row[7]))
                         .join("\0")
                         .as_bytes(),
                 ),
@@ -68,7 +71,7 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
     let lacks_equality = matches!(column.ty.element(), Type::Json)
         || ["point", "xml", "polygon", "jsonpath"]
             .iter()
-            .any(|it| declared.contains(it))
+            .any(|type_name| declared.contains(type_name))
         || category == "C";
     StoredColumn {
         form: if category == "C" {

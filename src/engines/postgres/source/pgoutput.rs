@@ -79,7 +79,7 @@ impl Input {
 
     /// The value of a row's last column, if that is a bigint. The length before it is no digit.
     fn last_number(&self) -> Result<u64, SourceError> {
-        let digits = self.0.rsplit(|it| !it.is_ascii_digit()).next();
+        let digits = self.0.rsplit(|byte| !byte.is_ascii_digit()).next();
         let number = String::from_utf8_lossy(digits.unwrap_or_default()).parse::<u64>();
         Ok(number.map_err(|_| malformed())?)
     }
@@ -88,7 +88,7 @@ impl Input {
         let length = self
             .0
             .iter()
-            .position(|it| *it == 0)
+            .position(|byte| *byte == 0)
             .ok_or_else(malformed)?;
         Ok(String::from_utf8_lossy(&self.bytes(length + 1)?[..length]).into_owned())
     }
@@ -142,14 +142,16 @@ impl<'a> Decoder<'a> {
                 input.byte()?;
                 let mut changes = Vec::new();
                 for _ in 0..count {
-                    if let Described::Followed(it) = self.relation(&mut input)? {
-                        changes.push(Change::Truncate(it.layout.table.id));
+                    if let Described::Followed(relation) = self.relation(&mut input)? {
+                        changes.push(Change::Truncate(relation.layout.table.id));
                     }
                 }
                 Some(Event::Changes(changes))
             }
             kind @ (b'I' | b'U' | b'D') => match self.relation(&mut input)? {
-                Described::Followed(it) => Some(Event::Changes(vec![it.change(kind, &mut input)?])),
+                Described::Followed(relation) => {
+                    Some(Event::Changes(vec![relation.change(kind, &mut input)?]))
+                }
                 Described::Heartbeat if kind == b'U' => {
                     Some(Event::Heartbeat(input.last_number()?))
                 }
@@ -180,8 +182,8 @@ impl<'a> Decoder<'a> {
         let schema = &self.following.schema;
         let table = schema
             .namespace_named(&namespace)
-            .and_then(|it| schema.table_named(it, &name));
-        let Some(table) = table.filter(|it| self.following.tables.contains(&it.id)) else {
+            .and_then(|namespace| schema.table_named(namespace, &name));
+        let Some(table) = table.filter(|table| self.following.tables.contains(&table.id)) else {
             return Ok(Described::Ignored);
         };
         let outdated = || {
@@ -204,18 +206,23 @@ impl<'a> Decoder<'a> {
         }
         self.check_columns(table, &names)?;
         let is_identified = identity == b'f'
-            || !is_keyless(table) && table.key_positions().iter().all(|it| key.contains(it));
+            || !is_keyless(table)
+                && table
+                    .key_positions()
+                    .iter()
+                    .all(|position| key.contains(position));
         if !is_identified && (identity != b'i' || key.is_empty()) {
             return Err(outdated());
         }
-        let outside_identity = (!is_identified)
-            .then(|| Vec::from_iter((0..layout.columns.len()).filter(|it| !key.contains(it))));
+        let outside_identity = (!is_identified).then(|| {
+            Vec::from_iter((0..layout.columns.len()).filter(|position| !key.contains(position)))
+        });
         let mut blank = PartialRow {
             values: vec![Value::Null; layout.columns.len()],
             unknown: Vec::new(),
         };
         let attributes = self.attributes.of(table).iter();
-        for absent in attributes.filter(|it| !names.contains(&it.name)) {
+        for absent in attributes.filter(|attribute| !names.contains(&attribute.name)) {
             match (table.column_named(&absent.name), &absent.fill) {
                 (Some((position, _)), _) if absent.is_generated => blank.unknown.push(position),
                 (Some((position, _)), Some(fill)) => {
@@ -239,12 +246,15 @@ impl<'a> Decoder<'a> {
         let is_generated = |name: &String| {
             attributes
                 .iter()
-                .any(|it| it.is_generated && it.name == *name)
+                .any(|attribute| attribute.is_generated && attribute.name == *name)
         };
-        let sent = Vec::from_iter(names.iter().filter(|it| !is_generated(it)));
-        let stored = attributes.iter().filter(|it| !it.is_generated);
-        let is_beginning = Vec::from_iter(stored.map(|it| &it.name)).starts_with(&sent);
-        if is_beginning && sent.iter().all(|it| table.column_named(it).is_some()) {
+        let sent = Vec::from_iter(names.iter().filter(|name| !is_generated(name)));
+        let stored = attributes
+            .iter()
+            .filter(|attribute| !attribute.is_generated);
+        let is_beginning =
+            Vec::from_iter(stored.map(|attribute| &attribute.name)).starts_with(&sent);
+        if is_beginning && sent.iter().all(|name| table.column_named(name).is_some()) {
             return Ok(());
         }
         // The next import may add columns, and so keep the rows.

@@ -107,7 +107,7 @@ pub(super) async fn name(
 ) -> Result<()> {
     let mut parts = Vec::new();
     for [catalog, is_readable] in connection.texts(CATALOGS).await? {
-        match HANDLED.iter().find(|it| it.0 == catalog).map_or("false", |it| it.1) {
+        match HANDLED.iter().find(|entry| entry.0 == catalog).map_or("false", |entry| entry.1) {
             "true" => {}
             handled if is_readable == "t" => parts.push(format!(
                 "SELECT tableoid, oid FROM pg_catalog.{catalog} WHERE oid >= 16384 AND NOT ({handled})"

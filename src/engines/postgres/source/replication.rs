@@ -236,7 +236,7 @@ impl Replication {
                 update.put_u64(field);
             }
             update.push(u8::from(wants_reply));
-            frontend::CopyData::new(&update[..]).map(|it| it.write(out))
+            frontend::CopyData::new(&update[..]).map(|message| message.write(out))
         };
         self.send(|out| {
             update(logged, false, out)?;
@@ -309,8 +309,8 @@ impl Replication {
 fn server_error(body: &[u8]) -> StorageError {
     let field = |code: u8| {
         let found = body
-            .split(|it| *it == 0)
-            .find_map(|it| it.strip_prefix(&[code]));
+            .split(|byte| *byte == 0)
+            .find_map(|field| field.strip_prefix(&[code]));
         String::from_utf8_lossy(found.unwrap_or_default()).into_owned()
     };
     StorageError::failed(reason(&field(b'M'), state_named(&field(b'C'))))
@@ -318,7 +318,7 @@ fn server_error(body: &[u8]) -> StorageError {
 
 /// Reads `16/B374D848`.
 fn offset_of(text: &str) -> Result<u64> {
-    let half = |it: &str| u64::from_str_radix(it, 16).map_err(|_| malformed());
+    let half = |digits: &str| u64::from_str_radix(digits, 16).map_err(|_| malformed());
     let (high, low) = text.split_once('/').ok_or_else(malformed)?;
     Ok(half(high)? << 32 | half(low)?)
 }

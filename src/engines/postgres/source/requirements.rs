@@ -46,7 +46,9 @@ pub(super) async fn check(
     let with_triggers = connection
         .list(&format!("{COMMON}{}", queries::WITH_TRIGGERS))
         .await?;
-    if with_triggers.iter().any(|it| is_imported(it)) && !may_silence_triggers(connection).await? {
+    if with_triggers.iter().any(|trigger| is_imported(trigger))
+        && !may_silence_triggers(connection).await?
+    {
         let user = connection
             .list("SELECT quote_ident(current_user)")
             .await?
@@ -66,7 +68,7 @@ pub(super) async fn name_trusted_roles(
     search_path: &[String],
     report: &mut Report,
 ) -> Result<()> {
-    let path = joined(search_path.iter().map(|it| text(it)));
+    let path = joined(search_path.iter().map(|namespace| text(namespace)));
     let sql = format!(
         "WITH owners AS MATERIALIZED (SELECT DISTINCT relowner FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence <> 't') \
          SELECT rolname FROM pg_roles r WHERE rolcanlogin AND NOT pg_has_role(r.oid, session_user, 'MEMBER') \

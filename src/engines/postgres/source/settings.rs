@@ -53,11 +53,11 @@ pub(super) async fn read(
         .await?;
     fresh.idle_session().run("SET search_path = ''").await?;
     for [role, name, value, is_tuning, is_hidden] in fresh.texts(SETTINGS).await? {
-        let mut roles = found.access.iter().flat_map(|it| &it.roles);
-        if !role.is_empty() && !roles.any(|it| it.name == role) {
+        let mut roles = found.access.iter().flat_map(|access| &access.roles);
+        if !role.is_empty() && !roles.any(|listed_role| listed_role.name == role) {
             continue;
         }
-        let role = Some(role).filter(|it| !it.is_empty());
+        let role = Some(role).filter(|role| !role.is_empty());
         let setting = Setting { role, name, value };
         let (object, notes) = (setting.object(), &mut found.report.notes);
         if is_tuning == "t" {

@@ -112,7 +112,7 @@ impl Translator<'_> {
         arguments: &[Expression],
         result: &Type,
     ) -> Translated<Rule> {
-        let types: Vec<&Type> = arguments.iter().map(|it| &it.ty).collect();
+        let types: Vec<&Type> = arguments.iter().map(|argument| &argument.ty).collect();
         if self.target.is_native {
             return self
                 .allow_native(function, &types, result)
@@ -126,7 +126,7 @@ impl Translator<'_> {
                     _ => &FIELDS,
                 };
                 matches!(self.constant(field)?, Some(Value::Text(field))
-                    if known.iter().any(|it| it.eq_ignore_ascii_case(&field)))
+                    if known.iter().any(|name| name.eq_ignore_ascii_case(&field)))
             }
             (Rule::Utc, [zone, _]) => {
                 matches!(self.constant(zone)?, Some(Value::Text(zone)) if is_utc(&zone))
@@ -145,7 +145,7 @@ impl Translator<'_> {
             }
             (Rule::Template, [_, template]) => {
                 matches!(self.constant(template)?, Some(Value::Text(template))
-                    if template.split(['-', '/', '.', ':', ' ']).all(|it| PATTERNS.contains(&it)))
+                    if template.split(['-', '/', '.', ':', ' ']).all(|pattern| PATTERNS.contains(&pattern)))
             }
             (Rule::Object, _) => {
                 let mut has_keys = arguments.len().is_multiple_of(2);

@@ -88,7 +88,7 @@ impl<'a> Translator<'a> {
     /// Whether this very expression is an item of the outermost select list.
     fn is_returned(&self, expression: &Expression) -> bool {
         matches!(&self.call.query.body, Body::Select(select)
-            if select.projection.iter().any(|it| std::ptr::eq(it, expression)))
+            if select.projection.iter().any(|projected| std::ptr::eq(projected, expression)))
     }
 
     /// Translates the keys of GROUP BY. The server must see a primary key as it is, to know that
@@ -101,8 +101,8 @@ impl<'a> Translator<'a> {
             }
             let sql = self.expression(key)?;
             all.push(match self.stored(key) {
-                Some((relation, it)) if it.is_deterministic => {
-                    format!("r{}.{}", relation.0, it.name)
+                Some((relation, layout)) if layout.is_deterministic => {
+                    format!("r{}.{}", relation.0, layout.name)
                 }
                 _ => sql,
             });
@@ -121,19 +121,19 @@ impl<'a> Translator<'a> {
     pub(super) fn has_key_among(&self, relation: RelationId, keys: &[Expression]) -> bool {
         let is_listed = |column: usize| {
             keys.iter()
-                .any(|it| it.kind == Kind::Column { relation, column })
+                .any(|key| key.kind == Kind::Column { relation, column })
         };
         self.tables
             .get(&relation)
-            .is_some_and(|it| it.key_positions().into_iter().all(is_listed))
+            .is_some_and(|table| table.key_positions().into_iter().all(is_listed))
     }
 
     /// The collation in which an index may find texts that equal this expression, unless it is "C".
     /// Equality is the same in all deterministic collations, so a wrong guess only costs time.
     pub(super) fn search_collation(&self, expression: &Expression) -> Option<&'a str> {
-        let own = |it: &'a ColumnLayout| {
-            if it.is_deterministic {
-                it.collation.as_deref()
+        let own = |layout: &'a ColumnLayout| {
+            if layout.is_deterministic {
+                layout.collation.as_deref()
             } else {
                 None
             }
@@ -146,9 +146,14 @@ impl<'a> Translator<'a> {
             }
             Kind::Column { .. } => {
                 let layouts = self.server.layouts;
-                let tables = self.tables.values().filter_map(|it| layouts.get(&it.id));
-                let mut used = tables.flat_map(|it| it.columns.values()).filter_map(own);
-                used.find(|it| *it == "pg_catalog.\"default\"")
+                let tables = self
+                    .tables
+                    .values()
+                    .filter_map(|table| layouts.get(&table.id));
+                let mut used = tables
+                    .flat_map(|layout| layout.columns.values())
+                    .filter_map(own);
+                used.find(|collation| *collation == "pg_catalog.\"default\"")
             }
             _ => None,
         }
@@ -161,14 +166,16 @@ impl<'a> Translator<'a> {
         operands: [&Expression; 2],
     ) -> Translated<[String; 2]> {
         let tests_equality = matches!(symbol, "=" | "<>" | "@>" | "<@" | "&&")
-            && operands.iter().all(|it| is_collatable(&it.ty));
+            && operands.iter().all(|operand| is_collatable(&operand.ty));
         let collation = if tests_equality {
-            operands.iter().find_map(|it| self.search_collation(it))
+            operands
+                .iter()
+                .find_map(|operand| self.search_collation(operand))
         } else {
             None
         };
         let sql = [self.expression(operands[0])?, self.expression(operands[1])?];
-        Ok(sql.map(|it| in_collation(it, collation)))
+        Ok(sql.map(|operand| in_collation(operand, collation)))
     }
 
     /// Translates `=` or IN with constants, if the column is an enum or `citext` in the server.
@@ -191,8 +198,10 @@ impl<'a> Translator<'a> {
             }
             _ => return Ok(None),
         };
-        let is_typed = |it: &ColumnLayout| matches!(it.form, Form::Enum(_) | Form::Citext(_));
-        let Some((relation, stored)) = self.stored(operand).filter(|it| is_typed(it.1)) else {
+        let is_typed =
+            |layout: &ColumnLayout| matches!(layout.form, Form::Enum(_) | Form::Citext(_));
+        let Some((relation, stored)) = self.stored(operand).filter(|stored| is_typed(stored.1))
+        else {
             return Ok(None);
         };
         let mut texts = Vec::with_capacity(list.len());
@@ -207,7 +216,7 @@ impl<'a> Translator<'a> {
         let own = format!("r{}.{}", relation.0, stored.name);
         Ok(match (&stored.form, &texts[..]) {
             (Form::Enum(name), [_, ..]) => {
-                let labels = Vec::from_iter(texts.iter().map(|it| quote_literal(it)));
+                let labels = Vec::from_iter(texts.iter().map(|text| quote_literal(text)));
                 Some(format!("({own}::{name} IN ({}))", labels.join(", ")))
             }
             // The server's locale decides about the case of other letters.

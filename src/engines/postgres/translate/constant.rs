@@ -24,10 +24,10 @@ impl Translator<'_> {
     /// In native mode, calls are left to the server.
     pub(super) fn constant(&mut self, expression: &Expression) -> Translated<Option<Value>> {
         use ExpressionKind as Kind;
-        let mut is_value = |it: &Expression| {
-            !it.ty.element().is_record()
+        let mut is_value = |part: &Expression| {
+            !part.ty.element().is_record()
                 && matches!(
-                    it.kind,
+                    part.kind,
                     Kind::Constant(_) | Kind::Parameter(_) | Kind::Cast { .. } | Kind::Array(_)
                 )
         };

@@ -63,7 +63,10 @@ impl Translator<'_> {
     }
 
     pub(super) fn each(&mut self, expressions: &[Expression]) -> Translated<Vec<String>> {
-        expressions.iter().map(|it| self.expression(it)).collect()
+        expressions
+            .iter()
+            .map(|expression| self.expression(expression))
+            .collect()
     }
 
     pub(super) fn list(&mut self, expressions: &[Expression]) -> Translated {
@@ -72,7 +75,7 @@ impl Translator<'_> {
 
     /// Translates the keys by which rows are grouped.
     pub(super) fn keys(&mut self, keys: &[Expression]) -> Translated {
-        let all = keys.iter().map(|it| self.equality_key(it));
+        let all = keys.iter().map(|key| self.equality_key(key));
         Ok(all.collect::<Translated<Vec<_>>>()?.join(", "))
     }
 
@@ -107,7 +110,8 @@ impl Translator<'_> {
                 negated,
             } => {
                 let operand = self.expression(operand)?;
-                let value = value.map_or("UNKNOWN", |it| if it { "TRUE" } else { "FALSE" });
+                let value =
+                    value.map_or("UNKNOWN", |is_true| if is_true { "TRUE" } else { "FALSE" });
                 Ok(format!("({operand} IS {}{value})", not(*negated)))
             }
             Kind::IsDistinct {
@@ -180,11 +184,11 @@ impl Translator<'_> {
                 let name = if *greatest { "GREATEST" } else { "LEAST" };
                 Ok(format!("{name}({})", self.list(arguments)?))
             }
-            Kind::Array(items) if is_ordered(ty) && items.iter().all(|it| is_flat(&it.ty)) => {
+            Kind::Array(items) if is_ordered(ty) && items.iter().all(|item| is_flat(&item.ty)) => {
                 Ok(format!("ARRAY[{}]", self.list(items)?))
             }
             Kind::ArrayQuery(query)
-                if is_ordered(ty) && query.columns.iter().all(|it| is_flat(&it.ty)) =>
+                if is_ordered(ty) && query.columns.iter().all(|column| is_flat(&column.ty)) =>
             {
                 Ok(format!("ARRAY({})", self.query(query)?))
             }
@@ -209,7 +213,9 @@ impl Translator<'_> {
         if let Some(operand) = operand {
             self.case_operand = Some(self.expression(operand)?);
         }
-        let conditions = branches.iter().map(|(it, _)| self.expression(it));
+        let conditions = branches
+            .iter()
+            .map(|(condition, _)| self.expression(condition));
         let conditions: Vec<String> = conditions.collect::<Translated<_>>()?;
         self.case_operand = outer;
         let mut sql = "CASE".to_owned();
@@ -230,7 +236,7 @@ impl Translator<'_> {
         equal: FunctionRef,
         negated: bool,
     ) -> Translated {
-        let element = match list.first().map(|it| it.ty.without_modifier()) {
+        let element = match list.first().map(|first| first.ty.without_modifier()) {
             Some(Type::Array(_)) | None => return refuse("IN over arrays"),
             Some(element) => element,
         };
@@ -242,7 +248,7 @@ impl Translator<'_> {
             let only = in_collation(self.expression(only)?, collation);
             return Ok(format!("({operand} {symbol} {only})"));
         }
-        let values = list.iter().map(|it| self.constant(it));
+        let values = list.iter().map(|element| self.constant(element));
         let array = match values.collect::<Translated<Option<Vec<Value>>>>()? {
             Some(values) => {
                 let array = Array::one_dimensional(element.clone(), values);

@@ -170,7 +170,8 @@ static RULES: LazyLock<HashMap<&str, Rule>> = LazyLock::new(|| {
 /// The rule for a function; `None` if it is never sent.
 pub(super) fn rule(function: &Function) -> Option<Rule> {
     use Intrinsic::{Avg, BoolAnd, BoolOr, Count, Max, Min, Sum};
-    let is_number = |it: &Parameter| matches!(it, Parameter::Of(ty) if ty.is_number());
+    let is_number =
+        |parameter: &Parameter| matches!(parameter, Parameter::Of(ty) if ty.is_number());
     match (function.operator, function.intrinsic) {
         (Some("=" | "<>"), _) => Some(Rule::Equality),
         (Some("<" | "<=" | ">" | ">="), _) | (_, Some(Min | Max)) => Some(Rule::Order),

@@ -52,7 +52,12 @@ pub(super) fn translate(
         if let Some(difference) = server.profile.difference(expected) {
             return refuse(format_args!("a replica with {difference}"));
         }
-        if let Some(column) = call.query.columns.iter().find(|it| !is_stored(&it.ty)) {
+        if let Some(column) = call
+            .query
+            .columns
+            .iter()
+            .find(|column| !is_stored(&column.ty))
+        {
             return refuse(format_args!("type {}", column.ty));
         }
         translator.settings = native::settings::formats(&call.context.settings);
@@ -60,7 +65,12 @@ pub(super) fn translate(
     let query = PushdownQuery {
         text: translator.query(call.query)?,
         parameters: translator.parameters,
-        columns: call.query.columns.iter().map(|it| it.ty.clone()).collect(),
+        columns: call
+            .query
+            .columns
+            .iter()
+            .map(|column| column.ty.clone())
+            .collect(),
     };
     Ok((query, translator.settings))
 }

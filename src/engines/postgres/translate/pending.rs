@@ -88,9 +88,9 @@ impl<'a> Translator<'a> {
                 let columns = table
                     .columns
                     .iter()
-                    .filter(|it| *it.ty.element() != Type::Json);
-                let stored = columns.filter_map(|it| self.layout_of(table, it).ok());
-                all.extend(stored.map(|it| self.prefix(*relation) + &it.name));
+                    .filter(|column| *column.ty.element() != Type::Json);
+                let stored = columns.filter_map(|column| self.layout_of(table, column).ok());
+                all.extend(stored.map(|layout| self.prefix(*relation) + &layout.name));
             }
         }
         all.sort_unstable();
@@ -98,7 +98,10 @@ impl<'a> Translator<'a> {
     }
 
     fn pending_rows(&self, table: &Table) -> Option<&'a PendingRows> {
-        self.call.pending.iter().find(|it| it.table == table.id)
+        self.call
+            .pending
+            .iter()
+            .find(|pending| pending.table == table.id)
     }
 
     fn layout_of(&self, table: &Table, column: &Column) -> Translated<&'a ColumnLayout> {
@@ -106,7 +109,7 @@ impl<'a> Translator<'a> {
             .server
             .layouts
             .get(&table.id)
-            .and_then(|it| it.columns.get(&column.id));
+            .and_then(|layout| layout.columns.get(&column.id));
         found.map_or_else(
             || refuse("uncommitted changes of rows without a primary key"),
             Ok,
@@ -118,7 +121,7 @@ impl<'a> Translator<'a> {
         let is_text = is_listed_as_text(ty);
         let mut values = Vec::with_capacity(rows.len());
         for row in rows {
-            values.push(match row.get(at).filter(|it| it.is_of(ty)) {
+            values.push(match row.get(at).filter(|value| value.is_of(ty)) {
                 Some(value) if is_text => printed_as_stored(value, ty),
                 Some(value) => value.clone(),
                 None => return refuse("uncommitted rows with other columns"),
@@ -138,6 +141,10 @@ impl<'a> Translator<'a> {
 fn unnested(lists: &[String]) -> String {
     let names = joined((0..lists.len()).map(|at| format!("k{at}")));
     // A source's search path may have a user's function of that name.
-    let calls = joined(lists.iter().map(|it| format!("pg_catalog.unnest({it})")));
+    let calls = joined(
+        lists
+            .iter()
+            .map(|list| format!("pg_catalog.unnest({list})")),
+    );
     format!("ROWS FROM ({calls}) AS k ({names})")
 }

@@ -31,7 +31,7 @@ impl Translator<'_> {
             } => {
                 if !all || *operator != SetOperator::Union {
                     let mut columns = query.columns.iter();
-                    columns.try_for_each(|it| self.target.require_equality(&it.ty))?;
+                    columns.try_for_each(|column| self.target.require_equality(&column.ty))?;
                 }
                 let operator = match operator {
                     SetOperator::Union => "UNION",
@@ -50,7 +50,11 @@ impl Translator<'_> {
         };
         // A prepared statement whose limit is a parameter would be planned for each run.
         let limit = query.limit.as_ref();
-        sql += &match limit.map(|it| self.constant(it)).transpose()?.flatten() {
+        sql += &match limit
+            .map(|limit| self.constant(limit))
+            .transpose()?
+            .flatten()
+        {
             Some(Value::Int(count)) => format!(" LIMIT {count}"),
             _ => self.clause("LIMIT", limit)?,
         };
@@ -82,7 +86,7 @@ impl Translator<'_> {
             let id = table.id.0;
             all.push(format!("w{id}{columns} AS {materialized}({query})"));
         }
-        let is_recursive = tables.iter().any(|it| it.recursive);
+        let is_recursive = tables.iter().any(|table| table.recursive);
         let recursive = if is_recursive { "RECURSIVE " } else { "" };
         Ok(format!("WITH {recursive}{} ", all.join(", ")))
     }
@@ -98,7 +102,7 @@ impl Translator<'_> {
 
     fn select(&mut self, select: &Select, columns: &[OutputColumn]) -> Translated {
         // The other clauses need the tables of FROM.
-        let from = select.from.iter().map(|it| self.from(it));
+        let from = select.from.iter().map(|source| self.from(source));
         let from: Vec<String> = from.collect::<Translated<_>>()?;
         let mut sql = match &select.distinct {
             Distinct::No => "SELECT ".to_owned(),
@@ -106,13 +110,13 @@ impl Translator<'_> {
                 // `native_order` removes the duplicates that differ in the case of a `citext`.
                 let mut exact = columns
                     .iter()
-                    .filter(|it| !(self.target.is_native && it.ty.is_citext()));
-                exact.try_for_each(|it| self.target.require_equality(&it.ty))?;
+                    .filter(|column| !(self.target.is_native && column.ty.is_citext()));
+                exact.try_for_each(|column| self.target.require_equality(&column.ty))?;
                 "SELECT DISTINCT ".to_owned()
             }
             Distinct::On(keys) if self.target.is_native => {
                 // They must equal the keys of ORDER BY.
-                let keys = keys.iter().map(|it| self.sort_key(it));
+                let keys = keys.iter().map(|key| self.sort_key(key));
                 format!(
                     "SELECT DISTINCT ON ({}) ",
                     joined(keys.collect::<Translated<Vec<_>>>()?)
@@ -164,7 +168,8 @@ impl Translator<'_> {
                 relation, table, ..
             } => {
                 let stored = self.call.schema.table(table.id);
-                let Some(stored) = stored.filter(|it| self.server.layouts.contains_key(&it.id))
+                let Some(stored) =
+                    stored.filter(|table| self.server.layouts.contains_key(&table.id))
                 else {
                     return refuse("a table that the replica does not store");
                 };
@@ -201,7 +206,7 @@ impl Translator<'_> {
                 ordinality,
                 ..
             } => {
-                if columns.iter().any(|it| it.ty.is_record()) {
+                if columns.iter().any(|column| column.ty.is_record()) {
                     return refuse("a function in FROM that returns whole rows");
                 }
                 let sql = self.set_call(call, more)?;
@@ -222,7 +227,10 @@ impl Translator<'_> {
                     JoinKind::Right => "RIGHT ",
                     JoinKind::Full => "FULL ",
                 };
-                let on = on.as_ref().map(|it| self.expression(it)).transpose()?;
+                let on = on
+                    .as_ref()
+                    .map(|condition| self.expression(condition))
+                    .transpose()?;
                 let on = on.as_deref().unwrap_or("true");
                 Ok(format!("({left} {kind}JOIN {right} ON {on})"))
             }

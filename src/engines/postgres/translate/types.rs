@@ -74,7 +74,7 @@ pub(super) fn is_built_in(ty: &Type) -> bool {
 /// Whether the server finds the same values equal in native mode.
 pub(super) fn has_equality(ty: &Type) -> bool {
     match ty.element() {
-        Type::Row(fields) => fields.iter().all(|it| has_equality(&it.1)),
+        Type::Row(fields) => fields.iter().all(|field| has_equality(&field.1)),
         element => {
             is_built_in(element)
                 || element.is_enum()
@@ -116,7 +116,7 @@ pub(super) fn collated(sql: String, ty: &Type) -> String {
 }
 
 pub(super) fn is_utc(zone: &str) -> bool {
-    UTC_NAMES.iter().any(|it| it.eq_ignore_ascii_case(zone))
+    UTC_NAMES.iter().any(|name| name.eq_ignore_ascii_case(zone))
 }
 
 /// The server's version and the client's settings. The server's session has the default settings

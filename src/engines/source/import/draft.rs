@@ -81,8 +81,8 @@ impl Draft {
 
     /// Adds the roles, owners and grants. Later policies can name these roles.
     pub fn set_access(&mut self, access: Access) {
-        let ids = (1..).map(|it| UserId(uuid::Uuid::from_u128(it)));
-        self.roles = catalog_of_roles(access.roles.iter().map(|it| it.name.clone()).zip(ids));
+        let ids = (1..).map(|number| UserId(uuid::Uuid::from_u128(number)));
+        self.roles = catalog_of_roles(access.roles.iter().map(|role| role.name.clone()).zip(ids));
         self.found.access = Some(access);
     }
 
@@ -151,11 +151,14 @@ impl Draft {
     /// The definitions that have failed come last, since some may succeed on a node, which has the
     /// system relations.
     pub fn finish(mut self) -> Examination {
-        for (it, error) in self.waiting {
-            self.found
-                .failing
-                .leave_out(&it.object, it.importance, error.message(), it.text());
-            self.found.after_rows.push(it);
+        for (definition, error) in self.waiting {
+            self.found.failing.leave_out(
+                &definition.object,
+                definition.importance,
+                error.message(),
+                definition.text(),
+            );
+            self.found.after_rows.push(definition);
         }
         self.found.is_complete = true;
         Examination {

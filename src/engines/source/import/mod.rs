@@ -26,16 +26,26 @@ pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examinat
     for table in &found.tables {
         add_table(table, dialect, &mut draft);
     }
-    let imported = |it: &&Table| draft.found.tables.iter().any(|known| known.name == it.name);
+    let imported = |table: &&Table| {
+        draft
+            .found
+            .tables
+            .iter()
+            .any(|known| known.name == table.name)
+    };
     let tables = Vec::from_iter(found.tables.iter().filter(imported));
-    draft.offer(tables.iter().flat_map(|it| it.defaults_and_limits()));
+    draft.offer(tables.iter().flat_map(|table| table.defaults_and_limits()));
     draft.begin_after_rows();
-    draft.offer(tables.iter().flat_map(|it| it.indexes_and_constraints()));
-    draft.offer(tables.iter().flat_map(|it| it.assigning_trigger()));
-    let comments = found.comments.iter().map(|it| {
-        let set = |text: &str| format!("COMMENT ON {} IS {text}", it.object);
-        let object = format!("comment on {}", it.object);
-        Definition::new(object, set(&quote_literal(&it.text)), set("NULL")).property()
+    draft.offer(
+        tables
+            .iter()
+            .flat_map(|table| table.indexes_and_constraints()),
+    );
+    draft.offer(tables.iter().flat_map(|table| table.assigning_trigger()));
+    let comments = found.comments.iter().map(|comment| {
+        let set = |text: &str| format!("COMMENT ON {} IS {text}", comment.object);
+        let object = format!("comment on {}", comment.object);
+        Definition::new(object, set(&quote_literal(&comment.text)), set("NULL")).property()
     });
     draft.offer(comments);
     add_views_and_triggers(found, dialect, &mut draft);
@@ -79,7 +89,7 @@ fn cascade_version(cascade: &Cascade) -> String {
 /// The definition of a table with its columns and its primary key.
 pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
     let name = public(&table.name);
-    let key = table.primary_key().map(|it| it.definition.clone());
+    let key = table.primary_key().map(|key| key.definition.clone());
     let parts = joined(table.columns.iter().map(Column::definition).chain(key));
     let create = format!("CREATE TABLE {name} ({parts})");
     Definition {
@@ -98,8 +108,12 @@ pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
 
 fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
     let object = Object::Table(&table.name).to_string();
-    let names = table.columns.iter().map(|it| &it.name).chain([&table.name]);
-    if let Some(long) = names.into_iter().find(|it| it.len() > MAX_NAME_BYTES) {
+    let names = table
+        .columns
+        .iter()
+        .map(|column| &column.name)
+        .chain([&table.name]);
+    if let Some(long) = names.into_iter().find(|name| name.len() > MAX_NAME_BYTES) {
         return draft.report().refusals.push(format!(
             "{object}: the name {long} has more than {MAX_NAME_BYTES} bytes. Rename it."
         ));
@@ -120,20 +134,20 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
 fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft) {
     let mut translator = Translator::new(found, dialect);
     let (views, refused) = translator.views();
-    for (it, reason) in refused {
-        let object = Object::View(&it.name).to_string();
+    for (view, reason) in refused {
+        let object = Object::View(&view.name).to_string();
         draft
             .report()
-            .leave_out(&object, Importance::Usable, &reason, &it.query);
+            .leave_out(&object, Importance::Usable, &reason, &view.query);
     }
     draft.offer(views);
     if !found.views.is_empty() || !found.triggers.is_empty() {
         draft.report().notes.push(DIFFERENCES.to_owned());
     }
-    for it in &found.triggers {
-        let object = format!("trigger {} of table {}", it.name, it.table);
+    for trigger in &found.triggers {
+        let object = format!("trigger {} of table {}", trigger.name, trigger.table);
         let context = definition_context(draft.schema());
-        let planned = translator.trigger(it).and_then(|translated| {
+        let planned = translator.trigger(trigger).and_then(|translated| {
             for sql in &translated.statements {
                 plan(&context, sql, draft.planner).map_err(|error| error.message().to_owned())?;
             }
@@ -153,7 +167,7 @@ fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft)
             Err(reason) => {
                 draft
                     .report()
-                    .leave_out(&object, Importance::Rule, &reason, &it.body);
+                    .leave_out(&object, Importance::Rule, &reason, &trigger.body);
             }
         }
     }

@@ -73,7 +73,7 @@ pub fn plan_definition(context: &Context, sql: &str, planner: Planner) -> Result
     let mut context = context.over(&context.schema);
     if ["FUNCTION", "PROCEDURE"]
         .iter()
-        .any(|it| sql.starts_with(&format!("CREATE OR REPLACE {it} ")))
+        .any(|kind| sql.starts_with(&format!("CREATE OR REPLACE {kind} ")))
     {
         context.variables = Arc::new(RestoreSettings { has_all: true });
     }
@@ -95,7 +95,10 @@ pub fn applied(schema: &Arc<Schema>, sql: &str, planner: Planner) -> Result<Arc<
 pub(super) fn applied_in(context: &Context, sql: &str, planner: Planner) -> Result<Arc<Schema>> {
     let changes = plan_definition(context, sql, planner)?.changes;
     let after = context.schema.apply(&changes)?;
-    pyql_executor::layout::check_storable(&after, changes.iter().filter_map(|it| it.table()))?;
+    pyql_executor::layout::check_storable(
+        &after,
+        changes.iter().filter_map(|change| change.table()),
+    )?;
     Ok(Arc::new(after))
 }
 

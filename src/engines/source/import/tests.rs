@@ -35,7 +35,7 @@ fn outcome(found: &Existing, dialect: Dialect) -> String {
     assert_eq!(
         report
             .notes
-            .extract_if(.., |it| *it == super::DIFFERENCES)
+            .extract_if(.., |note| *note == super::DIFFERENCES)
             .count(),
         1
     );

@@ -173,7 +173,7 @@ impl SchemaEntry {
         steps: &[DdlBatch<'_>],
     ) -> Result<SchemaEntry> {
         // The tables have these changes already, so there is nothing to translate or to journal.
-        if steps.iter().any(|it| is_reimport(it.changes)) {
+        if steps.iter().any(|step| is_reimport(step.changes)) {
             let lacks =
                 || StorageError::tampered("the source lacks direct changes that it once had");
             altered_tables(&mut *tables.connection)
@@ -197,8 +197,8 @@ impl SchemaEntry {
         // interrupted.
         let journal = state::get::<Journal>(&mut *tables.connection, entry::JOURNAL).await?;
         let interrupted = journal
-            .map(|(_, it)| it)
-            .filter(|it| it.version == before.version);
+            .map(|(_, journal)| journal)
+            .filter(|journal| journal.version == before.version);
 
         // After an interruption some names are pyql's already, so each change is checked by itself.
         if interrupted.is_none() {
@@ -207,7 +207,7 @@ impl SchemaEntry {
                 ownership::kind(connection),
                 Some(tables.database),
                 before,
-                steps.iter().flat_map(|it| it.changes),
+                steps.iter().flat_map(|step| step.changes),
             )?;
             ownership::check_changes(connection, before, &footprint).await?;
         }
@@ -233,7 +233,7 @@ impl SchemaEntry {
 
     /// Makes stored rows look as the log expects them: NULL in a generated column that it has yet to fill.
     pub(super) fn hide_unfilled(&self, table: TableId, rows: &mut [Row]) {
-        if let Some((_, position)) = self.unfilled.filter(|it| it.0 == table) {
+        if let Some((_, position)) = self.unfilled.filter(|unfilled| unfilled.0 == table) {
             for row in rows {
                 row[position] = Value::Null;
             }
@@ -242,7 +242,9 @@ impl SchemaEntry {
 
     /// Notes that the rows of a table are written. Returns the position of the generated column that they fill.
     pub(super) fn take_unfilled(&mut self, table: TableId) -> Option<usize> {
-        self.unfilled.take_if(|it| it.0 == table).map(|it| it.1)
+        self.unfilled
+            .take_if(|unfilled| unfilled.0 == table)
+            .map(|unfilled| unfilled.1)
     }
 
     /// Passes over a change that does not concern the adopted objects.
@@ -292,7 +294,9 @@ impl SchemaEntry {
         }
         if !syntax.has_transactional_ddl
             && let SchemaChange::CreateTable(table) = change
-            && self.interrupted.is_none_or(|it| it.change <= self.done)
+            && self
+                .interrupted
+                .is_none_or(|journal| journal.change <= self.done)
             && !last.views.contains_key(&table.id)
         {
             // At the end of the entry, this would commit its rows.
@@ -345,7 +349,10 @@ impl SchemaEntry {
     ) -> Result<()> {
         let syntax = tables.connection.syntax();
         // The copies are changed in the transaction that the journal's entry belongs to.
-        if self.interrupted.is_none_or(|it| it.change < self.done) {
+        if self
+            .interrupted
+            .is_none_or(|journal| journal.change < self.done)
+        {
             change_copies(tables, step).await?;
         }
 
@@ -373,7 +380,9 @@ impl SchemaEntry {
             // If the server has refused the entry's first statement and nothing has changed, the
             // entry can still be refused as a whole.
             if is_first
-                && done.as_ref().is_err_and(|it| it.schema_error().is_some())
+                && done
+                    .as_ref()
+                    .is_err_and(|error| error.schema_error().is_some())
                 && !changes_copies(step)
                 && connection.fingerprint().await? == journal.fingerprint
             {
@@ -428,7 +437,7 @@ fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, us
 pub(super) async fn lost_shapes(tables: &mut Tables) -> Result<BTreeMap<TableId, u64>> {
     let mut shapes = stored_shapes(&mut *tables.connection).await?;
     let layouts = tables.connection.layouts(&tables.adopted).await?;
-    shapes.retain(|id, shape| layouts.get(id).is_some_and(|it| it.shape != *shape));
+    shapes.retain(|id, shape| layouts.get(id).is_some_and(|layout| layout.shape != *shape));
     Ok(shapes)
 }
 
@@ -447,7 +456,7 @@ async fn names_show(
             found.mark(name).is_some() && ownership::is_empty(connection, table).await?
         }
         (_, Some(_)) => false,
-        (_, None) => !footprint.dropped.iter().any(|it| found.owns(it)),
+        (_, None) => !footprint.dropped.iter().any(|name| found.owns(name)),
     })
 }
 
@@ -462,7 +471,7 @@ fn with_only(schema: &Schema, tables: &[TableId]) -> Schema {
 fn changes_copies(step: SchemaStep<'_>) -> bool {
     let table = step.change.table().and_then(|id| step.before.table(id));
     matches!(step.change, SchemaChange::DropPrimaryKey { .. })
-        || table.is_some_and(|it| is_keyless(it))
+        || table.is_some_and(|table| is_keyless(table))
 }
 
 /// Changes the copies of rows without a key, before the table itself is changed.

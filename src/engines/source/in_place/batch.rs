@@ -115,7 +115,7 @@ impl Batch {
     ) -> Result<()> {
         self.confirm(connection).await?;
         for rows in batches(rows) {
-            self.queued_bytes += rows.iter().map(|it| row_bytes(it)).sum::<usize>();
+            self.queued_bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
             self.queued.push(Statement::Rows(
                 table.clone(),
                 action.clone(),

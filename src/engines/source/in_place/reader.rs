@@ -96,7 +96,7 @@ impl QueryConnection for Reader {
             match self.tables.layout(table).await {
                 // Only the reads of this table fail.
                 Err(StorageError::Tampered(_)) => {}
-                found => layouts.extend(found?.map(|it| (table.id, it))),
+                found => layouts.extend(found?.map(|layout| (table.id, layout))),
             }
         }
         self.tables.connection.use_layouts(layouts);
@@ -108,7 +108,11 @@ impl QueryConnection for Reader {
         all: &[LookUp<'_>],
         applied: Index,
     ) -> Result<Option<Vec<Vec<Row>>>> {
-        if let Some(pipelined) = self.pushdown().pipelined().filter(|it| it.can_look_up()) {
+        if let Some(pipelined) = self
+            .pushdown()
+            .pipelined()
+            .filter(|pushdown| pushdown.can_look_up())
+        {
             return pipelined.look_up(all, applied).await;
         }
         let mut found = Vec::with_capacity(all.len());
@@ -119,18 +123,18 @@ impl QueryConnection for Reader {
         let position = self.position().await?;
         let is_valid = position.applied >= applied
             && position.schema == self.tables.schema.version
-            && found.iter().all(|it| it.len() < LOOK_UP_ROWS_MAX);
+            && found.iter().all(|rows| rows.len() < LOOK_UP_ROWS_MAX);
         Ok(is_valid.then_some(found))
     }
 
-    async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
+    async fn rows_with(&mut self, look_up: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
         let search = Search {
-            positions: it.positions,
-            values: it.values,
+            positions: look_up.positions,
+            values: look_up.values,
             nulls: &[],
             limit,
         };
-        self.tables.search(it.table, search).await
+        self.tables.search(look_up.table, search).await
     }
 
     async fn rows_where(
@@ -143,7 +147,7 @@ impl QueryConnection for Reader {
         }
         let mut rows = self.tables.next().await?;
         self.is_searching = !rows.is_empty();
-        rows.retain(|row| conditions.iter().all(|it| it.holds(row)));
+        rows.retain(|row| conditions.iter().all(|condition| condition.holds(row)));
         Ok(self.is_searching.then_some(rows))
     }
 
@@ -163,7 +167,7 @@ impl QueryConnection for Reader {
         let tested = search
             .conditions
             .iter()
-            .map(|it| Some(format!(" AND {}", syntax.condition(&layout, it)?)));
+            .map(|condition| Some(format!(" AND {}", syntax.condition(&layout, condition)?)));
         let Some((filter, sorted)) = tested
             .collect::<Option<String>>()
             .zip(column.range_template())
@@ -186,7 +190,7 @@ impl QueryConnection for Reader {
             .pop();
         Ok(row
             .map(|mut row| row.swap_remove(search.position))
-            .filter(|it| !it.is_null()))
+            .filter(|value| !value.is_null()))
     }
 
     async fn scan<'a>(
@@ -253,8 +257,8 @@ impl QueryConnection for Reader {
     async fn count_entries(&mut self, id: ObjectId) -> Result<u64> {
         let schema = self.tables.schema.clone();
         let table = schema.table_with_part(id);
-        let found =
-            table.and_then(|table| Some((table, table.indexes.iter().find(|it| it.id == id)?)));
+        let found = table
+            .and_then(|table| Some((table, table.indexes.iter().find(|index| index.id == id)?)));
         let (table, index) = found.ok_or_else(|| StorageError::failed("no such index"))?;
         let entries = SideEntries::new(index, table, &schema).map_err(failed)?;
         self.tables.open_where(table, &[]).await?;

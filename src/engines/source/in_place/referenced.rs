@@ -29,7 +29,7 @@ pub(super) async fn outside_keys(
     keys.retain(|key| {
         let namespace = schema.namespace_named(&key.child[0]);
         namespace
-            .and_then(|it| schema.table_named(it, &key.child[1]))
+            .and_then(|namespace| schema.table_named(namespace, &key.child[1]))
             .is_none()
     });
     Ok(keys)
@@ -54,7 +54,7 @@ pub(super) async fn check(
         let positions = key
             .columns
             .iter()
-            .map(|it| Some(table.column_named(&it[1])?.0));
+            .map(|column| Some(table.column_named(&column[1])?.0));
         let positions: Option<Vec<usize>> = positions.collect();
         let conditions = match (changes, positions) {
             (Some(changes), Some(positions)) => {
@@ -62,7 +62,7 @@ pub(super) async fn check(
                 Vec::from_iter(
                     values
                         .chunks(VALUES_MAX)
-                        .map(|it| syntax.any_key(layout, &positions, it)),
+                        .map(|chunk| syntax.any_key(layout, &positions, chunk)),
                 )
             }
             (Some(changes), None) if changes.deleted.is_empty() && changes.updated.is_empty() => {
@@ -72,7 +72,7 @@ pub(super) async fn check(
         };
 
         let [own, referenced] =
-            [0, 1].map(|at| joined(key.columns.iter().map(|it| quote(&it[at]))));
+            [0, 1].map(|at| joined(key.columns.iter().map(|column| quote(&column[at]))));
         for condition in conditions {
             // pyql may not read the referencing table, so it must assume that a row refers to
             // these.
@@ -113,7 +113,7 @@ fn removed_values(changes: &RowChanges, positions: &[usize]) -> Vec<Row> {
         .map(|(old, new)| (values(old), values(new)));
     let replaced = updated.filter(|(old, new)| row_hash(old) != row_hash(new));
     replaced
-        .map(|it| it.0)
+        .map(|pair| pair.0)
         .chain(changes.deleted.iter().map(values))
         .collect()
 }

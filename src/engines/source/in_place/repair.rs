@@ -51,7 +51,7 @@ fn next_rows(
     after: &mut Option<Row>,
 ) -> Result<Option<Vec<Row>>> {
     let rows = copy.rows(table, after.take())?;
-    *after = rows.last().map(|it| key_of(table, it));
+    *after = rows.last().map(|row| key_of(table, row));
     Ok(after.is_some().then_some(rows))
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn table(
 
     scan(connection, &layout, &mut |row| buckets.add(0, &row)).await?;
     ownership::prove_now(connection, table).await?;
-    if buckets.0.iter().all(|it| it[0] == it[1]) {
+    if buckets.0.iter().all(|bucket| bucket[0] == bucket[1]) {
         return Ok(count);
     }
 
@@ -162,17 +162,17 @@ async fn overwrite(
     while !keys.is_empty()
         && let Some(rows) = next_rows(copy, table, &mut after)?
     {
-        updated.extend(rows.into_iter().filter(|it| keys.contains(&key(it))));
+        updated.extend(rows.into_iter().filter(|row| keys.contains(&key(row))));
     }
     let mut written = surplus.len();
     rows::write(connection, layout, &pair(table, surplus, updated)).await?;
 
     // The missing rows come last, when the wrong rows have freed their unique values.
     while let Some(mut inserted) = next_rows(copy, table, &mut after)? {
-        inserted.retain(|it| {
-            buckets.may_differ(&it[..width])
-                && !take(&mut present, &it[..width])
-                && !keys.contains(&key(it))
+        inserted.retain(|row| {
+            buckets.may_differ(&row[..width])
+                && !take(&mut present, &row[..width])
+                && !keys.contains(&key(row))
         });
         written += inserted.len();
         rows::write(connection, layout, &pair(table, Vec::new(), inserted)).await?;
@@ -199,13 +199,13 @@ fn take(rows: &mut HashMap<RowHash, u64>, row: &[Value]) -> bool {
     let hash = row_hash(row);
     match rows.get_mut(&hash) {
         Some(1) => rows.remove(&hash).is_some(),
-        count => count.map(|it| *it -= 1).is_some(),
+        count => count.map(|count| *count -= 1).is_some(),
     }
 }
 
 /// Makes an update of each row that goes and one that comes with the same key.
 pub(super) fn pair(table: &Table, old: Vec<Row>, new: Vec<Row>) -> RowChanges {
-    if old.iter().any(|it| it.len() < table.columns.len()) {
+    if old.iter().any(|row| row.len() < table.columns.len()) {
         // These rows lack their hidden keys.
         return RowChanges {
             deleted: old,

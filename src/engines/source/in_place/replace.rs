@@ -36,9 +36,9 @@ impl Writer {
             schema
                 .tables
                 .values()
-                .filter(|it| !schema.is_progress_table(it.id.0)),
+                .filter(|table| !schema.is_progress_table(table.id.0)),
         );
-        tables.sort_by_key(|it| self.tables.is_managed(it.id));
+        tables.sort_by_key(|table| self.tables.is_managed(table.id));
         let mut rows = 0;
         for table in tables {
             let before = rows;
@@ -96,7 +96,7 @@ impl Writer {
         self.readable.outdate(None);
         // The marks go before the rows are read, so that later edits keep theirs.
         let deletions =
-            ["source_outcomes", "edits"].map(|it| format!("DELETE FROM {}", syntax.own(it)));
+            ["source_outcomes", "edits"].map(|name| format!("DELETE FROM {}", syntax.own(name)));
         connection
             .run(&format!("{}; {}", syntax.begin_write, deletions.join("; ")))
             .await?;
@@ -136,7 +136,7 @@ async fn expect_unaltered(connection: &mut dyn Connection, adopted: &Schema) -> 
     let layouts = connection.layouts(&stored).await?;
     for table in stored.tables.values() {
         if adopted.table(table.id) != Some(table)
-            || shapes.get(&table.id) != layouts.get(&table.id).map(|it| &it.shape)
+            || shapes.get(&table.id) != layouts.get(&table.id).map(|layout| &layout.shape)
         {
             return Err(StorageError::tampered(format!(
                 "the definition of its own table {} differs",

@@ -54,7 +54,7 @@ pub(super) fn has_exact_key(layout: &Layout) -> bool {
     !is_keyless(&layout.table)
         && key
             .iter()
-            .all(|it| layout.columns[*it].compared == Some(PLAIN))
+            .all(|position| layout.columns[*position].compared == Some(PLAIN))
 }
 
 pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
@@ -119,7 +119,7 @@ impl TableWriter<'_> {
 
     /// Sends rows in batches. A batch that is refused is halved until one row is left.
     async fn send(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
-        let mut lengths = Vec::from_iter(batches(new).iter().rev().map(|it| it.len()));
+        let mut lengths = Vec::from_iter(batches(new).iter().rev().map(|batch| batch.len()));
         let mut start = 0;
         while let Some(length) = lengths.pop() {
             if length > 1 {

@@ -37,7 +37,7 @@ impl FreeSequences {
             if schema
                 .sequences
                 .get(id)
-                .is_none_or(|it| it.owner.is_none() && !it.hidden)
+                .is_none_or(|sequence| sequence.owner.is_none() && !sequence.hidden)
             {
                 self.positions.insert(*id, *value);
                 self.has_moved = true;

@@ -26,9 +26,9 @@ pub(super) fn shapes(schema: &Schema, layouts: &Layouts) -> Result<BTreeMap<Tabl
     let stored = schema
         .tables
         .values()
-        .filter(|it| stores_rows(schema, it.id));
+        .filter(|table| stores_rows(schema, table.id));
     stored
-        .map(|it| Ok((it.id, layout_of(layouts, it)?.shape)))
+        .map(|table| Ok((table.id, layout_of(layouts, table)?.shape)))
         .collect()
 }
 
@@ -140,8 +140,10 @@ impl Tables {
         let syntax = self.connection.syntax();
         let tested = conditions
             .iter()
-            .filter_map(|it| syntax.condition(&layout, it));
-        let filter: String = tested.map(|it| format!(" AND {it}")).collect();
+            .filter_map(|condition| syntax.condition(&layout, condition));
+        let filter: String = tested
+            .map(|condition| format!(" AND {condition}"))
+            .collect();
         self.connection
             .open(
                 &format!("{} WHERE 1 = 1{filter}", layout.select()),
@@ -162,8 +164,8 @@ impl Tables {
             return self.open_managed(table, sql).await;
         }
         let Some(layout) = self.keyed_layout(table).await? else {
-            let filter = after.map_or_else(String::new, |it| {
-                format!("AND row_key > {}", keyless::split(it).0)
+            let filter = after.map_or_else(String::new, |key| {
+                format!("AND row_key > {}", keyless::split(key).0)
             });
             return keyless::open(
                 &mut *self.connection,
@@ -176,7 +178,7 @@ impl Tables {
         let filter = after
             .map(|key| syntax.after_key(&layout, key))
             .transpose()?;
-        let filter = filter.map_or_else(String::new, |it| format!("WHERE {it}"));
+        let filter = filter.map_or_else(String::new, |condition| format!("WHERE {condition}"));
         let sql = format!(
             "{} {filter} ORDER BY {} LIMIT {limit}",
             layout.select(),
@@ -221,11 +223,21 @@ impl Tables {
             return keyless::with_keys(&mut *self.connection, table.id, search.values).await;
         }
 
-        let wanted: HashSet<_> = search.values.iter().map(|it| encode_key(it)).collect();
+        let wanted: HashSet<_> = search
+            .values
+            .iter()
+            .map(|value| encode_key(value))
+            .collect();
         // The server may take more values for equal than a data cluster does.
         let is_wanted = |row: &Row| {
-            let own = Row::from_iter(search.positions.iter().map(|it| row[*it].clone()));
-            wanted.contains(&encode_key(&own)) && search.nulls.iter().all(|it| row[*it].is_null())
+            let own = Row::from_iter(
+                search
+                    .positions
+                    .iter()
+                    .map(|position| row[*position].clone()),
+            );
+            wanted.contains(&encode_key(&own))
+                && search.nulls.iter().all(|position| row[*position].is_null())
         };
 
         // The store answers from its own entries, if it has some for these columns.
@@ -277,18 +289,18 @@ impl Tables {
                 layout
                     .columns
                     .get(*at)
-                    .is_some_and(|it| it.compared.is_some())
+                    .is_some_and(|column| column.compared.is_some())
             };
             search.positions.iter().all(is_compared)
         });
-        Ok(layout.map(|it| {
+        Ok(layout.map(|layout| {
             let action = Action::Search {
                 positions: search.positions.to_vec(),
                 nulls: search.nulls.to_vec(),
                 limit: search.limit,
             };
             Statement::Rows(
-                super::rows::target(&it, false),
+                super::rows::target(&layout, false),
                 action,
                 search.values.to_vec(),
             )

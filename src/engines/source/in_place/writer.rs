@@ -127,7 +127,7 @@ impl Writer {
         if let Some(table) = schema
             .tables
             .values()
-            .find(|it| stored.get(&it.id) != found.get(&it.id))
+            .find(|table| stored.get(&table.id) != found.get(&table.id))
         {
             return Err(StorageError::tampered(format!(
                 "the columns of table {} were changed",
@@ -172,9 +172,9 @@ impl Writer {
         if !is_keyless(table) || self.tables.is_managed(table.id) {
             return self.tables.searching(table, search).await;
         }
-        let key = |it: &Row| {
+        let key = |row: &Row| {
             vec![
-                Value::Int(keyless::split(it).0),
+                Value::Int(keyless::split(row).0),
                 Value::Int(table.id.0.into()),
             ]
         };
@@ -210,8 +210,8 @@ impl Writer {
             self.flush().await?;
             keyless::change(self.connection(), &[KeylessChange::Clear(id)]).await?;
         }
-        let removed = Vec::from_iter(old.iter().map(|it| keyless::encoded(id, it)));
-        let added = Vec::from_iter(changes.new_rows().map(|it| keyless::encoded(id, it)));
+        let removed = Vec::from_iter(old.iter().map(|row| keyless::encoded(id, row)));
+        let added = Vec::from_iter(changes.new_rows().map(|row| keyless::encoded(id, row)));
         let (connection, copies) = (&mut *self.tables.connection, &self.own.copies);
         self.batch
             .queue(connection, copies, Action::Delete, &removed)
@@ -368,7 +368,7 @@ impl Writer {
             }
             // A row without a key is found by the values of its old copy, which lacks the new value.
             let known = if is_keyless(table) {
-                unfilled.map(|it| rows::first_columns(&layout, it))
+                unfilled.map(|count| rows::first_columns(&layout, count))
             } else {
                 None
             };
@@ -399,7 +399,7 @@ impl Writer {
         let checked = unaltered(self.connection(), &schema.adopted_by(database)).await?;
         let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
         for (id, lost) in std::mem::take(&mut self.lost_shapes) {
-            shapes.entry(id).and_modify(|it| *it = lost);
+            shapes.entry(id).and_modify(|shape| *shape = lost);
         }
         self.tables.use_schema(&Arc::new(schema.clone()));
         let shapes = shape_statements(syntax, &shapes)?;
@@ -496,7 +496,9 @@ impl WriteConnection for Writer {
     }
 
     async fn load_cluster(&mut self) -> Result<Option<ClusterId>> {
-        Ok(claim_of(self.connection()).await?.map(|it| it.cluster))
+        Ok(claim_of(self.connection())
+            .await?
+            .map(|claim| claim.cluster))
     }
 
     async fn store_cluster(&mut self, cluster: ClusterId) -> Result<()> {
@@ -535,7 +537,7 @@ impl WriteConnection for Writer {
         let adopted = state::get::<LogPosition>(connection, entry::POSITION)
             .await?
             .map(|(applied, _)| applied);
-        Ok(last.or(adopted).map(|it| Index(it as u64)))
+        Ok(last.or(adopted).map(|index| Index(index as u64)))
     }
 
     /// Each commit is durable.
@@ -556,25 +558,25 @@ impl WriteConnection for Writer {
         // bypasses the batch, so the queued writes must go first.
         let mut found: Vec<Vec<Row>> = vec![Vec::new(); all.len()];
         let (mut statements, mut numbers) = (Vec::new(), Vec::new());
-        for (number, it) in all.iter().enumerate() {
+        for (number, request) in all.iter().enumerate() {
             let partial::Search::Rows {
                 positions, nulls, ..
-            } = it.search
+            } = request.search
             else {
                 continue;
             };
             let search = Search {
                 positions,
-                values: it.values,
+                values: request.values,
                 nulls,
-                limit: it.limit,
+                limit: request.limit,
             };
-            if let Some(statement) = self.searching(it.table, search).await? {
+            if let Some(statement) = self.searching(request.table, search).await? {
                 statements.push(statement);
                 numbers.push(number);
             } else {
                 self.flush().await?;
-                found[number] = self.tables.search(it.table, search).await?;
+                found[number] = self.tables.search(request.table, search).await?;
             }
         }
 
@@ -594,9 +596,9 @@ impl WriteConnection for Writer {
 
         // The rows that were found are likely to be written next, which then need not read them
         // again.
-        for (it, rows) in all.iter().zip(&mut found) {
-            self.batch.remember(it.table, rows);
-            self.altering.hide_unfilled(it.table.id, rows);
+        for (request, rows) in all.iter().zip(&mut found) {
+            self.batch.remember(request.table, rows);
+            self.altering.hide_unfilled(request.table.id, rows);
         }
         Ok(found)
     }

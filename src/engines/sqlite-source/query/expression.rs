@@ -95,7 +95,7 @@ impl Translator<'_> {
         }
         let list: String = arguments
             .iter()
-            .flat_map(|it| [", ", it.name.as_str()])
+            .flat_map(|argument| [", ", argument.name.as_str()])
             .collect();
         let sql = format!("{FUNCTION}({}{list})", self.computations.len());
         self.computations.push(Computation {
@@ -146,7 +146,7 @@ impl Translator<'_> {
             Kind::Scalar(query) => {
                 // SQLite would take the first of several rows instead of failing.
                 let has_one_row = self.row_count(query.limit.as_ref())? == Some(1)
-                    || matches!(&query.body, Body::Select(it) if it.grouped && it.group_by.is_empty());
+                    || matches!(&query.body, Body::Select(select) if select.grouped && select.group_by.is_empty());
                 let (sql, mut columns) = self.query(query, Output::Value)?;
                 return match columns.pop() {
                     Some(column) if has_one_row => Ok(Term {
@@ -220,7 +220,10 @@ impl Translator<'_> {
 
     /// The SQL by which rows are sorted or grouped.
     pub(super) fn sort_key(&mut self, expression: &Expression) -> Translated {
-        if let Some(column) = self.column(expression).filter(|it| is_plain_text(it)) {
+        if let Some(column) = self
+            .column(expression)
+            .filter(|column| is_plain_text(column))
+        {
             return Ok(format!("{} COLLATE BINARY", column.name));
         }
         if matches!(expression.ty, Type::Char(None)) {
@@ -265,7 +268,7 @@ impl Translator<'_> {
                 Some((format!("{} IS NULL", self.column(operand)?.name), true))
             }
             Kind::Or(terms) => {
-                let all = terms.iter().map(|it| Some(self.search(it)?.0));
+                let all = terms.iter().map(|term| Some(self.search(term)?.0));
                 Some((
                     format!("({})", all.collect::<Option<Vec<_>>>()?.join(" OR ")),
                     false,
@@ -278,7 +281,9 @@ impl Translator<'_> {
                 ..
             } => {
                 let column = self.column(operand)?;
-                let list = list.iter().map(|it| self.compared_with(column, it));
+                let list = list
+                    .iter()
+                    .map(|element| self.compared_with(column, element));
                 among(column, list.collect::<Option<_>>()?)
             }
             Kind::AnyArray {
@@ -289,7 +294,7 @@ impl Translator<'_> {
             } if operator.operator == Some("=") => {
                 let column = self
                     .column(operand)
-                    .filter(|it| is_alike(&it.ty, array.ty.element()))?;
+                    .filter(|column| is_alike(&column.ty, array.ty.element()))?;
                 let Value::Array(array) = self.fixed(array)? else {
                     return None;
                 };
@@ -298,7 +303,7 @@ impl Translator<'_> {
                     array
                         .values
                         .iter()
-                        .map(|it| literal(column, it))
+                        .map(|value| literal(column, value))
                         .collect::<Option<_>>()?,
                 )
             }

@@ -75,7 +75,8 @@ impl Program {
         let count = call.len().checked_sub(1)?;
         let computation = self.computations.get(call.get::<u32>(0).ok()? as usize)?;
         let arguments = (1..=count).zip(&computation.arguments);
-        let row = arguments.map(|(at, it)| values::decode(call.get_raw(at), &it.ty, &it.form));
+        let row = arguments
+            .map(|(at, argument)| values::decode(call.get_raw(at), &argument.ty, &argument.form));
         let row: Row = row.collect::<Option<_>>()?;
         let scope = RowScope {
             relation: ARGUMENTS,
@@ -155,7 +156,12 @@ impl Pushdown for FileConnection {
         Ok(PushdownQuery {
             text,
             parameters: Vec::new(),
-            columns: call.query.columns.iter().map(|it| it.ty.clone()).collect(),
+            columns: call
+                .query
+                .columns
+                .iter()
+                .map(|column| column.ty.clone())
+                .collect(),
         })
     }
 
@@ -167,14 +173,15 @@ impl Pushdown for FileConnection {
         let program = program.ok_or_else(|| StorageError::failed("no query was translated"))?;
         let called = Arc::downgrade(&program);
         let compute = move |call: &mut functions::Context<'_>| {
-            let value = called.upgrade().and_then(|it| it.compute(call));
+            let value = called.upgrade().and_then(|program| program.compute(call));
             value.ok_or(rusqlite::Error::InvalidQuery)
         };
         let flags = FunctionFlags::SQLITE_UTF8
             | FunctionFlags::SQLITE_DETERMINISTIC
             | FunctionFlags::SQLITE_DIRECTONLY;
-        self.with(move |it| {
-            it.create_scalar_function(FUNCTION, -1, flags, compute)
+        self.with(move |connection| {
+            connection
+                .create_scalar_function(FUNCTION, -1, flags, compute)
                 .map_err(storage_error)
         })
         .await?;

@@ -53,7 +53,7 @@ impl<'a> Translator<'a> {
             Body::Select(select) => select,
             _ => return refuse("VALUES or a set operation"),
         };
-        let from = select.from.iter().map(|it| self.item(it));
+        let from = select.from.iter().map(|from_item| self.item(from_item));
         let mut rest = clause("FROM", from.collect::<Translated<_>>()?);
         if let Some(filter) = &select.filter {
             rest += &format!(" WHERE {}", self.condition(filter)?);
@@ -69,10 +69,12 @@ impl<'a> Translator<'a> {
             let offset = self.row_count(query.offset.as_ref())?.unwrap_or(0);
             rest += &format!(" LIMIT {limit} OFFSET {offset}");
         }
-        let columns = shown.iter().map(|it| self.term_as(it, output));
+        let columns = shown
+            .iter()
+            .map(|expression| self.term_as(expression, output));
         let columns: Vec<Term> = columns.collect::<Translated<_>>()?;
         let list = columns.iter().enumerate();
-        let mut list = Vec::from_iter(list.map(|(at, it)| format!("{} AS c{at}", it.name)));
+        let mut list = Vec::from_iter(list.map(|(at, column)| format!("{} AS c{at}", column.name)));
         if list.is_empty() {
             list.push("1".to_owned());
         }
@@ -117,7 +119,10 @@ impl<'a> Translator<'a> {
                     JoinKind::Right | JoinKind::Full => return refuse("RIGHT or FULL JOIN"),
                 };
                 let (left, right) = (self.item(left)?, self.item(right)?);
-                let on = on.as_ref().map(|it| self.condition(it)).transpose()?;
+                let on = on
+                    .as_ref()
+                    .map(|condition| self.condition(condition))
+                    .transpose()?;
                 return Ok(format!(
                     "{left} {word} {right} ON {}",
                     on.as_deref().unwrap_or("1")
@@ -143,7 +148,7 @@ impl<'a> Translator<'a> {
         if select.grouped && keys.is_empty() && !shown.iter().any(visit::contains_aggregate) {
             return refuse("a query with one group that selects no aggregate");
         }
-        let keys = keys.iter().map(|it| self.sort_key(it));
+        let keys = keys.iter().map(|key| self.sort_key(key));
         let mut sql = clause("GROUP BY", keys.collect::<Translated<_>>()?);
         if let Some(having) = &select.having {
             sql += &format!(" HAVING {}", self.term(having)?.name);
@@ -169,7 +174,7 @@ impl<'a> Translator<'a> {
     }
 
     pub(super) fn row_count(&self, count: Option<&Expression>) -> Translated<Option<i64>> {
-        match count.map(|it| self.fixed(it)) {
+        match count.map(|count| self.fixed(count)) {
             None | Some(Some(Value::Null)) => Ok(None),
             Some(Some(Value::Int(count @ 0..))) => Ok(Some(count)),
             _ => refuse("LIMIT or OFFSET of this form"),

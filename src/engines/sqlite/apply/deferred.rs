@@ -39,11 +39,19 @@ impl DeferredUniques {
         }
         if self.keys.len() >= KEYS_MAX {
             for (table, ..) in std::mem::take(&mut self.keys) {
-                if !self.whole.iter().any(|it| it.table.id == table.table.id) {
+                if !self
+                    .whole
+                    .iter()
+                    .any(|deferred| deferred.table.id == table.table.id)
+                {
                     self.whole.push(table);
                 }
             }
-            if !self.whole.iter().any(|it| it.table.id == table.table.id) {
+            if !self
+                .whole
+                .iter()
+                .any(|deferred| deferred.table.id == table.table.id)
+            {
                 self.whole.push(table.clone());
             }
             return Ok(());

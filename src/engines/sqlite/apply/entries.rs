@@ -72,7 +72,7 @@ impl StoredEntries {
         let all = EntryTable::all(table, schema, &pyql_binder::Stored)?;
         Ok(all
             .into_iter()
-            .map(|it| StoredEntries::new(it, schema))
+            .map(|definition| StoredEntries::new(definition, schema))
             .collect())
     }
 
@@ -83,14 +83,14 @@ impl StoredEntries {
         let equal = |positions: &[usize]| {
             let names = positions
                 .iter()
-                .map(|it| quote(&table.columns[*it].storage_name()));
-            Vec::from_iter(names.map(|it| format!("{it} IS ?"))).join(" AND ")
+                .map(|position| quote(&table.columns[*position].storage_name()));
+            Vec::from_iter(names.map(|name| format!("{name} IS ?"))).join(" AND ")
         };
         let whole = equal(&Vec::from_iter(0..table.columns.len()));
         let secondary = table
             .indexes
             .iter()
-            .map(|it| format!("INDEXED BY {}", index_name(it.id)));
+            .map(|index| format!("INDEXED BY {}", index_name(index.id)));
         let lookups = secondary.chain(["NOT INDEXED".to_owned()]);
         StoredEntries {
             context: constant_context(schema),
@@ -102,7 +102,7 @@ impl StoredEntries {
             ),
             delete: format!("DELETE FROM {name} WHERE {}", equal(&key)),
             lookups: lookups
-                .map(|it| format!("SELECT 1 FROM {name} {it} WHERE {whole}"))
+                .map(|lookup| format!("SELECT 1 FROM {name} {lookup} WHERE {whole}"))
                 .collect(),
             name,
             key,
@@ -143,8 +143,8 @@ impl StoredEntries {
         let mut trees = table
             .indexes
             .iter()
-            .filter_map(|it| create_index(table, it));
-        Ok(trees.try_for_each(|it| database.run(&it))?)
+            .filter_map(|index| create_index(table, index));
+        Ok(trees.try_for_each(|sql| database.run(&sql))?)
     }
 
     pub(super) fn truncate(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
@@ -165,7 +165,7 @@ impl StoredEntries {
                 .definition
                 .used
                 .iter()
-                .all(|it| before[*it] == after[*it])
+                .all(|position| before[*position] == after[*position])
         {
             return Ok(());
         }
@@ -180,11 +180,11 @@ impl StoredEntries {
             }
             _ => Vec::new(),
         };
-        let new = after.map(|it| self.of(it)).unwrap_or_default();
-        for entry in old.iter().filter(|it| lacks(&new, it)) {
+        let new = after.map(|row| self.of(row)).unwrap_or_default();
+        for entry in old.iter().filter(|entry| lacks(&new, entry)) {
             delete(entry)?;
         }
-        for entry in new.iter().filter(|it| lacks(&old, it)) {
+        for entry in new.iter().filter(|entry| lacks(&old, entry)) {
             self.add(database, entry)?;
         }
         Ok(())
@@ -198,7 +198,10 @@ impl StoredEntries {
     }
 
     fn remove(&self, database: &ApplyConnection, entry: &Row) -> rusqlite::Result<usize> {
-        let key = self.key.iter().map(|it| values::encode(&entry[*it]));
+        let key = self
+            .key
+            .iter()
+            .map(|position| values::encode(&entry[*position]));
         database.execute(&self.delete, params_from_iter(key))
     }
 
@@ -220,7 +223,7 @@ impl StoredEntries {
         for row in rows {
             own.clear();
             self.packed_positions()
-                .for_each(|it| encode_value(&row[it], &mut own));
+                .for_each(|position| encode_value(&row[position], &mut own));
             if own.len() > TOMBSTONE_BYTES_MAX {
                 self.change(database, Some(row), None)?;
                 continue;
@@ -257,7 +260,9 @@ impl StoredEntries {
         let number = database.rows_changed().to_be_bytes();
         let mut entry = self.definition.marker_entry(row);
         entry[0] = Value::Bytes([&[TOMBSTONE][..], &number[..], packed].concat().into());
-        database.tombstone_bytes.update(|it| it + packed.len());
+        database
+            .tombstone_bytes
+            .update(|bytes| bytes + packed.len());
         database.has_garbage.set(true);
         self.add(database, &entry).map(drop)
     }
@@ -276,7 +281,7 @@ impl StoredEntries {
             all_names(table),
             self.name
         );
-        let found = database.first(&sql, [], |it| Ok(stored_row(it, table)))?;
+        let found = database.first(&sql, [], |row| Ok(stored_row(row, table)))?;
         found.transpose().map_err(StorageError::of)
     }
 
@@ -315,19 +320,24 @@ impl StoredEntries {
         indexed: &StoredTable,
         deleted: &Row,
     ) -> Result<usize, StorageError> {
-        let key = params_from_iter(indexed.key.iter().map(|it| values::encode(&deleted[*it])));
-        let row = database.first(&indexed.select, key, |it| {
-            Ok(stored_row(it, &indexed.table))
+        let key = params_from_iter(
+            indexed
+                .key
+                .iter()
+                .map(|position| values::encode(&deleted[*position])),
+        );
+        let row = database.first(&indexed.select, key, |row| {
+            Ok(stored_row(row, &indexed.table))
         })?;
         let row = row.transpose().map_err(StorageError::of)?;
         if row.is_none() && self.remove(database, &self.definition.marker_entry(deleted))? > 0 {
             return Ok(1);
         }
         let current = row
-            .and_then(|it| self.computed_before(&it))
+            .and_then(|row| self.computed_before(&row))
             .unwrap_or_default();
         let old = self.computed_before(deleted).unwrap_or_default();
-        for entry in old.iter().filter(|it| lacks(&current, it)) {
+        for entry in old.iter().filter(|entry| lacks(&current, entry)) {
             self.remove(database, entry)?;
         }
         Ok(old.len())
@@ -378,6 +388,6 @@ impl StoredEntries {
 /// Whether an entry is not among the sorted entries of its row.
 fn lacks(entries: &[Row], entry: &Row) -> bool {
     entries
-        .binary_search_by(|it| compare(&it[0], &entry[0]))
+        .binary_search_by(|candidate| compare(&candidate[0], &entry[0]))
         .is_err()
 }

@@ -22,8 +22,11 @@ pub(super) fn key_hash(encoded_key: &[u8]) -> u128 {
 
 impl Holders {
     pub(super) fn add(&mut self, table: &StoredTable, row: &Row, key: u128) -> Result<()> {
-        self.0
-            .extend(unique_values(table, row)?.into_iter().map(|it| (it, key)));
+        self.0.extend(
+            unique_values(table, row)?
+                .into_iter()
+                .map(|value| (value, key)),
+        );
         Ok(())
     }
 
@@ -32,21 +35,21 @@ impl Holders {
         let values = unique_values(table, row)?;
         Ok(values
             .iter()
-            .filter_map(|it| self.0.get(it).copied())
+            .filter_map(|value| self.0.get(value).copied())
             .collect())
     }
 }
 
 /// The row's values in the unique indexes that a database enforces by itself, but for the primary key.
 fn unique_values(table: &StoredTable, row: &Row) -> Result<Vec<(ObjectId, u128)>> {
-    let is_index = |id| table.table.indexes.iter().any(|it| it.id == id);
+    let is_index = |id| table.table.indexes.iter().any(|index| index.id == id);
     let mut all = Vec::new();
     for unique in &table.uniques {
         if unique.side_table.is_none() && !unique.deferrable && is_index(unique.id) {
             all.extend(
                 unique
                     .values(row)?
-                    .map(|it| (unique.id, xxh3_128(&encode_key(&it)))),
+                    .map(|values| (unique.id, xxh3_128(&encode_key(&values)))),
             );
         }
     }

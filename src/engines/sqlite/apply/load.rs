@@ -36,7 +36,7 @@ impl LoadedChunks {
     ) -> Result<LoadedChunks, StorageError> {
         let stored = StoredTable::new(table, schema).map_err(StorageError::of)?;
         let declined = || StorageError::failed("the rows must be applied one by one");
-        if stored.has_deferrable() || table.foreign_keys.iter().any(|it| it.parent == table.id) {
+        if stored.has_deferrable() || table.foreign_keys.iter().any(|key| key.parent == table.id) {
             return Err(declined());
         }
         let (mut loaded, mut encoded) = (LoadedChunks::default(), Vec::new());

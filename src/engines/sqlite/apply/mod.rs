@@ -110,7 +110,7 @@ pub(super) fn transactions(
         let mut note = |write: &Write| note_table(write, index, changed);
         let chunks = chunks.take();
         let load = chunks.map_or(Ok(None), |chunks| {
-            builds.take(database, |it| it.has_loaded(chunks))
+            builds.take(database, |build| build.has_loaded(chunks))
         });
         let whole = TransactionWrites {
             load: load.map_err(ApplyError::Failed)?.map(Box::new),
@@ -299,8 +299,8 @@ impl<'a> TransactionApplier<'a> {
                 self.some(&writes, &mut changed)?;
                 rows.push(changed.iter().sum());
                 self.forget_touched();
-                let mut tables = small.iter().filter_map(|it| schema.table(*it));
-                tables.try_for_each(|it| postponed.postpone(self.database, it))?;
+                let mut tables = small.iter().filter_map(|id| schema.table(*id));
+                tables.try_for_each(|table| postponed.postpone(self.database, table))?;
             }
             postponed.build(self.database)?;
         }

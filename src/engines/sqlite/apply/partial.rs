@@ -192,7 +192,8 @@ impl PartialReplica for PartialDatabase {
 
         // After a TRUNCATE the replica has none of the loaded rows, so every row here is new.
         let emptied = self.tables.searches();
-        let emptied = emptied.is_some_and(|(it, _)| it.emptied.contains(&table.table.id));
+        let emptied =
+            emptied.is_some_and(|(searches, _)| searches.emptied.contains(&table.table.id));
         let mut loaded = self.loaded.remove(&table.table.id).unwrap_or_default();
         if emptied {
             loaded.clear();
@@ -220,12 +221,21 @@ impl PartialReplica for PartialDatabase {
         // Updates must work in any order. A row that takes a unique value from another updated row
         // could clash with it, so it is removed and added instead.
         let holders = self.holders.remove(&table.table.id).unwrap_or_default();
-        let changing = HashSet::<u128>::from_iter(changed.iter().map(|it| it.0));
+        let changing = HashSet::<u128>::from_iter(changed.iter().map(|entry| entry.0));
         let mut updated = Vec::new();
         for (key, row) in changed {
             let earlier = holders.of(&table, &row).map_err(broken)?;
-            if earlier.iter().any(|it| *it != key && changing.contains(it)) {
-                removed.push(table.key.iter().map(|it| row[*it].clone()).collect());
+            if earlier
+                .iter()
+                .any(|holder| *holder != key && changing.contains(holder))
+            {
+                removed.push(
+                    table
+                        .key
+                        .iter()
+                        .map(|position| row[*position].clone())
+                        .collect(),
+                );
                 added.push(row);
             } else {
                 updated.push(row);
@@ -235,7 +245,10 @@ impl PartialReplica for PartialDatabase {
         // The statement borrows the database, which the side tables need next.
         drop(rows);
         drop(statement);
-        let sides = table.uniques.iter().filter(|it| it.side_table.is_some());
+        let sides = table
+            .uniques
+            .iter()
+            .filter(|unique| unique.side_table.is_some());
         let entries = sides.map(|unique| self.entry_changes(unique.id, emptied));
         Ok(TableChanges {
             entries: entries.collect::<Result<_, _>>()?,
@@ -272,7 +285,11 @@ impl PartialDatabase {
         loaded.insert(key, row_hash(&row));
         let parameters = params_from_iter(row.iter().map(values::encode));
         self.database.execute(&table.insert, parameters)?;
-        for unique in table.uniques.iter().filter(|it| it.side_table.is_some()) {
+        for unique in table
+            .uniques
+            .iter()
+            .filter(|unique| unique.side_table.is_some())
+        {
             if let Some(values) = unique.values(&row).map_err(broken)? {
                 self.load_entry(unique.id, &encode_key(&values), &owner(table, &row))?;
             }

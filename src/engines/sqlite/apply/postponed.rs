@@ -38,7 +38,9 @@ impl PostponedIndexes {
         for write in writes {
             match write {
                 Write::Insert { table, rows } => {
-                    if let Some(stored) = schema.table(*table).filter(|it| !it.indexes.is_empty())
+                    if let Some(stored) = schema
+                        .table(*table)
+                        .filter(|table| !table.indexes.is_empty())
                         && chunks_left > CHUNKS_MIN
                         && !rows.is_empty()
                         && self.seen.insert(*table)
@@ -64,7 +66,7 @@ impl PostponedIndexes {
         for index in table
             .indexes
             .iter()
-            .filter(|it| !serves_constraint(it, table))
+            .filter(|index| !serves_constraint(index, table))
         {
             if let Some(definition) = create_index(table, index) {
                 database.run(&format!("DROP INDEX {}", index_name(index.id)))?;
@@ -77,19 +79,19 @@ impl PostponedIndexes {
     pub(super) fn build(&mut self, database: &ApplyConnection) -> rusqlite::Result<()> {
         self.definitions
             .drain(..)
-            .try_for_each(|it| database.run(&it))
+            .try_for_each(|sql| database.run(&sql))
     }
 }
 
 /// SQLite searches for the children of each new parent row while some foreign key is unresolved.
 fn serves_constraint(index: &Index, table: &Table) -> bool {
-    let mut referring = table.foreign_keys.iter().flat_map(|it| &it.columns);
+    let mut referring = table.foreign_keys.iter().flat_map(|key| &key.columns);
     index.unique
         || index.is_exclusion()
         || referring.any(|id| {
             index
                 .columns
                 .iter()
-                .any(|it| it.key == IndexKey::Column(*id))
+                .any(|column| column.key == IndexKey::Column(*id))
         })
 }

@@ -91,7 +91,11 @@ pub(super) fn of_change(
     };
     let both = before.zip(after);
     let kept = |positions: &[usize]| {
-        both.is_some_and(|(before, after)| positions.iter().all(|it| before[*it] == after[*it]))
+        both.is_some_and(|(before, after)| {
+            positions
+                .iter()
+                .all(|position| before[*position] == after[*position])
+        })
     };
     if let Some(after) = after {
         if !kept(&table.key) {

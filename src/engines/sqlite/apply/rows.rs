@@ -45,7 +45,7 @@ impl<'a> RowStatements<'a> {
         table: &StoredTable,
         positions: &[usize],
     ) -> rusqlite::Result<&mut CachedStatement<'a>> {
-        let update = match self.update.take().filter(|it| it.0 == positions) {
+        let update = match self.update.take().filter(|update| update.0 == positions) {
             Some(same) => same,
             None => (
                 positions.to_vec(),
@@ -175,9 +175,12 @@ impl<'a> TransactionApplier<'a> {
         // unique value before another row takes it.
         let moves = moving(&table, changes, &befores);
         if !table.entry_tables.is_empty() {
-            let removed =
-                (0..changes.len()).filter(|it| moves[*it] || changes[*it].after.is_none());
-            self.remove_entries(&table, &Vec::from_iter(removed.flat_map(|it| &befores[it])))?;
+            let removed = (0..changes.len())
+                .filter(|position| moves[*position] || changes[*position].after.is_none());
+            self.remove_entries(
+                &table,
+                &Vec::from_iter(removed.flat_map(|position| &befores[position])),
+            )?;
         }
         let mut added = Vec::new();
         let mut in_place = Vec::new();
@@ -214,8 +217,10 @@ impl<'a> TransactionApplier<'a> {
         let tables = tables.collect::<StepResult<Vec<_>>>()?;
         // SQLite counts the violations of foreign keys only for rows that it deletes itself. It
         // never counts below zero, so the count is right again once all children are gone.
-        let mut children = tables.iter().flat_map(|it| &it.children);
-        if !self.database.has_unresolved_keys() && children.all(|(it, _)| ids.contains(&it.id)) {
+        let mut children = tables.iter().flat_map(|table| &table.children);
+        if !self.database.has_unresolved_keys()
+            && children.all(|(child, _)| ids.contains(&child.id))
+        {
             for table in &tables {
                 loose::empty_table(self.database, &table.table)?;
             }
@@ -234,7 +239,7 @@ impl<'a> TransactionApplier<'a> {
             table
                 .entry_tables
                 .iter()
-                .try_for_each(|it| it.truncate(self.database))?;
+                .try_for_each(|entry_table| entry_table.truncate(self.database))?;
         }
         Ok(0)
     }

@@ -81,7 +81,9 @@ impl StoredTables {
 
     /// Returns the recorded searches; `None` if the database has all rows.
     pub(super) fn searches(&mut self) -> Option<(&mut Searches, &Schema)> {
-        self.searches.as_mut().map(|it| (it, &*self.schema))
+        self.searches
+            .as_mut()
+            .map(|searches| (searches, &*self.schema))
     }
 
     /// Finds a table in whose inverted indexes deleted rows have left tombstones.
@@ -91,14 +93,14 @@ impl StoredTables {
     ) -> Result<Option<TableId>, StorageError> {
         let schema = self.schema.clone();
         let is_inverted =
-            |it: &Index| matches!(it.options.method, IndexMethod::Gin | IndexMethod::Gist);
+            |index: &Index| matches!(index.options.method, IndexMethod::Gin | IndexMethod::Gist);
         for table in schema
             .tables
             .values()
-            .filter(|it| it.indexes.iter().any(is_inverted))
+            .filter(|table| table.indexes.iter().any(is_inverted))
         {
             let stored = self.get(table.id).map_err(StorageError::of)?;
-            for entries in stored.iter().flat_map(|it| &it.entry_tables) {
+            for entries in stored.iter().flat_map(|table| &table.entry_tables) {
                 if entries.first_tombstone(database)?.is_some() {
                     return Ok(Some(table.id));
                 }
@@ -119,7 +121,7 @@ impl StoredTables {
         table
             .entry_tables
             .iter()
-            .try_for_each(|it| it.sweep(database, &table))
+            .try_for_each(|entry_table| entry_table.sweep(database, &table))
     }
 
     /// Returns the prepared table with this id; `None` if the schema has no such table.

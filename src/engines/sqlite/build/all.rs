@@ -32,7 +32,7 @@ impl Builds {
     /// Notes that a build is still wanted. Returns whether it is new and may begin.
     pub(crate) fn want(&mut self, id: BuildId) -> bool {
         let wanted_at = Instant::current();
-        if let Some(known) = self.all.iter_mut().find(|it| it.id == id) {
+        if let Some(known) = self.all.iter_mut().find(|slot| slot.id == id) {
             known.wanted_at = wanted_at;
             return false;
         }
@@ -48,16 +48,16 @@ impl Builds {
 
     /// The place of a build that is wanted.
     pub(crate) fn slot(&mut self, id: BuildId) -> Option<&mut Option<Build>> {
-        let known = self.all.iter_mut().find(|it| it.id == id);
-        known.map(|it| &mut it.build)
+        let known = self.all.iter_mut().find(|slot| slot.id == id);
+        known.map(|slot| &mut slot.build)
     }
 
     /// A build that has work to do, if there is one.
     pub(crate) fn next(&mut self, database: &ApplyConnection) -> rusqlite::Result<Option<BuildId>> {
         let now = Instant::current();
-        self.end_if(database, |it| now.since(it.wanted_at) > BUILD_UNWANTED);
+        self.end_if(database, |slot| now.since(slot.wanted_at) > BUILD_UNWANTED);
         for known in &mut self.all {
-            let has_gap = |it: &mut Build| !database.row_logs().is_complete(&it.row_log);
+            let has_gap = |build: &mut Build| !database.row_logs().is_complete(&build.row_log);
             if known.build.take_if(has_gap).is_some() {
                 database.has_garbage.set(true);
             }
@@ -71,8 +71,8 @@ impl Builds {
     }
 
     pub(crate) fn uses(&self, loose_tree: &str) -> bool {
-        let mut builds = self.all.iter().filter_map(|it| it.build.as_ref());
-        builds.any(|it| it.uses(loose_tree))
+        let mut builds = self.all.iter().filter_map(|slot| slot.build.as_ref());
+        builds.any(|build| build.uses(loose_tree))
     }
 
     /// Takes a build, if there is one with all current rows of its table.
@@ -81,11 +81,11 @@ impl Builds {
         database: &ApplyConnection,
         is_wanted: impl Fn(&Build) -> bool,
     ) -> Result<Option<Build>, StorageError> {
-        let is_ready = |it: &mut Build| {
-            is_wanted(it) && it.is_loaded() && database.row_logs().is_complete(&it.row_log)
+        let is_ready = |build: &mut Build| {
+            is_wanted(build) && build.is_loaded() && database.row_logs().is_complete(&build.row_log)
         };
         let mut known = self.all.iter_mut();
-        let Some(mut build) = known.find_map(|it| it.build.take_if(is_ready)) else {
+        let Some(mut build) = known.find_map(|slot| slot.build.take_if(is_ready)) else {
             return Ok(None);
         };
         release(database, &build);
@@ -100,7 +100,7 @@ impl Builds {
     }
 
     pub(crate) fn end(&mut self, database: &ApplyConnection, id: BuildId) {
-        self.end_if(database, |it| it.id == id);
+        self.end_if(database, |slot| slot.id == id);
     }
 
     pub(crate) fn end_all(&mut self, database: &ApplyConnection) {
@@ -108,10 +108,10 @@ impl Builds {
     }
 
     fn end_if(&mut self, database: &ApplyConnection, ends: impl Fn(&KnownBuild) -> bool) {
-        let ended = self.all.extract_if(.., |it| ends(it));
+        let ended = self.all.extract_if(.., |slot| ends(slot));
         ended
-            .filter_map(|it| it.build)
-            .for_each(|it| release(database, &it));
+            .filter_map(|slot| slot.build)
+            .for_each(|build| release(database, &build));
     }
 }
 

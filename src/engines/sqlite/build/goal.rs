@@ -44,7 +44,7 @@ impl BuildGoal {
         // After ALTER TABLE, the stored records may have other fields than those of a build.
         let names = Vec::from_iter(select.column_names());
         let names = names.strip_suffix(&[ROW_NUMBER]).unwrap_or(&names[..]);
-        let expected = Vec::from_iter(table.columns.iter().map(|it| it.storage_name()));
+        let expected = Vec::from_iter(table.columns.iter().map(|column| column.storage_name()));
         if !database.is_embedded() || expected != names {
             return Ok(false);
         }

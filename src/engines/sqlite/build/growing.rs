@@ -110,8 +110,14 @@ impl GrowingTree {
     pub(super) fn define(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
         let root = definitions::root_page(database, &self.name)?;
         database.execute("DELETE FROM sqlite_schema WHERE name = ?", [&self.name])?;
-        let it = &self.tree.definition;
-        let row = params![it.kind, it.name, it.table, root, it.sql];
+        let definition = &self.tree.definition;
+        let row = params![
+            definition.kind,
+            definition.name,
+            definition.table,
+            root,
+            definition.sql
+        ];
         database.execute("INSERT INTO sqlite_schema VALUES (?, ?, ?, ?, ?)", row)?;
         Ok(())
     }

@@ -77,12 +77,16 @@ impl Build {
         let mut conversion = None;
         let parts = match &goal {
             BuildGoal::Load(_) => IndexPart::of_table(stored, stored_layout, schema),
-            BuildGoal::Change(it) if it.index().is_some() => {
-                IndexPart::all(it, stored_layout, schema)
+            BuildGoal::Change(request) if request.index().is_some() => {
+                IndexPart::all(request, stored_layout, schema)
             }
-            BuildGoal::Change(it) => {
-                conversion = Some(RowConversion::new(it, schema).map_err(StorageError::of)?);
-                IndexPart::all(it, database.format.layout_for(&it.changed_table), schema)
+            BuildGoal::Change(request) => {
+                conversion = Some(RowConversion::new(request, schema).map_err(StorageError::of)?);
+                IndexPart::all(
+                    request,
+                    database.format.layout_for(&request.changed_table),
+                    schema,
+                )
             }
         };
         let parts = parts.map_err(StorageError::of)?;
@@ -91,7 +95,7 @@ impl Build {
         }
         let projection = Arc::new(projection(&goal, stored, &parts, stored_layout));
         let mut trees = Vec::new();
-        for tree in parts.iter().flat_map(|it| &it.trees) {
+        for tree in parts.iter().flat_map(|part| &part.trees) {
             *serials += 1;
             trees.push(GrowingTree::create(database, tree, *serials)?);
         }
@@ -122,7 +126,7 @@ impl Build {
                 thread: None,
                 waiting: Some(sort),
             }),
-            estimated_rows: size.map_or(0, |it| it.rows),
+            estimated_rows: size.map_or(0, |size| size.rows),
             loaded_records: 0,
         }))
     }
@@ -148,7 +152,7 @@ impl Build {
     }
 
     pub(super) fn uses(&self, loose_tree: &str) -> bool {
-        self.row_log == loose_tree || self.trees.iter().any(|it| it.name == loose_tree)
+        self.row_log == loose_tree || self.trees.iter().any(|tree| tree.name == loose_tree)
     }
 
     pub(crate) fn is_loaded(&self) -> bool {
@@ -207,7 +211,7 @@ impl Build {
                 "a table has changed while it was converted",
             ));
         }
-        self.trees.iter().try_for_each(|it| it.open(database))?;
+        self.trees.iter().try_for_each(|tree| tree.open(database))?;
         let table = self.table.clone();
         let sql = format!("SELECT *, rowid FROM {} ORDER BY rowid", self.row_log);
         let mut select = database.prepare(&sql)?;
@@ -238,13 +242,13 @@ impl Build {
         for part in &*self.parts {
             let mut trees = Vec::from_iter(trees.by_ref().take(part.trees.len()));
             let mut change = |record: &Row| {
-                trees.iter_mut().try_fold(false, |_, it| {
+                trees.iter_mut().try_fold(false, |_, growing| {
                     count += 1;
-                    let values = encoded(&it.tree, record);
+                    let values = encoded(&growing.tree, record);
                     if is_added {
-                        it.insert(database, &values).map(|()| true)
+                        growing.insert(database, &values).map(|()| true)
                     } else {
-                        it.delete(database, &values)
+                        growing.delete(database, &values)
                     }
                 })
             };
@@ -283,21 +287,24 @@ impl Build {
         if !self.is_loaded() || self.has_work(database)? {
             return Ok(BuildState::Loading(self.loaded_records, records));
         }
-        let counts_duplicates = self.trees.iter().any(|it| it.tree.unique_columns > 0);
-        let is_valid = (counts_duplicates || self.goal.index().is_some_and(|it| !it.unique))
+        let counts_duplicates = self
+            .trees
+            .iter()
+            .any(|growing| growing.tree.unique_columns > 0);
+        let is_valid = (counts_duplicates || self.goal.index().is_some_and(|index| !index.unique))
             && !self.has_duplicates()
             && !self.progress.has_doubts.load(Ordering::Relaxed);
         Ok(BuildState::Ready { applied, is_valid })
     }
 
     fn has_duplicates(&self) -> bool {
-        self.trees.iter().any(|it| it.duplicates > 0)
+        self.trees.iter().any(|tree| tree.duplicates > 0)
     }
 
     /// Whether this build is for a change of a table that has this definition before it.
     pub(crate) fn is_for(&self, table: &Table, change: &SchemaChange) -> bool {
         let planned = &self.table;
-        matches!(&self.goal, BuildGoal::Change(it) if it.change == *change)
+        matches!(&self.goal, BuildGoal::Change(request) if request.change == *change)
             && (&planned.key, &planned.columns) == (&table.key, &table.columns)
             && planned.storage_name() == table.storage_name()
             && (self.goal.index().is_some() || planned.indexes == table.indexes)
@@ -316,7 +323,8 @@ impl Build {
     /// Exchanges the trees of a load for those of its table, and returns the table.
     pub(crate) fn replace_rows(&self, database: &ApplyConnection) -> rusqlite::Result<TableId> {
         database.row_logs().end(self.table.id);
-        let names = |it: &GrowingTree| [it.tree.definition.name.clone(), it.name.clone()];
+        let names =
+            |growing: &GrowingTree| [growing.tree.definition.name.clone(), growing.name.clone()];
         loose::exchange(database, &Vec::from_iter(self.trees.iter().map(names)))?;
         Ok(self.table.id)
     }
@@ -334,7 +342,7 @@ impl Build {
 
     /// Gives the trees their definitions, whose names must be free.
     pub(crate) fn define(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
-        let define = || self.trees.iter().try_for_each(|it| it.define(database));
+        let define = || self.trees.iter().try_for_each(|tree| tree.define(database));
         definitions::edit(database, define)
     }
 }
@@ -350,12 +358,12 @@ fn projection(
         BuildGoal::Load(_) => (stored, &[][..]),
     };
     let fill = |id| {
-        let found = fills.iter().find(|it| it.0 == id);
-        (id, found.map_or(Value::Null, |it| it.1.clone()))
+        let found = fills.iter().find(|fill| fill.0 == id);
+        (id, found.map_or(Value::Null, |fill| fill.1.clone()))
     };
     let used = match goal.index() {
-        Some(_) => Vec::from_iter(parts.iter().flat_map(|it| it.used_columns(table))),
-        None => Vec::from_iter(table.columns.iter().map(|it| it.id)),
+        Some(_) => Vec::from_iter(parts.iter().flat_map(|part| part.used_columns(table))),
+        None => Vec::from_iter(table.columns.iter().map(|column| column.id)),
     };
     Projection {
         table: table.clone(),

@@ -68,7 +68,7 @@ impl RowConversion {
         let positions = new
             .columns
             .iter()
-            .map(|it| old.position(it.id).ok_or_else(unknown));
+            .map(|column| old.position(column.id).ok_or_else(unknown));
         Ok(RowConversion {
             positions: positions.collect::<Result<_>>()?,
             converted,
@@ -147,7 +147,9 @@ impl IndexPart {
             let stored = &entries.table;
             let mut trees = Tree::of_table(stored, Layout::Clustered, schema);
             let sorted = stored.indexes.iter();
-            trees.extend(sorted.filter_map(|it| Tree::of_index(stored, Layout::Clustered, it)));
+            trees.extend(
+                sorted.filter_map(|index| Tree::of_index(stored, Layout::Clustered, index)),
+            );
             let entries = Box::new(StoredEntries::new(entries, schema));
             add(RecordSource::Entries(entries), trees);
         }
@@ -158,7 +160,9 @@ impl IndexPart {
     pub(super) fn used_columns(&self, table: &Table) -> Vec<ColumnId> {
         let mut positions: Vec<usize> = Vec::new();
         match &self.source {
-            RecordSource::Row => positions.extend(self.trees.iter().flat_map(|it| &it.positions)),
+            RecordSource::Row => {
+                positions.extend(self.trees.iter().flat_map(|tree| &tree.positions))
+            }
             // An expression may use the whole row.
             RecordSource::Side(..) => positions.extend(0..table.columns.len()),
             RecordSource::Entries(entries) => {
@@ -183,7 +187,7 @@ impl IndexPart {
             },
             RecordSource::Entries(entries) => {
                 let rows = entries.of(row);
-                let is_marker = |it: &Row| it[0] == entries.definition.marker();
+                let is_marker = |entry: &Row| entry[0] == entries.definition.marker();
                 let has_failed = rows.first().is_some_and(is_marker);
                 (Cow::Owned(rows), !has_failed)
             }
@@ -205,7 +209,7 @@ impl IndexPart {
         match &self.source {
             RecordSource::Entries(entries) => (entries.computed_before(row))
                 .ok_or_else(|| Error::internal("the entries of a row cannot be computed again")),
-            _ => self.records(row).map(|it| it.rows.into_owned()),
+            _ => self.records(row).map(|records| records.rows.into_owned()),
         }
     }
 }

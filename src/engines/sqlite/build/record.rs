@@ -42,10 +42,10 @@ pub(super) fn put_value(value: &Value, record: &mut Vec<u8>) {
     };
     let (kind, number, bytes): (u8, u64, &[u8]) = match stored {
         ValueRef::Null => (NULL, 0, &[]),
-        ValueRef::Integer(it) => (INTEGER, it.cast_unsigned(), &[]),
-        ValueRef::Real(it) => (REAL, it.to_bits(), &[]),
-        ValueRef::Text(it) => (TEXT, it.len() as u64, it),
-        ValueRef::Blob(it) => (BLOB, it.len() as u64, it),
+        ValueRef::Integer(integer) => (INTEGER, integer.cast_unsigned(), &[]),
+        ValueRef::Real(real) => (REAL, real.to_bits(), &[]),
+        ValueRef::Text(text) => (TEXT, text.len() as u64, text),
+        ValueRef::Blob(blob) => (BLOB, blob.len() as u64, blob),
     };
     let unused = (number.leading_zeros() / 8) as u8;
     record.push((kind << 4) | (8 - unused));
@@ -73,7 +73,7 @@ pub(super) fn values(mut bytes: &[u8]) -> Result<Vec<ToSqlOutput<'_>>, StorageEr
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<ValueRef<'a>> {
     let head = *bytes.split_off_first()?;
     let digits = bytes.split_off(..usize::from(head & 15))?.iter();
-    let number = digits.fold(0_u64, |number, it| (number << 8) | u64::from(*it));
+    let number = digits.fold(0_u64, |number, digit| (number << 8) | u64::from(*digit));
     Some(match head >> 4 {
         NULL => ValueRef::Null,
         INTEGER => ValueRef::Integer(number.cast_signed()),
@@ -102,7 +102,7 @@ mod tests {
             put_value(value, &mut record);
             let both = (encode(value), values(&record).unwrap().remove(0));
             assert_eq!(
-                connection.query_row("SELECT ? IS ?", both, |it| it.get(0)),
+                connection.query_row("SELECT ? IS ?", both, |row| row.get(0)),
                 Ok(true)
             );
         }

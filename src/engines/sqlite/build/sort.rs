@@ -110,7 +110,11 @@ impl Sort {
         let logged = source.query_row(&sql, [], |row| row.get(0))?;
         let mut item = Vec::new();
         self.for_each_row(&source, |row| {
-            let converted = self.conversion.as_ref().map(|it| it.of(row)).transpose();
+            let converted = self
+                .conversion
+                .as_ref()
+                .map(|conversion| conversion.of(row))
+                .transpose();
             let converted = converted.map_err(StorageError::of)?;
             self.push(converted.as_ref().unwrap_or(row), &mut item, |item| {
                 sorter.push(item)
@@ -172,7 +176,7 @@ impl Sort {
             needed.filter_map(|id| projection.table.position(*id).zip(stored.column(*id))),
         );
         let is_heap = projection.layout == Layout::Heap;
-        let mut names = Vec::from_iter(read.iter().map(|it| quote(&it.1.storage_name())));
+        let mut names = Vec::from_iter(read.iter().map(|column| quote(&column.1.storage_name())));
         names.extend(is_heap.then(|| ROW_NUMBER.to_owned()));
         let table = quote(&stored.storage_name());
         let mut select = source.prepare(&format!("SELECT {} FROM {table}", names.join(", ")))?;
@@ -227,11 +231,11 @@ impl Sort {
     }
 
     fn send_sorted(&self, sorter: Sorter) -> Result<(), StorageError> {
-        let trees: usize = self.parts.iter().map(|it| it.trees.len()).sum();
+        let trees: usize = self.parts.iter().map(|part| part.trees.len()).sum();
         let mut batch = SortedBatch::default();
         let mut last_unique: Vec<u8> = Vec::new();
         sorter.finish(&mut |item| {
-            let decoded = decode_item(item).filter(|it| it.0 < trees);
+            let decoded = decode_item(item).filter(|decoded| decoded.0 < trees);
             let (tree, unique, record) = decoded.ok_or_else(damaged)?;
             if tree != batch.tree || batch.records.len() >= BATCH_BYTES {
                 self.send(std::mem::take(&mut batch))?;
@@ -267,7 +271,11 @@ fn encode_item(number: usize, tree: &Tree, record: &Row, item: &mut Vec<u8>) {
     if let [Ok(tree), Ok(unique_bytes), Ok(offset)] = trailer.map(u8::try_from) {
         item.extend_from_slice(&[tree, unique_bytes, offset, 1]);
     } else {
-        item.extend_from_slice(trailer.map(|it| (it as u32).to_le_bytes()).as_flattened());
+        item.extend_from_slice(
+            trailer
+                .map(|field| (field as u32).to_le_bytes())
+                .as_flattened(),
+        );
         item.push(4);
     }
 }
@@ -281,7 +289,10 @@ fn decode_item(item: &[u8]) -> Option<(usize, &[u8], &[u8])> {
         [rest @ .., _] => {
             let (rest, numbers) = rest.split_last_chunk::<12>()?;
             let numbers: [[u8; 4]; 3] = *numbers.as_chunks().0.first_chunk()?;
-            (rest, numbers.map(|it| u32::from_le_bytes(it) as usize))
+            (
+                rest,
+                numbers.map(|bytes| u32::from_le_bytes(bytes) as usize),
+            )
         }
         [] => return None,
     };

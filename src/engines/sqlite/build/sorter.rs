@@ -98,12 +98,14 @@ impl Sorter {
     fn spill(&mut self) -> Result<(), StorageError> {
         let bytes = &self.bytes;
         let item = |at: &Range<u32>| &bytes[at.start as usize..at.end as usize];
-        self.items
-            .sort_unstable_by_key(|(it, _)| u128::from(it[0]) << 64 | u128::from(it[1]));
+        self.items.sort_unstable_by_key(|(prefix, _)| {
+            u128::from(prefix[0]) << 64 | u128::from(prefix[1])
+        });
         for tied in self.items.chunk_by_mut(|a, b| a.0 == b.0) {
-            tied.sort_unstable_by_key(|it| item(&it.1));
+            tied.sort_unstable_by_key(|entry| item(&entry.1));
         }
-        let run = self.write_run(|sink| self.items.iter().try_for_each(|it| sink(item(&it.1))))?;
+        let run =
+            self.write_run(|sink| self.items.iter().try_for_each(|entry| sink(item(&entry.1))))?;
         self.runs.push_back(run);
         self.bytes.clear();
         self.items.clear();
@@ -206,7 +208,7 @@ mod tests {
         for (count, memory_bytes) in [(0, 256), (3000, 256), (3000, 8192), (3000, 1 << 20)] {
             let mut items = Vec::from_iter((0..count).map(item));
             let mut sorter = Sorter::new(Connection::open("").unwrap(), memory_bytes).unwrap();
-            items.iter().for_each(|it| sorter.push(it).unwrap());
+            items.iter().for_each(|item| sorter.push(item).unwrap());
             let mut sorted = Vec::new();
             let mut collect = |item: &[u8]| {
                 sorted.push(item.to_vec());

@@ -62,7 +62,7 @@ impl Tree {
     ) -> Tree {
         let unique_columns = if is_unique { parts.len() } else { 0 };
         for at in row_address(table, layout) {
-            if rowid_column(table).is_some() || parts.iter().all(|it| it.0 != at) {
+            if rowid_column(table).is_some() || parts.iter().all(|part| part.0 != at) {
                 parts.push((at, false));
             }
         }
@@ -73,9 +73,9 @@ impl Tree {
                 table: table.storage_name().into_owned(),
                 sql,
             },
-            positions: Vec::from_iter(parts.iter().map(|it| it.0)),
-            types: Vec::from_iter(parts.iter().map(|it| type_at(table, it.0))),
-            key: Vec::from_iter(parts.iter().map(|it| it.1).enumerate()),
+            positions: Vec::from_iter(parts.iter().map(|part| part.0)),
+            types: Vec::from_iter(parts.iter().map(|part| type_at(table, part.0))),
+            key: Vec::from_iter(parts.iter().map(|part| part.1).enumerate()),
             has_rowid: false,
             unique_columns,
         }
@@ -163,5 +163,5 @@ fn row_address(table: &Table, layout: Layout) -> Vec<usize> {
 
 fn type_at(table: &Table, position: usize) -> &'static str {
     let column = table.columns.get(position);
-    column.map_or("INTEGER", |it| storage_type(&it.ty))
+    column.map_or("INTEGER", |column| storage_type(&column.ty))
 }

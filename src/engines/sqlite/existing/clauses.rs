@@ -11,11 +11,11 @@ use super::token::Token;
 pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &mut Existing) {
     let body = definition
         .iter()
-        .position(|it| it.is("("))
+        .position(|token| token.is("("))
         .map_or(&[][..], |at| enclosed(&definition[at..]));
     let mut depth = 0;
     let parts: Vec<&[Token]> = body
-        .split(|it| enter(&mut depth, it) == 0 && it.is(","))
+        .split(|token| enter(&mut depth, token) == 0 && token.is(","))
         .collect();
     // The columns come first.
     for (column, part) in table.columns.iter_mut().zip(&parts) {
@@ -62,7 +62,7 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
     }
     for pair in body
         .windows(2)
-        .filter(|it| it[0].is("CONFLICT") && (it[1].is("REPLACE") || it[1].is("IGNORE")))
+        .filter(|pair| pair[0].is("CONFLICT") && (pair[1].is("REPLACE") || pair[1].is("IGNORE")))
     {
         found.omit(
             &object(&format!("ON {}", written(pair))),
@@ -73,9 +73,13 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
 
 fn note_collation(column: &mut Column, definition: &[Token], table: &str, found: &mut Existing) {
     let mut depth = 0;
-    let outer = Vec::from_iter(definition.iter().filter(|it| enter(&mut depth, it) == 0));
+    let outer = Vec::from_iter(
+        definition
+            .iter()
+            .filter(|token| enter(&mut depth, token) == 0),
+    );
     let Some([_, Token::Word(name) | Token::Name(name) | Token::Text(name)]) =
-        outer.windows(2).find(|it| it[0].is("COLLATE"))
+        outer.windows(2).find(|pair| pair[0].is("COLLATE"))
     else {
         return;
     };
@@ -109,21 +113,21 @@ pub(super) fn index(
 ) -> Option<Index> {
     let body = definition
         .iter()
-        .position(|it| it.is("("))
+        .position(|token| token.is("("))
         .map_or(&[][..], |at| enclosed(&definition[at..]));
     let mut depth = 0;
-    let mut texts = body.split(|it| enter(&mut depth, it) == 0 && it.is(","));
+    let mut texts = body.split(|token| enter(&mut depth, token) == 0 && token.is(","));
     let mut keys = Vec::new();
     for (column, descends, collation) in parts {
         let text = texts.next().unwrap_or_default();
         let text = &text[..text
             .iter()
-            .position(|it| it.is("COLLATE") || it.is("ASC") || it.is("DESC"))
+            .position(|token| token.is("COLLATE") || token.is("ASC") || token.is("DESC"))
             .unwrap_or(text.len())];
         let ignores_case = table
             .columns
             .iter()
-            .any(|it| Some(&it.name) == column.as_ref() && it.ignores_case);
+            .any(|candidate| Some(&candidate.name) == column.as_ref() && candidate.ignores_case);
         let key = match column {
             Some(column) => quote(column),
             None => translate::index_key(&written(text), Dialect::Sqlite, table)?,
@@ -136,7 +140,7 @@ pub(super) fn index(
         });
     }
     let mut index = Index::over(&table.name, name.to_owned(), unique, keys.into_iter());
-    if let Some(at) = definition.iter().position(|it| it.is("WHERE")) {
+    if let Some(at) = definition.iter().position(|token| token.is("WHERE")) {
         index.definition += &format!(
             " WHERE {}",
             translate::condition(&written(&definition[at + 1..]), Dialect::Sqlite, table)?
@@ -147,8 +151,10 @@ pub(super) fn index(
 
 /// Whether this was `column IN (0, 1)` for a boolean column, which some programs add.
 fn is_boolean_range(condition: &str, columns: &[Column]) -> bool {
-    let mut booleans = columns.iter().filter(|it| it.ty == Some(Type::Bool));
-    booleans.any(|it| condition == format!("{}::integer IN (0, 1)", quote(&it.name)))
+    let mut booleans = columns
+        .iter()
+        .filter(|column| column.ty == Some(Type::Bool));
+    booleans.any(|column| condition == format!("{}::integer IN (0, 1)", quote(&column.name)))
 }
 
 /// The texts in the parentheses that follow a keyword.
@@ -161,7 +167,9 @@ fn after(keyword: &str, tokens: &[Token]) -> impl Iterator<Item = String> {
 /// Returns the contents of the parentheses with which the tokens begin.
 fn enclosed(tokens: &[Token]) -> &[Token] {
     let mut depth = 0;
-    let end = tokens.iter().position(|it| enter(&mut depth, it) == 0);
+    let end = tokens
+        .iter()
+        .position(|token| enter(&mut depth, token) == 0);
     end.and_then(|end| tokens.get(1..end)).unwrap_or_default()
 }
 

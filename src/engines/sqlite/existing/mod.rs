@@ -166,7 +166,7 @@ impl SchemaReader<'_> {
         })?;
         let mut key = Vec::from_iter(
             read.iter()
-                .filter(|it| it.1 > 0)
+                .filter(|entry| entry.1 > 0)
                 .map(|(column, position)| (*position, column.name.clone())),
         );
         key.sort();
@@ -211,7 +211,7 @@ impl SchemaReader<'_> {
                 table
                     .columns
                     .iter()
-                    .any(|it| Some(&it.name) == name.as_ref() && it.ignores_case)
+                    .any(|column| Some(&column.name) == name.as_ref() && column.ignores_case)
             };
             let is_usual = |(name, _, collation): &(Option<String>, bool, String)| {
                 collation.eq_ignore_ascii_case(if ignores_case(name) {
@@ -247,7 +247,7 @@ impl SchemaReader<'_> {
                 continue;
             }
             let descending = parts.iter().map(|(_, descending, _)| *descending);
-            let parts = columns.iter().map(|it| quote(it)).zip(descending);
+            let parts = columns.iter().map(|column| quote(column)).zip(descending);
             let index = Index::over(&table.name, index.name, index.unique, parts);
             table.indexes.push(Index {
                 columns: Some(columns),
@@ -266,7 +266,7 @@ impl SchemaReader<'_> {
                    FROM pragma_foreign_key_list(?1, ?2) ORDER BY id, seq";
         let parts = self.rows(sql, params![table.name, self.schema], ForeignPart::read)?;
         // The text does not say which key is deferred, so all are.
-        let is_deferred = definition.iter().any(|it| it.is("DEFERRED"));
+        let is_deferred = definition.iter().any(|token| token.is("DEFERRED"));
         for parts in parts.chunk_by(|a, b| a.id == b.id) {
             let first = &parts[0];
             let (parent, parent_columns) = self.parent(parts)?;
@@ -380,7 +380,7 @@ fn name_constraints(table: &mut Table) {
     for constraint in table
         .constraints
         .iter_mut()
-        .filter(|it| it.kind != ConstraintKind::PrimaryKey)
+        .filter(|constraint| constraint.kind != ConstraintKind::PrimaryKey)
     {
         let ending = match constraint.kind {
             ConstraintKind::Unique => "key",
@@ -399,14 +399,14 @@ fn name_constraints(table: &mut Table) {
             format!(
                 "{stem}_{ending}{}",
                 Some(number)
-                    .filter(|it| *it > 0)
-                    .map_or_else(String::new, |it: u32| it.to_string())
+                    .filter(|number| *number > 0)
+                    .map_or_else(String::new, |number: u32| number.to_string())
             )
         });
         constraint.name = constraint
             .name
             .take()
-            .or_else(|| names.find(|it| taken.insert(it.clone())));
+            .or_else(|| names.find(|name| taken.insert(name.clone())));
     }
 }
 
@@ -427,9 +427,19 @@ pub fn column_type(declared: &str) -> Option<Type> {
         "UUID" => Type::VARCHAR,
         // The rules by which SQLite itself selects an affinity.
         _ if name.contains("INT") => Type::Int8,
-        _ if ["CHAR", "CLOB", "TEXT"].iter().any(|it| name.contains(it)) => Type::Text,
+        _ if ["CHAR", "CLOB", "TEXT"]
+            .iter()
+            .any(|word| name.contains(word)) =>
+        {
+            Type::Text
+        }
         _ if name.contains("BLOB") => Type::Bytea,
-        _ if ["REAL", "FLOA", "DOUB"].iter().any(|it| name.contains(it)) => Type::Float8,
+        _ if ["REAL", "FLOA", "DOUB"]
+            .iter()
+            .any(|word| name.contains(word)) =>
+        {
+            Type::Float8
+        }
         _ => return None,
     })
 }

@@ -31,7 +31,7 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
         let all = tokens(&sql);
         let query = all
             .iter()
-            .position(|it| it.is("AS"))
+            .position(|token| token.is("AS"))
             .map_or_else(String::new, |at| written(&all[at + 1..]));
         match connection.prepare(&format!("SELECT * FROM {}", quote(&name))) {
             Ok(select) => {
@@ -52,9 +52,12 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
         let mut names = found
             .tables
             .iter()
-            .map(|it| &it.name)
-            .chain(found.views.iter().map(|it| &it.name));
-        let Some(table) = names.find(|it| it.eq_ignore_ascii_case(&table)).cloned() else {
+            .map(|table| &table.name)
+            .chain(found.views.iter().map(|view| &view.name));
+        let Some(table) = names
+            .find(|name| name.eq_ignore_ascii_case(&table))
+            .cloned()
+        else {
             continue;
         };
         if kept.contains(&sql) {
@@ -68,10 +71,13 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
         let columns = found
             .tables
             .iter()
-            .filter(|it| it.name == table)
-            .flat_map(|it| &it.columns);
-        let trigger =
-            parts(&tokens(&sql), &Vec::from_iter(columns.map(|it| &*it.name))).unwrap_or_default();
+            .filter(|candidate| candidate.name == table)
+            .flat_map(|table| &table.columns);
+        let trigger = parts(
+            &tokens(&sql),
+            &Vec::from_iter(columns.map(|column| &*column.name)),
+        )
+        .unwrap_or_default();
         found.triggers.push(ForeignTrigger {
             name,
             table,
@@ -83,26 +89,26 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
 
 /// Splits a CREATE TRIGGER, whose table has these columns.
 fn parts(all: &[Token], columns: &[&str]) -> Option<ForeignTrigger> {
-    let find = |word: &str| all.iter().position(|it| it.is(word));
+    let find = |word: &str| all.iter().position(|token| token.is(word));
     let (on, begin) = (find("ON")?, find("BEGIN")?);
     let spelled = |token: &Token| match token {
         Token::Word(name) | Token::Name(name) => columns
             .iter()
-            .find(|it| it.eq_ignore_ascii_case(name))
-            .map(|it| quote(it)),
+            .find(|column| column.eq_ignore_ascii_case(name))
+            .map(|column| quote(column)),
         _ => None,
     };
     let head = all.get(3..on)?;
     let listed = head
         .iter()
-        .rposition(|it| it.is("UPDATE"))
+        .rposition(|token| token.is("UPDATE"))
         .map_or(head.len(), |at| head.len().min(at + 2));
     let mut text = written(&head[..listed])
         + " "
         + &pyql_types::name::joined(head[listed..].iter().filter_map(spelled));
     if !["BEFORE", "AFTER", "INSTEAD"]
         .iter()
-        .any(|word| head.first().is_some_and(|it| it.is(word)))
+        .any(|word| head.first().is_some_and(|token| token.is(word)))
     {
         text.insert_str(0, "BEFORE ");
     }
@@ -121,25 +127,27 @@ pub fn of_virtual_tables(connection: &Connection) -> Result<Vec<String>, Storage
     let mut tables = objects(connection, "table", "name")?;
     tables.retain(|[.., sql]| sql.starts_with("CREATE VIRTUAL"));
     let is_virtual = |token: &Token| match token {
-        Token::Word(name) | Token::Name(name) | Token::Text(name) => {
-            tables.iter().any(|it| it[0].eq_ignore_ascii_case(name))
-        }
+        Token::Word(name) | Token::Name(name) | Token::Text(name) => tables
+            .iter()
+            .any(|table| table[0].eq_ignore_ascii_case(name)),
         _ => false,
     };
     let fills_them = |sql: &String| {
         let all = tokens(sql);
         let body = &all[all
             .iter()
-            .position(|it| it.is("BEGIN"))
+            .position(|token| token.is("BEGIN"))
             .map_or(0, |at| at + 1)..all.len().saturating_sub(1)];
         // The table of a write is among its first words.
-        let mut statements = body.split(|it| it.is(";")).filter(|it| !it.is_empty());
-        statements.all(|it| {
-            !it[0].is("SELECT")
-                && it
+        let mut statements = body
+            .split(|token| token.is(";"))
+            .filter(|statement| !statement.is_empty());
+        statements.all(|statement| {
+            !statement[0].is("SELECT")
+                && statement
                     .iter()
                     .take(5)
-                    .take_while(|it| !it.is("(") && !it.is("SET"))
+                    .take_while(|token| !token.is("(") && !token.is("SET"))
                     .any(is_virtual)
         })
     };

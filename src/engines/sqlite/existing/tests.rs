@@ -34,7 +34,7 @@ fn tables_are_defined_for_a_data_cluster() {
         "{report:?}"
     );
     let described = |table: &pyql_catalog::schema::Table| {
-        let types = Vec::from_iter(table.visible().map(|(_, it)| it.ty.to_string()));
+        let types = Vec::from_iter(table.visible().map(|(_, column)| column.ty.to_string()));
         format!(
             "{} ({}) {} {}",
             table.name,
@@ -49,7 +49,7 @@ fn tables_are_defined_for_a_data_cluster() {
         "two (text, numeric) 0 0",
     ];
     assert_eq!(
-        Vec::from_iter(found.schema.tables.values().map(|it| described(it))),
+        Vec::from_iter(found.schema.tables.values().map(|table| described(table))),
         expected
     );
 }

@@ -82,7 +82,8 @@ impl HashSnapshot {
         let known = self.schema.clone();
         let schema = known.map_or_else(|| self.stored_schema(), Ok)?;
         let width = chunk.after.as_ref().map(Vec::len);
-        let fits = |it: &&Arc<Table>| width.is_none_or(|width| width == it.key_positions().len());
+        let fits =
+            |table: &&Arc<Table>| width.is_none_or(|width| width == table.key_positions().len());
         let Some(table) = schema.table(chunk.table).filter(fits) else {
             return Ok(None);
         };
@@ -194,9 +195,9 @@ impl HashSnapshot {
         layout: Layout,
     ) -> Result<Vec<IndexLookup<'a>>, StorageError> {
         let mut lookups = Vec::new();
-        for index in table.indexes.iter().filter(|it| it.is_plain_tree()) {
+        for index in table.indexes.iter().filter(|index| index.is_plain_tree()) {
             let position = |part: &IndexColumn| match &part.key {
-                IndexKey::Column(id) => table.columns.iter().position(|it| it.id == *id),
+                IndexKey::Column(id) => table.columns.iter().position(|column| column.id == *id),
                 IndexKey::Expression(..) => None,
             };
             let positions: Option<Vec<usize>> = index.columns.iter().map(position).collect();
@@ -208,7 +209,10 @@ impl HashSnapshot {
                 Layout::Heap => positions.push(table.columns.len()),
             }
             let conditions = positions.iter().enumerate().map(|(number, position)| {
-                let name = table.columns.get(*position).map(|it| it.storage_name());
+                let name = table
+                    .columns
+                    .get(*position)
+                    .map(|column| column.storage_name());
                 let name = quote(name.as_deref().unwrap_or(ROW_NUMBER));
                 format!("{name} IS ?{}", number + 1)
             });

@@ -94,7 +94,7 @@ impl FileSchemaChange<'_> {
         let Some(old) = change.table().and_then(|id| self.before.table(id)) else {
             return Ok(false);
         };
-        let Some(build) = builds.take(self.database, |it| it.is_for(old, change))? else {
+        let Some(build) = builds.take(self.database, |build| build.is_for(old, change))? else {
             return Ok(false);
         };
         if let SchemaChange::AddIndex { index, .. } = change {
@@ -196,11 +196,13 @@ impl FileSchemaChange<'_> {
         if self.rename_if_small(id)? {
             return Ok(());
         }
-        if (table.column(column)).is_some_and(|it| means_rowid(&it.name) || means_rowid(name)) {
+        if (table.column(column))
+            .is_some_and(|column| means_rowid(&column.name) || means_rowid(name))
+        {
             let keys = self.after.children_of(id);
             let keys = keys.filter(|(_, key)| key.parent_columns.contains(&column));
             let tables = BTreeSet::from_iter(keys.map(|(child, _)| child.id).chain([id]));
-            return tables.into_iter().try_for_each(|it| self.rebuild(it));
+            return tables.into_iter().try_for_each(|table| self.rebuild(table));
         }
         let column = names(table, &[column]);
         self.sql(&format!(
@@ -381,10 +383,13 @@ impl FileSchemaChange<'_> {
     fn sources(&self, id: TableId, fill: &Value) -> Result<String, StorageError> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
-        let sources = new.columns.iter().map(|it| match old.column(it.id) {
-            Some(column) => quote(&column.storage_name()),
-            None => source_of_new(old, new, it, fill),
-        });
+        let sources = new
+            .columns
+            .iter()
+            .map(|new_column| match old.column(new_column.id) {
+                Some(column) => quote(&column.storage_name()),
+                None => source_of_new(old, new, new_column, fill),
+            });
         Ok(Vec::from_iter(sources).join(", "))
     }
 
@@ -405,7 +410,7 @@ impl FileSchemaChange<'_> {
         self.drop_side_tables(old)?;
         self.sql(&format!("DROP TABLE {}", quote(&old.storage_name())))?;
         if self.replace_if_small(REBUILT, &all_names(new), new.id)? {
-            return (new.indexes.iter()).try_for_each(|it| self.create_side_table(new, it));
+            return (new.indexes.iter()).try_for_each(|index| self.create_side_table(new, index));
         }
         self.sql(&format!(
             "ALTER TABLE {REBUILT} RENAME TO {}",
@@ -488,7 +493,7 @@ fn source_of_new(old: &Table, new: &Table, column: &Column, fill: &Value) -> Str
 fn means_rowid(name: &str) -> bool {
     ["oid", "rowid", "_rowid_"]
         .iter()
-        .any(|it| it.eq_ignore_ascii_case(name))
+        .any(|alias| alias.eq_ignore_ascii_case(name))
 }
 
 /// Formats a stored value as an SQL literal.

@@ -35,7 +35,7 @@ impl EntryChanges {
         };
         self.outdated.extend(outdated);
         let is_useless = |(table, index): &mut (TableId, ObjectId)| {
-            outdated.is_some_and(|it| it == *table || it.0 == index.0)
+            outdated.is_some_and(|id| id == *table || id.0 == index.0)
         };
         let mut useless = self.built.extract_if(.., is_useless);
         useless.try_for_each(|(_, index)| drop_entries(database, index))
@@ -67,24 +67,29 @@ pub(super) fn follow(
     for id in BTreeSet::from_iter(changes.iter().filter_map(SchemaChange::table)) {
         let [old, new] = [before, after].map(|schema| {
             let table = schema.table(id);
-            table.map_or(Ok(Vec::new()), |it| {
-                StoredEntries::all(it, schema).map_err(StorageError::of)
+            table.map_or(Ok(Vec::new()), |table| {
+                StoredEntries::all(table, schema).map_err(StorageError::of)
             })
         });
         let (old, new) = (old?, new?);
         let stays = |entries: &StoredEntries, others: &[StoredEntries]| {
             let own = entries.definition.table.id;
             !done.replaces(id, ObjectId(own.0))
-                && others.iter().any(|it| it.definition.table.id == own)
+                && others.iter().any(|other| other.definition.table.id == own)
         };
-        let index_of = |it: &StoredEntries| ObjectId(it.definition.table.id.0);
-        let is_built = |it: &StoredEntries| done.built.contains(&(id, index_of(it)));
-        for entries in old.iter().filter(|it| !stays(it, &new) && !is_built(it)) {
+        let index_of = |entries: &StoredEntries| ObjectId(entries.definition.table.id.0);
+        let is_built = |entries: &StoredEntries| done.built.contains(&(id, index_of(entries)));
+        for entries in old
+            .iter()
+            .filter(|entries| !stays(entries, &new) && !is_built(entries))
+        {
             drop_entries(database, index_of(entries))?;
         }
         if let Some(table) = after.table(id) {
-            let mut added = new.iter().filter(|it| !stays(it, &old) && !is_built(it));
-            added.try_for_each(|it| it.create(database, table))?;
+            let mut added = new
+                .iter()
+                .filter(|entries| !stays(entries, &old) && !is_built(entries));
+            added.try_for_each(|entries| entries.create(database, table))?;
         }
     }
     Ok(())

@@ -30,8 +30,8 @@ pub(super) fn redefine(
         let stored: String = row.get("name")?;
         let mut known = old.columns.iter();
         let id = known
-            .find(|it| it.storage_name().eq_ignore_ascii_case(&stored))
-            .map(|it| it.id);
+            .find(|column| column.storage_name().eq_ignore_ascii_case(&stored))
+            .map(|column| column.id);
         let mut definition = match id.and_then(|id| new.column(id)) {
             Some(column) => column_definition(new, column, filled),
             None if stored == ROW_NUMBER => row_number_definition(),

@@ -55,7 +55,7 @@ impl Replacement<'_> {
             database.execute(&insert, params_from_iter(row))?;
         }
         let indexes = self.new.indexes.iter();
-        for sql in indexes.filter_map(|it| create_index(self.new, it)) {
+        for sql in indexes.filter_map(|index| create_index(self.new, index)) {
             database.run(&sql)?;
         }
         Ok(true)
@@ -75,7 +75,7 @@ impl Replacement<'_> {
             for position in 0..self.new.columns.len() {
                 let value = row.get_ref(position)?;
                 let length = match value {
-                    ValueRef::Text(it) | ValueRef::Blob(it) => it.len(),
+                    ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.len(),
                     _ => 0,
                 };
                 let size = length + BYTES_PER_VALUE * (1 + self.new.indexes.len());

@@ -40,7 +40,7 @@ pub(crate) fn restore(
 ) -> Result<Option<StorageError>, StorageError> {
     let names = MIRROR.names_of_tables(schema);
     let found = inventory(connection, &names)?;
-    if let Err(conflict) = names.iter().try_for_each(|it| found.check_table(it)) {
+    if let Err(conflict) = names.iter().try_for_each(|name| found.check_table(name)) {
         return Ok(Some(conflict.into()));
     }
     // A file that lacks a table must open, to be repaired.
@@ -60,7 +60,7 @@ pub(crate) fn outside_reference(
         schema
             .tables
             .values()
-            .map(|it| it.storage_name().to_ascii_lowercase()),
+            .map(|table| table.storage_name().to_ascii_lowercase()),
     );
     let referred = referred_to(connection, &|name: &str| own.contains(name))?;
     Ok(referred.first().map(|name| {

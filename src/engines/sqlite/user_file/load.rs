@@ -96,7 +96,7 @@ fn clear(connection: &Connection) -> Result<(), StorageError> {
     drop_tables(connection, &old)?;
     in_the_way
         .iter()
-        .try_for_each(|it| make_room(connection, &it.name))
+        .try_for_each(|object| make_room(connection, &object.name))
 }
 
 /// Drops the replica's tables. Those to which tables of other programs refer are

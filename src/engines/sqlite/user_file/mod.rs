@@ -159,7 +159,7 @@ pub(super) fn assign_cluster(
 
 /// The names of all objects of these types, except SQLite's own.
 fn names(connection: &Connection, types: &[&str]) -> Result<Vec<String>, StorageError> {
-    let types: Vec<String> = types.iter().map(|it| format!("'{it}'")).collect();
+    let types: Vec<String> = types.iter().map(|ty| format!("'{ty}'")).collect();
     let sql = format!(
         "SELECT name FROM sqlite_schema WHERE type IN ({}) \
          AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name",

@@ -130,7 +130,7 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
         table.indexes.retain(is_constraint);
         table
             .foreign_keys
-            .retain(|it| !it.to_partitions && it.delete_columns.is_empty());
+            .retain(|key| !key.to_partitions && key.delete_columns.is_empty());
         let key = key_columns(old);
         for column in &mut table.columns {
             // A table of SQLite needs a column.

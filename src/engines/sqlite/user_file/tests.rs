@@ -211,7 +211,7 @@ fn own_tables_are_not_copied() {
     let tables = names(&copy, &["table"]).unwrap();
     let tables: Vec<&String> = tables
         .iter()
-        .filter(|it| !it.starts_with(super::OWN))
+        .filter(|table| !table.starts_with(super::OWN))
         .collect();
     assert_eq!(tables, ["customers", "items", "orders"]);
 }

@@ -491,7 +491,7 @@ impl Writer {
                 if self.database.is_users() {
                     self.fence(&after).map_err(failed)?;
                 }
-                let steps: Vec<_> = work.steps().iter().map(|it| it.changes).collect();
+                let steps: Vec<_> = work.steps().iter().map(|step| step.changes).collect();
                 stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
                 *schema = after;
                 Ok(vec![Outcome {
@@ -661,7 +661,7 @@ fn connect(path: &Path, format: FileFormat) -> Result<Connection, StorageError> 
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     gather::register().map_err(StorageError::failed)?;
     let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
-    if path.metadata().is_ok_and(|it| it.len() == 0) {
+    if path.metadata().is_ok_and(|metadata| metadata.len() == 0) {
         format.initialize(&connection)?;
     }
     file::prepare(&connection)?;

@@ -45,9 +45,9 @@ impl Writer {
         self.watch.check_commits(self.database.connection())?;
         let follows = batch.after == self.log_position.applied && batch.is_in_order();
         // A rollback would lose the trees of a load.
-        let may_use_load = |it: &ApplyEntry<'_>| {
+        let may_use_load = |entry: &ApplyEntry<'_>| {
             matches!(
-                it.content,
+                entry.content,
                 ApplyContent::Transactions {
                     chunks: Some(_),
                     ..

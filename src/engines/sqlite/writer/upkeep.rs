@@ -36,7 +36,7 @@ impl Writer {
         if !self.database.has_garbage.get() {
             return Ok(false);
         }
-        let garbage = loose::find_garbage(&self.database, |it| self.builds.uses(it))?;
+        let garbage = loose::find_garbage(&self.database, |tree| self.builds.uses(tree))?;
         let Some(name) = garbage else {
             return self.sweep_tombstones();
         };
@@ -62,11 +62,14 @@ impl Writer {
         runtime: &Runtime,
     ) -> Result<BuildState, StorageError> {
         let (id, version, table, goal) = match (request, chunks) {
-            (BuildRequest::Continue(id, it), _) => {
-                (*id, it.schema, it.table.id, BuildGoal::Change(it.clone()))
-            }
-            (BuildRequest::Load(id, it), Some(chunks)) => {
-                (*id, it.schema, it.table, BuildGoal::Load(chunks))
+            (BuildRequest::Continue(id, change), _) => (
+                *id,
+                change.schema,
+                change.table.id,
+                BuildGoal::Change(change.clone()),
+            ),
+            (BuildRequest::Load(id, load), Some(chunks)) => {
+                (*id, load.schema, load.table, BuildGoal::Load(chunks))
             }
             (BuildRequest::End(id) | BuildRequest::Load(id, _), _) => {
                 self.builds.end(&self.database, *id);
@@ -85,14 +88,19 @@ impl Writer {
             return Ok(BuildState::Declined);
         }
         if self.builds.want(id) {
-            let build = self.in_own_transaction(|it| {
-                let file = (&*it.path, &it.schema);
-                Build::create(&it.database, file, (&stored, goal), &mut it.builds.serials)
+            let build = self.in_own_transaction(|writer| {
+                let file = (&*writer.path, &writer.schema);
+                Build::create(
+                    &writer.database,
+                    file,
+                    (&stored, goal),
+                    &mut writer.builds.serials,
+                )
             })?;
             if let Some((slot, build)) = self.builds.slot(id).zip(build) {
                 slot.insert(build).start(&self.database, runtime)?;
             }
-        } else if matches!(self.builds.slot(id), Some(Some(it)) if it.is_loaded()) {
+        } else if matches!(self.builds.slot(id), Some(Some(build)) if build.is_loaded()) {
             // This takes the changes since the last step.
             self.step_build(id)?;
         }

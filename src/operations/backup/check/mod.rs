@@ -58,7 +58,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     schema
         .types
         .values()
-        .try_for_each(|it| check_user_type(it, &schema))?;
+        .try_for_each(|user_type| check_user_type(user_type, &schema))?;
     tables::check(&schema)?;
     check_storable(&schema, schema.tables.keys().copied())?;
     check_routines(&schema)?;
@@ -101,7 +101,7 @@ fn check_ids(schema: &Schema) -> Result<()> {
         .map(Namespace::oid)
         .collect();
     for table in schema.tables.values() {
-        ids.extend(table.objects().map(|it| it.0).chain([table.id.0]));
+        ids.extend(table.objects().map(|id| id.0).chain([table.id.0]));
     }
     for view in schema.views.values() {
         ids.extend(
@@ -115,29 +115,35 @@ fn check_ids(schema: &Schema) -> Result<()> {
     for ty in schema
         .types
         .values()
-        .filter(|it| Defined::fixed().all(|fixed| fixed != it.defined))
+        .filter(|user_type| Defined::fixed().all(|fixed| fixed != user_type.defined))
     {
-        let labels = ty.defined.labels().iter().map(|it| it.oid);
+        let labels = ty.defined.labels().iter().map(|label| label.oid);
         ids.extend(
             labels
-                .chain(ty.checks.iter().map(|it| it.id.0))
+                .chain(ty.checks.iter().map(|check| check.id.0))
                 .chain([ty.id().0]),
         );
         ids.extend(ty.ty().is_composite().then(|| ty.id().0.saturating_add(2)));
     }
-    ids.extend(schema.extensions.values().map(|it| it.id.0));
-    ids.extend(schema.objects.values().map(|it| it.id.0));
-    ids.extend(schema.sequences.values().map(|it| it.id.0));
-    ids.extend(schema.routines.values().map(|it| it.id.0));
-    ids.extend(schema.triggers.values().flatten().map(|it| it.id.0));
+    ids.extend(schema.extensions.values().map(|extension| extension.id.0));
+    ids.extend(schema.objects.values().map(|object| object.id.0));
+    ids.extend(schema.sequences.values().map(|sequence| sequence.id.0));
+    ids.extend(schema.routines.values().map(|routine| routine.id.0));
+    ids.extend(
+        schema
+            .triggers
+            .values()
+            .flatten()
+            .map(|trigger| trigger.id.0),
+    );
     ids.extend(
         schema
             .privileges
             .values()
-            .flat_map(|it| &it.policies)
-            .map(|it| it.id.0),
+            .flat_map(|privileges| &privileges.policies)
+            .map(|policy| policy.id.0),
     );
-    ids.extend(schema.default_grants.keys().map(|it| it.0));
+    ids.extend(schema.default_grants.keys().map(|id| id.0));
     let mut seen = HashSet::new();
     let is_wrong = |id: &u32| !(FIRST_USER_OID..IDS_END).contains(id) || !seen.insert(*id);
     let wrong = ids.into_iter().find(is_wrong);
@@ -159,38 +165,44 @@ fn check_names(schema: &Schema) -> Result<()> {
             "is no name for a schema",
         )?;
     }
-    let known: HashSet<Namespace> = schema.namespaces().filter(|it| !it.is_system()).collect();
+    let known: HashSet<Namespace> = schema
+        .namespaces()
+        .filter(|namespace| !namespace.is_system())
+        .collect();
     let check = |name: &str, namespace: &Namespace| {
         check_name(name)?;
         expect(known.contains(namespace), name, "is in an unknown schema")
     };
-    let hidden = schema.sequences.values().filter(|it| it.hidden);
+    let hidden = schema.sequences.values().filter(|sequence| sequence.hidden);
     let mut names = HashSet::new();
-    let hidden: HashSet<u32> = hidden.map(|it| it.id.0).collect();
-    for it in schema.relations().filter(|it| !hidden.contains(&it.oid)) {
-        check(it.name, it.namespace)?;
+    let hidden: HashSet<u32> = hidden.map(|sequence| sequence.id.0).collect();
+    for relation in schema
+        .relations()
+        .filter(|relation| !hidden.contains(&relation.oid))
+    {
+        check(relation.name, relation.namespace)?;
         expect(
-            names.insert((it.namespace, it.name)),
-            it.name,
+            names.insert((relation.namespace, relation.name)),
+            relation.name,
             "is there twice",
         )?;
     }
-    schema.types.values().try_for_each(|it| {
-        if it.ty().is_of_extension() && it.namespace.is_system() {
-            check_name(&it.defined.name)
+    schema.types.values().try_for_each(|user_type| {
+        if user_type.ty().is_of_extension() && user_type.namespace.is_system() {
+            check_name(&user_type.defined.name)
         } else {
-            check(&it.defined.name, &it.namespace)
+            check(&user_type.defined.name, &user_type.namespace)
         }
     })?;
     schema
         .routines
         .values()
-        .try_for_each(|it| check(&it.name, &it.namespace))?;
+        .try_for_each(|routine| check(&routine.name, &routine.namespace))?;
     let mut objects = schema.objects.values();
-    objects.try_for_each(|it| check(&it.name, &it.namespace))?;
+    objects.try_for_each(|object| check(&object.name, &object.namespace))?;
     schema.extensions.keys().try_for_each(|name| {
         expect(
-            AVAILABLE.iter().any(|it| it.name == name),
+            AVAILABLE.iter().any(|extension| extension.name == name),
             name,
             "is no known extension",
         )
@@ -202,7 +214,7 @@ fn check_routines(schema: &Schema) -> Result<()> {
         schema
             .routines
             .get(&id)
-            .is_some_and(|it| it.aggregate.is_none())
+            .is_some_and(|routine| routine.aggregate.is_none())
     };
     for routine in schema.routines.values() {
         expect(
@@ -212,23 +224,26 @@ fn check_routines(schema: &Schema) -> Result<()> {
         )?;
     }
     for (table, triggers) in &schema.triggers {
-        for it in triggers {
-            let exists = it.calls_built_in() || is_function(it.routine);
+        for trigger in triggers {
+            let exists = trigger.calls_built_in() || is_function(trigger.routine);
             let is_valid = exists && schema.heading(*table).is_some();
-            expect(is_valid, &it.name, "lacks its table or function")?;
+            expect(is_valid, &trigger.name, "lacks its table or function")?;
         }
     }
     Ok(())
 }
 
 fn check_privileges(schema: &Schema) -> Result<()> {
-    let of_defaults = schema.default_grants.values().filter_map(|it| it.owner);
+    let of_defaults = schema
+        .default_grants
+        .values()
+        .filter_map(|grant| grant.owner);
     let mut owners = schema
         .privileges
         .values()
-        .filter_map(|it| it.owner)
+        .filter_map(|privileges| privileges.owner)
         .chain(of_defaults);
-    let can_own = |it| matches!(it, Role::User(_) | Role::DatabaseOwner);
+    let can_own = |role| matches!(role, Role::User(_) | Role::DatabaseOwner);
     expect(owners.all(can_own), "an object", "has no proper owner")
 }
 
@@ -239,13 +254,13 @@ fn check_view_order(schema: &Schema) -> Result<()> {
         scope::check()?;
         let before = left.len();
         for view in schema.views.values() {
-            let base = view.base.iter().map(|it| it.relation);
+            let base = view.base.iter().map(|base| base.relation);
             if !view
                 .uses
                 .keys()
-                .map(|it| TableId(*it))
+                .map(|oid| TableId(*oid))
                 .chain(base)
-                .any(|it| left.contains(&it))
+                .any(|id| left.contains(&id))
             {
                 left.remove(&view.id);
             }
@@ -300,7 +315,7 @@ fn check_view(view: &View, context: &Context) -> Result<()> {
     let heading = context
         .schema
         .heading(view.id)
-        .filter(|it| it.id == view.id);
+        .filter(|heading| heading.id == view.id);
     let heading = heading.ok_or_else(|| damaged("a view lacks its columns"))?;
     let [statement] = &parse(&stored::text(&view.query, None, &context.schema))?[..] else {
         return Err(damaged(format!("{} has several queries", heading.name)));

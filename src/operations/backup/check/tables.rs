@@ -26,7 +26,7 @@ pub(super) fn check(schema: &Schema) -> Result<()> {
     }
     for table in schema.tables.values() {
         check_columns(table, schema)?;
-        let is_storable = table.columns.iter().all(|it| it.ty.is_storable());
+        let is_storable = table.columns.iter().all(|column| column.ty.is_storable());
         expect(is_storable, &table.name, "has a type that cannot be stored")?;
         expect(has_key(table, schema), &table.name, "has no proper key")?;
         for index in &table.indexes {
@@ -38,7 +38,7 @@ pub(super) fn check(schema: &Schema) -> Result<()> {
         }
         for key in &table.foreign_keys {
             let parent = schema.table(key.parent);
-            let is_valid = parent.is_some_and(|it| has_all(it, &key.parent_columns))
+            let is_valid = parent.is_some_and(|parent| has_all(parent, &key.parent_columns))
                 && has_all(table, &key.columns)
                 && has_all(table, &key.delete_columns)
                 && key.columns.len() == key.parent_columns.len()
@@ -57,7 +57,7 @@ pub(super) fn check(schema: &Schema) -> Result<()> {
         let is_valid = schema.ancestry(*id).nth(LEVELS_MAX).is_none()
             && schema
                 .table(*id)
-                .is_some_and(|it| is_in_partitions(it, schema));
+                .is_some_and(|table| is_in_partitions(table, schema));
         expect(
             is_valid,
             "a partitioned table",
@@ -85,7 +85,7 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
                 || is_key && column.id.0 >= Table::FIRST_INTERNAL_COLUMN)
             && column.hidden == is_key
             && (!is_key || position + 1 == table.columns.len() && column.ty == Type::Int8)
-            && identity.all(|it| schema.sequences.contains_key(&it.sequence))
+            && identity.all(|identity| schema.sequences.contains_key(&identity.sequence))
             && is_valid(&column.ty, schema)
             && is_valid(column.declared(), schema)
             && column.declared().base() == column.ty;
@@ -96,7 +96,7 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
 }
 
 fn has_all(table: &Table, columns: &[ColumnId]) -> bool {
-    columns.iter().all(|it| table.column(*it).is_some())
+    columns.iter().all(|column| table.column(*column).is_some())
 }
 
 fn has_key(table: &Table, schema: &Schema) -> bool {
@@ -107,7 +107,7 @@ fn has_key(table: &Table, schema: &Schema) -> bool {
             let is_fit = |id: &ColumnId| {
                 table
                     .column(*id)
-                    .is_some_and(|it| it.not_null && !it.ty.lacks_order())
+                    .is_some_and(|column| column.not_null && !column.ty.lacks_order())
             };
             let distinct = HashSet::<&ColumnId>::from_iter(columns).len();
             distinct == columns.len().max(1)
@@ -131,29 +131,29 @@ fn is_index_of(index: &Index, table: &Table, schema: &Schema) -> bool {
         options.operators.len(),
     ];
     count > 0
-        && lengths.iter().all(|it| [0, count].contains(it))
+        && lengths.iter().all(|length| [0, count].contains(length))
         && has_all(table, &options.include)
-        && index.columns.iter().all(|it| match &it.key {
+        && index.columns.iter().all(|column| match &column.key {
             IndexKey::Column(id) => has_all(table, &[*id]),
             IndexKey::Expression(_, ty) => is_valid(ty, schema),
         })
 }
 
-fn is_sequence(it: &Sequence, schema: &Schema) -> bool {
+fn is_sequence(sequence: &Sequence, schema: &Schema) -> bool {
     let has_owner = |(table, column)| {
         schema
             .heading(table)
-            .is_some_and(|it| has_all(it, &[column]))
+            .is_some_and(|table| has_all(table, &[column]))
     };
-    let end = match it.ty {
+    let end = match sequence.ty {
         Type::Int2 => i16::MAX.into(),
         Type::Int4 => i32::MAX.into(),
         _ => i64::MAX,
     };
-    it.ty.is_integer()
-        && it.increment != 0
-        && [!end, it.min, it.start, it.max, end].is_sorted()
-        && it.owner.is_none_or(has_owner)
+    sequence.ty.is_integer()
+        && sequence.increment != 0
+        && [!end, sequence.min, sequence.start, sequence.max, end].is_sorted()
+        && sequence.owner.is_none_or(has_owner)
 }
 
 /// Whether a table has a valid partition key, and the columns and a bound of its parent, as far
@@ -164,14 +164,16 @@ fn is_in_partitions(table: &Table, schema: &Schema) -> bool {
         parent.visible().all(|(_, model)| {
             table
                 .column_named(&model.name)
-                .is_some_and(|it| it.1.ty == model.ty)
+                .is_some_and(|column| column.1.ty == model.ty)
         })
     };
     if let Some(parent) = schema.inherits_from(table.id) {
         let is_plain = |id| !schema.is_partitioned(id) && schema.partition_parent(id).is_none();
         return is_plain(table.id)
             && is_plain(parent)
-            && schema.table(parent).is_some_and(|it| has_columns_of(it));
+            && schema
+                .table(parent)
+                .is_some_and(|parent| has_columns_of(parent));
     }
     if own.is_some_and(|key| key_types(key, table, schema).is_none()) {
         return false;
@@ -185,7 +187,7 @@ fn is_in_partitions(table: &Table, schema: &Schema) -> bool {
 
     table.visible().count() == parent.visible().count()
         && has_columns_of(parent)
-        && key_types(key, parent, schema).is_some_and(|it| is_bound(bound, key.strategy, &it))
+        && key_types(key, parent, schema).is_some_and(|types| is_bound(bound, key.strategy, &types))
 }
 
 fn key_types<'a>(
@@ -194,24 +196,27 @@ fn key_types<'a>(
     schema: &Schema,
 ) -> Option<Vec<&'a Type>> {
     let types = key.parts.iter().map(|part| match part {
-        KeyPart::Column(id) => table.column(*id).map(|it| &it.ty),
+        KeyPart::Column(id) => table.column(*id).map(|column| &column.ty),
         KeyPart::Expression(_, ty) => is_valid(ty, schema).then_some(ty),
     });
     types
         .collect::<Option<Vec<_>>>()
-        .filter(|it| !it.is_empty())
+        .filter(|types| !types.is_empty())
 }
 
 fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
     let are_limits = |limits: &[RangeDatum]| {
         let mut pairs = limits.iter().zip(types);
         limits.len() == types.len()
-            && pairs.all(|(it, ty)| it.value().is_none_or(|it| has_type(it, ty)))
+            && pairs.all(|(limit, ty)| limit.value().is_none_or(|value| has_type(value, ty)))
     };
     match (bound, strategy, types) {
         (Bound::Default, Strategy::List | Strategy::Range, _) => true,
         (Bound::List(values), Strategy::List, [ty]) => {
-            !values.is_empty() && values.iter().all(|it| it.is_null() || has_type(it, ty))
+            !values.is_empty()
+                && values
+                    .iter()
+                    .all(|value| value.is_null() || has_type(value, ty))
         }
         (Bound::Range(from, to), Strategy::Range, _) => are_limits(from) && are_limits(to),
         (Bound::Hash { modulus, remainder }, Strategy::Hash, _) => remainder < modulus,
@@ -222,5 +227,5 @@ fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
 /// Whether a value equals the result of parsing its own text.
 fn has_type(value: &Value, ty: &Type) -> bool {
     let read = text::input(&text::to_text(value, ty, Io::stored()), ty, Io::stored());
-    read.is_ok_and(|it| row_hash(&[it]) == row_hash(std::slice::from_ref(value)))
+    read.is_ok_and(|parsed| row_hash(&[parsed]) == row_hash(std::slice::from_ref(value)))
 }

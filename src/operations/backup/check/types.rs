@@ -54,7 +54,9 @@ pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
         | Type::Timestamptz(Some(digits)) => *digits <= 6,
         Type::Interval(Some(modifier)) => modifier.is_valid(),
         Type::Packed(kind, length) if ty.is_of_extension() => {
-            let fits = |it: u32| kind.is_vector() && (1..=DIMENSIONS_MAX).contains(&(it as usize));
+            let fits = |dimensions: u32| {
+                kind.is_vector() && (1..=DIMENSIONS_MAX).contains(&(dimensions as usize))
+            };
             schema.user_type(ty).is_some() && length.is_none_or(fits)
         }
         Type::Packed(kind, Some(length)) => {
@@ -62,7 +64,7 @@ pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
                 && (1..=bits::LENGTH_MAX).contains(&(*length as usize))
         }
         Type::Array(element) => !matches!(**element, Type::Array(_)) && is_valid(element, schema),
-        Type::Row(fields) => fields.iter().all(|it| is_valid(&it.1, schema)),
+        Type::Row(fields) => fields.iter().all(|field| is_valid(&field.1, schema)),
         Type::Defined(defined) => is_defined(defined, schema),
         _ => true,
     }
@@ -72,26 +74,30 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
     let known = schema.types.get(&ObjectId(defined.oid));
     let is_same = schema
         .type_with(defined.oid)
-        .is_some_and(|it| it.shape() == Some(&defined.shape));
+        .is_some_and(|ty| ty.shape() == Some(&defined.shape));
     let is_well_formed = match &defined.shape {
         // The copy in an array has the base of the type that the domain is over.
         Shape::Domain(over) => {
-            known.is_some_and(|it| it.ty().base() == over.base()) && is_valid(over, schema)
+            known.is_some_and(|user_type| user_type.ty().base() == over.base())
+                && is_valid(over, schema)
         }
         Shape::Composite { fields, attributes } => {
-            let mut domains = attributes.iter().filter_map(|it| it.domain.as_ref());
+            let mut domains = attributes
+                .iter()
+                .filter_map(|attribute| attribute.domain.as_ref());
             is_same
                 && fields.len() == attributes.len()
-                && fields.iter().all(|it| is_valid(&it.1, schema))
-                && domains.all(|it| is_valid(it, schema))
+                && fields.iter().all(|field| is_valid(&field.1, schema))
+                && domains.all(|domain| is_valid(domain, schema))
         }
         Shape::Enum(labels) => {
-            let is_rank = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+            let is_rank =
+                |rank: &str| !rank.is_empty() && rank.bytes().all(|byte| byte.is_ascii_digit());
             is_same
                 && labels.is_sorted_by(|one, next| one.value < next.value)
                 && labels
                     .iter()
-                    .all(|it| is_rank(label::rank(&it.value)) && !it.value.contains('\0'))
+                    .all(|label| is_rank(label::rank(&label.value)) && !label.value.contains('\0'))
         }
         Shape::Citext | Shape::AsciiCitext | Shape::Hstore => is_same,
         Shape::Packed(_) => false,

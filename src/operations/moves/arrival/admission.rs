@@ -32,8 +32,8 @@ impl Migration {
         let (schema, database) = (&cluster.schema, found.database);
         let mut tables = new_tables(&cluster, found, &attachment.chosen);
         let known = schema.source_in(database);
-        if let Some(arrival) = known.and_then(|it| it.share.arrival.as_ref())
-            && tables.iter().all(|it| arrival.tables.contains(it))
+        if let Some(arrival) = known.and_then(|source| source.share.arrival.as_ref())
+            && tables.iter().all(|table| arrival.tables.contains(table))
         {
             return Ok(true);
         }
@@ -42,7 +42,7 @@ impl Migration {
         }
         if let Some(busy) = schema
             .sources()
-            .find(|it| it.share.arrival.is_some() || it.automatic.is_some())
+            .find(|source| source.share.arrival.is_some() || source.automatic.is_some())
         {
             let message = format!(
                 "the data cluster is importing tables of {}: try again afterwards",
@@ -53,7 +53,7 @@ impl Migration {
         let agent = Agent(Arc::new(
             self.manager.joins.connect(&attachment.applicant, found)?,
         ));
-        if let Some(source) = known.filter(|it| it.phase != Phase::Serving) {
+        if let Some(source) = known.filter(|source| source.phase != Phase::Serving) {
             return self.follow_more(&agent, source, &tables).await;
         }
         let mut definitions = self.examine_new(&agent, database, &tables).await?;
@@ -80,7 +80,7 @@ impl Migration {
         if known.is_some() {
             self.of(database)
                 .site
-                .update(|it| it.share.arrival = Some(arrival))
+                .update(|source| source.share.arrival = Some(arrival))
                 .await?;
         } else {
             self.enlist(&agent, attachment, arrival).await?;
@@ -103,7 +103,7 @@ impl Migration {
             .examine(self.site.scope(&chosen, self.site.schema()?)?)
             .await?;
         check_refusals(&definitions.report)?;
-        self.site.update(|it| it.chosen = chosen).await?;
+        self.site.update(|source| source.chosen = chosen).await?;
         self.known = None;
         Ok(source.phase != Phase::Standby)
     }
@@ -201,7 +201,9 @@ impl Migration {
 fn drop_views(tables: &mut Vec<String>, refusals: &mut Vec<String>) {
     tables.retain(|name| {
         let none = format!("table {name}: the database has none");
-        let at = refusals.iter().position(|it| it.starts_with(&none));
+        let at = refusals
+            .iter()
+            .position(|refusal| refusal.starts_with(&none));
         at.map(|at| refusals.remove(at)).is_none()
     });
 }
@@ -215,7 +217,10 @@ fn check_cluster(
 ) -> Result<()> {
     let (schema, found) = (&cluster.schema, &attachment.found);
     let is_new = !schema.is_source(found.database);
-    let has_collations = schema.objects.values().any(|it| it.collation().is_some())
+    let has_collations = schema
+        .objects
+        .values()
+        .any(|object| object.collation().is_some())
         || definitions
             .all()
             .any(|definition| matches!(definition.identity(), Object::Collation(_)));
@@ -225,14 +230,18 @@ fn check_cluster(
         "a database is only followed by a new data cluster. Use --action init, or follow it in another data cluster"
     } else if is_new && schema.sources().count() >= SOURCES_MAX {
         "the data cluster has the maximum number of sources. Remove one"
-    } else if is_new && cluster.in_sync().all(|it| it.endpoint == found.database) {
+    } else if is_new
+        && cluster
+            .in_sync()
+            .all(|replica| replica.endpoint == found.database)
+    {
         "the mirror has to be copied again for that, and is the only replica in sync. Add another replica first"
     } else if is_new && schema.native.is_on() && has_collations {
         "in native mode, all sources would need the collations of CREATE COLLATION. CALL pyql.set_native_mode(false) first"
     } else if let Some(name) = found
         .tables
         .iter()
-        .find(|it| is_new && has_table(cluster, it, found.engine))
+        .find(|table| is_new && has_table(cluster, table, found.engine))
     {
         let message = format!(
             "table {table} cannot be imported, since the database and the data cluster both have a table {name}: rename one of the two, \

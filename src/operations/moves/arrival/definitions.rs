@@ -23,9 +23,9 @@ use crate::work::Statements;
 pub(super) fn own_tables(schema: &Schema, source: Uuid) -> Vec<String> {
     let tables = schema
         .visible_tables()
-        .filter(|it| !schema.views.contains_key(&it.id));
-    let own = tables.filter(|it| schema.adopter(it.id.0) == Some(source));
-    own.map(|it| it.flat_name().into_owned()).collect()
+        .filter(|table| !schema.views.contains_key(&table.id));
+    let own = tables.filter(|table| schema.adopter(table.id.0) == Some(source));
+    own.map(|table| table.flat_name().into_owned()).collect()
 }
 
 impl Migration {
@@ -57,13 +57,13 @@ impl Migration {
         });
         let public = others
             .relations()
-            .filter(|it| *it.namespace == Namespace::Public);
-        scope.taken = public.map(|it| it.name.to_owned()).collect();
+            .filter(|relation| *relation.namespace == Namespace::Public);
+        scope.taken = public.map(|relation| relation.name.to_owned()).collect();
         let has_embedded = !scope.lacks_embedded;
         let mut definitions = agent.examine(scope).await?;
         definitions
             .after_rows
-            .retain(|it| has_embedded || it.importance != Importance::Auxiliary);
+            .retain(|definition| has_embedded || definition.importance != Importance::Auxiliary);
         Ok(definitions)
     }
 }
@@ -83,20 +83,22 @@ pub(super) fn keep_new(
     }
     definitions
         .before_rows
-        .retain(|it| !old.contains(&it.object));
+        .retain(|definition| !old.contains(&definition.object));
     definitions
         .after_rows
-        .retain(|it| !old.contains(&it.object));
-    definitions.tables.retain(|it| !old.contains(&it.object));
+        .retain(|definition| !old.contains(&definition.object));
+    definitions
+        .tables
+        .retain(|table| !old.contains(&table.object));
     let schema = &statements.schema;
     definitions.materialized.retain(|view| {
         let namespace = schema.namespace_named(&view.namespace);
-        namespace.is_none_or(|it| schema.table_named(it, &view.name).is_none())
+        namespace.is_none_or(|namespace| schema.table_named(namespace, &view.name).is_none())
     });
     let views = &definitions.materialized;
     definitions
         .populated
-        .retain(|name| views.iter().any(|it| it.qualified == *name));
+        .retain(|name| views.iter().any(|view| view.qualified == *name));
     Ok(())
 }
 
@@ -105,16 +107,20 @@ fn is_new(statements: &Statements, source: Uuid, definition: &Definition) -> Res
     let subjects = |sql: &str| {
         let changes = statements.plan(sql).ok()?.changes;
         Some(Vec::from_iter(
-            changes.iter().filter_map(|it| schema.subject_of(it)),
+            changes
+                .iter()
+                .filter_map(|change| schema.subject_of(change)),
         ))
     };
     let Some(existing) =
-        subjects(&definition.drop).filter(|it| !definition.is_property && !it.is_empty())
+        subjects(&definition.drop).filter(|oids| !definition.is_property && !oids.is_empty())
     else {
         let created = subjects(&definition.create);
-        return Ok(created.is_none_or(|all| all.iter().any(|it| *it >= schema.next_object)));
+        return Ok(created.is_none_or(|all| all.iter().any(|oid| *oid >= schema.next_object)));
     };
-    let mut imported = schema.sources().filter_map(|it| it.imported.get(object));
+    let mut imported = schema
+        .sources()
+        .filter_map(|source| source.imported.get(object));
     let can_share = match definition.identity() {
         Object::Schema(_) | Object::Extension(_) => true,
         Object::Collation(_) | Object::Function(_) => {
@@ -142,7 +148,8 @@ pub(crate) async fn keep_order(
     before: &Schema,
     locale: Option<&collation::Definition>,
 ) -> Result<Option<String>> {
-    let order = |locale: Option<&collation::Definition>| locale.and_then(|it| it.collator.clone());
+    let order =
+        |locale: Option<&collation::Definition>| locale.and_then(|locale| locale.collator.clone());
     let schema = statements
         .schema
         .with_relations(&|oid| oid >= before.next_object);
@@ -150,11 +157,14 @@ pub(crate) async fn keep_order(
     if wanted == order(schema.locale.as_deref()) {
         return Ok(None);
     }
-    let fits = |it: &Collation| {
-        !it.is_basic()
-            && schema.collation_definition(*it).is_some_and(|it| {
-                it.collator == wanted && locale.is_none_or(|own| own.provider() == it.provider())
-            })
+    let fits = |collation: &Collation| {
+        !collation.is_basic()
+            && schema
+                .collation_definition(*collation)
+                .is_some_and(|definition| {
+                    definition.collator == wanted
+                        && locale.is_none_or(|own| own.provider() == definition.provider())
+                })
     };
     let known = Collation::built_in().find(fits);
     let (mut collation, mut undo) = (known.unwrap_or(Collation::C), None);

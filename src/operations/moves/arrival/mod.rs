@@ -101,7 +101,7 @@ impl Migration {
         check_report(&found.forecast(), options(arrival))?;
         if found
             .all()
-            .any(|it| it.identity() == Object::Extension("citext"))
+            .any(|definition| definition.identity() == Object::Extension("citext"))
         {
             define::adopt_citext(&mut work, found).await?;
         }
@@ -118,8 +118,8 @@ impl Migration {
             .before_rows
             .iter()
             .rev()
-            .filter(|it| !it.is_property && attempt.imported.contains_key(&it.object));
-        arrival.undo = created.map(|it| it.drop.clone()).collect();
+            .filter(|row| !row.is_property && attempt.imported.contains_key(&row.object));
+        arrival.undo = created.map(|definition| definition.drop.clone()).collect();
         let locale = found.locale.clone().or(self.site.declared_locale()?);
         arrival
             .undo
@@ -202,17 +202,26 @@ impl Migration {
                 &attempt.arrival.tables,
             )
             .await?;
-        let [old, new] =
-            [earlier, &now].map(|it| BTreeSet::from_iter(it.all().map(|it| it.hash())));
-        let is_arriving =
-            |object: &str| earlier.tables.iter().any(|it| object.ends_with(&it.object));
-        let added = now
+        let [old, new] = [earlier, &now].map(|definitions| {
+            BTreeSet::from_iter(definitions.all().map(|definition| definition.hash()))
+        });
+        let is_arriving = |object: &str| {
+            earlier
+                .tables
+                .iter()
+                .any(|table| object.ends_with(&table.object))
+        };
+        let added = now.all().find(|definition| {
+            !old.contains(&definition.hash()) && is_arriving(&definition.object)
+        });
+        match earlier
             .all()
-            .find(|it| !old.contains(&it.hash()) && is_arriving(&it.object));
-        match earlier.all().find(|it| !new.contains(&it.hash())).or(added) {
-            Some(it) => Err(SourceError::Outdated(
+            .find(|definition| !new.contains(&definition.hash()))
+            .or(added)
+        {
+            Some(definition) => Err(SourceError::Outdated(
                 Vec::new(),
-                format!("{} has changed during the import", it.object),
+                format!("{} has changed during the import", definition.object),
             )
             .into()),
             None => Ok(()),
@@ -240,10 +249,10 @@ impl Migration {
             .share
             .arrival
             .as_ref()
-            .is_some_and(|it| it.oids != (0, 0))
+            .is_some_and(|arrival| arrival.oids != (0, 0))
         {
             // After this entry, no earlier attempt can adopt the tables or fence them.
-            self.site.update(|it| it.number += 1).await?;
+            self.site.update(|source| source.number += 1).await?;
             let step = SwitchStep::UnfenceArriving(self.site.schema()?);
             self.agent()?
                 .switch(self.site.source()?.number, step)
@@ -267,7 +276,7 @@ impl Migration {
             .share
             .arrival
             .as_ref()
-            .is_some_and(|it| it.is_joining)
+            .is_some_and(|arrival| arrival.is_joining)
         {
             self.give_back(source.database).await?;
             return self.forget_source(false).await;
@@ -291,8 +300,8 @@ pub(crate) async fn drop_hidden(work: &mut ImportTransaction) -> Result<()> {
         let is_hidden = statement
             .changes
             .iter()
-            .filter_map(|it| schema.subject_of(it))
-            .all(|it| share.is_arriving(it));
+            .filter_map(|change| schema.subject_of(change))
+            .all(|oid| share.is_arriving(oid));
         if is_hidden {
             work.statements.run(&statement).await?;
         }

@@ -37,12 +37,13 @@ pub(super) async fn carry(
     let (mut changes, mut next_id) = (Vec::new(), schema.next_object);
     for object in &access.objects {
         for defaults in mapping.defaults(object) {
-            let key = |it: &DefaultGrants| (it.owner, it.namespace, it.kind);
+            let key =
+                |defaults: &DefaultGrants| (defaults.owner, defaults.namespace, defaults.kind);
             let known = schema
                 .default_grants
                 .iter()
-                .find(|it| key(it.1) == key(&defaults));
-            let id = known.map_or(next_id, |it| it.0.0);
+                .find(|grant| key(grant.1) == key(&defaults));
+            let id = known.map_or(next_id, |entry| entry.0.0);
             let version = version(&defaults)?;
             next_id += u32::from(known.is_none());
             carried.privileges.insert(id, version);
@@ -95,17 +96,17 @@ fn unprotected_tables(definitions: &Definitions, work: &ImportTransaction) -> Ve
     for policy in definitions
         .after_rows
         .iter()
-        .filter(|it| it.create.starts_with("CREATE POLICY "))
+        .filter(|row| row.create.starts_with("CREATE POLICY "))
     {
         if policy.create.contains(" AS RESTRICTIVE ") && work.statements.plan(&policy.drop).is_err()
         {
             let tables = schema.tables.values();
-            let meant = tables.filter(|it| {
+            let meant = tables.filter(|table| {
                 policy
                     .object
-                    .ends_with(&format!(" of table {}", it.flat_name()))
+                    .ends_with(&format!(" of table {}", table.flat_name()))
             });
-            found.extend(meant.map(|it| it.id.0));
+            found.extend(meant.map(|table| table.id.0));
         }
     }
     found
@@ -142,8 +143,8 @@ fn keep_local_grants(
     kind: Kind,
     is_local: impl Fn(UserId) -> bool,
 ) {
-    let stays = |it: &&Grant| matches!(it.grantee, Role::User(id) if is_local(id));
-    for grant in old.grants.iter().flat_map(|it| &it.0).filter(stays) {
+    let stays = |grant: &&Grant| matches!(grant.grantee, Role::User(id) if is_local(id));
+    for grant in old.grants.iter().flat_map(|grant| &grant.0).filter(stays) {
         new.grants
             .get_or_insert_with(|| kind.usual_grants())
             .add(*grant);
@@ -167,15 +168,15 @@ impl Mapping<'_> {
     /// The owner of an object, unless that is the owner of the data cluster.
     fn owner_of(&self, object: &ObjectAccess) -> Option<UserId> {
         let id = self.roles.get(&object.owner).copied();
-        id.filter(|it| *it != self.owner)
+        id.filter(|id| *id != self.owner)
     }
 
     /// The kind of a view or routine that would lend its users the privileges of the data cluster's
     /// owner, because its own owner is not carried.
     fn gains_privileges(&self, oid: u32, object: &ObjectAccess) -> Option<Kind> {
         let view = self.schema.views.get(&TableId(oid));
-        let reads_as_owner =
-            view.is_some_and(|it| !it.is_materialized() && !it.has_option("security_invoker"));
+        let reads_as_owner = view
+            .is_some_and(|view| !view.is_materialized() && !view.has_option("security_invoker"));
         let gains = reads_as_owner && !self.roles.contains_key(&object.owner)
             || self.lost_definer(oid, object).is_some();
         if gains {
@@ -220,8 +221,8 @@ impl Mapping<'_> {
     /// The grants on an object as a whole.
     fn grants(&self, object: &ObjectAccess, kind: Kind) -> Grants {
         let mut grants = Grants::default();
-        let whole = object.grants.iter().filter(|it| it.column.is_none());
-        for grant in whole.filter_map(|it| self.grant(it, object, kind.privileges())) {
+        let whole = object.grants.iter().filter(|grant| grant.column.is_none());
+        for grant in whole.filter_map(|grant| self.grant(grant, object, kind.privileges())) {
             grants.add(grant);
         }
         grants
@@ -236,7 +237,7 @@ impl Mapping<'_> {
         let of_public = (oid == Namespace::Public.oid()).then_some(Role::DatabaseOwner);
         let mut found = ObjectPrivileges {
             owner: self.owner_of(object).map(Role::User).or(of_public),
-            grants: kind.map(|it| self.grants(object, it)),
+            grants: kind.map(|kind| self.grants(object, kind)),
             columns: BTreeMap::new(),
             ..self.schema.privileges_of(oid).clone()
         };
@@ -246,7 +247,7 @@ impl Mapping<'_> {
                 .access
                 .roles
                 .iter()
-                .any(|it| it.is_superuser && it.name == object.owner)
+                .any(|role| role.is_superuser && role.name == object.owner)
         {
             grants.add(Grant::by_owner(Role::Owner, kind.privileges()));
         }
@@ -267,14 +268,16 @@ impl Mapping<'_> {
         let Target::Future(name, kind) = &object.target else {
             return Vec::new();
         };
-        let namespace = name.as_ref().and_then(|it| self.schema.namespace_named(it));
+        let namespace = name
+            .as_ref()
+            .and_then(|name| self.schema.namespace_named(name));
         if name.is_some() && namespace.is_none() {
             return Vec::new();
         }
         let (own, mut found) = (self.owner_of(object).map(Role::User), Vec::new());
         let of_owner = DefaultGrants {
             owner: None,
-            namespace: namespace.map(|it| it.oid()),
+            namespace: namespace.map(|namespace| namespace.oid()),
             kind: *kind,
             grants: self.grants(object, *kind),
         };

@@ -37,13 +37,13 @@ const SETTING_BYTES_MAX: usize = 1 << 20;
 
 fn check_size(definitions: &Definitions) -> Result<()> {
     let (roles, settings) = (
-        definitions.access.iter().flat_map(|it| &it.roles),
+        definitions.access.iter().flat_map(|access| &access.roles),
         &definitions.settings,
     );
-    let entries = settings.len() + roles.map(|it| it.member_of.len()).sum::<usize>();
+    let entries = settings.len() + roles.map(|role| role.member_of.len()).sum::<usize>();
     let bytes: usize = settings
         .iter()
-        .map(|it| it.name.len() + it.value.len())
+        .map(|setting| setting.name.len() + setting.value.len())
         .sum();
     if entries > ENTRIES_MAX || bytes > SETTING_BYTES_MAX {
         return Err(Failure::refused(format!(
@@ -92,8 +92,11 @@ pub(crate) async fn complete(
         .schema()
         .tables
         .keys()
-        .any(|it| before.table(*it).is_none());
-    let copies_nothing = work.source.automatic.is_some_and(|it| it.copies_nothing);
+        .any(|id| before.table(*id).is_none());
+    let copies_nothing = work
+        .source
+        .automatic
+        .is_some_and(|options| options.copies_nothing);
     if (has_copied || has_new || work.source.hides_all()) && !copies_nothing {
         recompute_views(&mut work, definitions, report).await?;
     }
@@ -110,8 +113,9 @@ pub(crate) fn keep_new(
     report: &mut Report,
 ) {
     if let Some(access) = &mut definitions.access {
-        access.objects.retain(|it| {
-            !matches!(it.target, Target::Future(..)) && grants::find(work, &it.target).is_none()
+        access.objects.retain(|object| {
+            !matches!(object.target, Target::Future(..))
+                && grants::find(work, &object.target).is_none()
         });
     }
     for setting in std::mem::take(&mut definitions.settings) {
@@ -162,9 +166,9 @@ impl Importer<'_> {
         let gone = || Error::unavailable("the database or its owner was dropped");
         let cluster = catalog.clusters.get(&id).ok_or_else(gone)?;
         let owner = catalog.users.get(&cluster.owner).ok_or_else(gone)?;
-        let admin = admin.and_then(|it| catalog.users.get(&it));
+        let admin = admin.and_then(|id| catalog.users.get(&id));
         let user = admin
-            .filter(|it| it.kind == UserKind::Admin)
+            .filter(|user| user.kind == UserKind::Admin)
             .unwrap_or(owner);
         let admin = CatalogAdmin::new(&site.group).on_behalf_of(vec![user.id]);
         // The changes depend on the privileges in the catalog that the line above has read.
@@ -199,7 +203,7 @@ fn hash(bytes: impl AsRef<[u8]>) -> u128 {
     digest
         .iter()
         .take(16)
-        .fold(0, |all, it| (all << 8) | u128::from(*it))
+        .fold(0, |all, byte| (all << 8) | u128::from(*byte))
 }
 
 /// The highest [`version`]. pyql 0.5.0 has hashed another encoding to 64 bits, so nearly all its versions

@@ -50,7 +50,7 @@ impl Importer<'_> {
     ) -> Result<RoleIds> {
         let owner = self.owner.id;
         let ids = self.create_roles(access, source, carried, report).await?;
-        let own = |name: &String| ids.get(name).copied().filter(|it| *it != owner);
+        let own = |name: &String| ids.get(name).copied().filter(|id| *id != owner);
         // A role that the source no longer has loses its access.
         let gone = SourceRole {
             connection_limit: -1,
@@ -62,12 +62,12 @@ impl Importer<'_> {
                 .keys()
                 .map(|id| (*id, (&gone, Memberships::new()))),
         );
-        let owners = BTreeSet::from_iter(access.objects.iter().map(|it| &it.owner));
+        let owners = BTreeSet::from_iter(access.objects.iter().map(|object| &object.owner));
         let mut of_owner = Memberships::new();
         for (id, role) in access
             .roles
             .iter()
-            .filter_map(|it| Some((own(&it.name)?, it)))
+            .filter_map(|role| Some((own(&role.name)?, role)))
         {
             let mut member_of = Memberships::new();
             for (name, option) in &role.member_of {
@@ -129,7 +129,7 @@ impl Importer<'_> {
         let origin = hash(self.cluster.id.0.to_string()) & ORIGIN_BITS;
         let users = catalog.users.keys().copied();
         let mut created =
-            BTreeSet::from_iter(users.filter(|it| it.0.as_u128() & ORIGIN_BITS == origin));
+            BTreeSet::from_iter(users.filter(|id| id.0.as_u128() & ORIGIN_BITS == origin));
         for role in &access.roles {
             let (name, is_login) = (&role.name, role.name == access.login);
             if role.is_superuser || is_login && *name == owner.name {
@@ -150,7 +150,12 @@ impl Importer<'_> {
                 ids.extend(is_login.then(|| (name.clone(), owner.id)));
                 continue;
             }
-            if let Some(user) = self.catalog().users.get(&id).filter(|it| it.name != *name) {
+            if let Some(user) = self
+                .catalog()
+                .users
+                .get(&id)
+                .filter(|user| user.name != *name)
+            {
                 report.notes.push(format!(
                     "role {name} is altered: its name was taken, so it is named {}",
                     user.name
@@ -179,7 +184,12 @@ impl Importer<'_> {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         // An oid is short enough for a source to find a name that gives the oid of another user.
-        if self.catalog().users.keys().any(|it| it.oid() == id.oid()) {
+        if self
+            .catalog()
+            .users
+            .keys()
+            .any(|other_id| other_id.oid() == id.oid())
+        {
             let message = "another role has the oid that its name gives. Rename it in the source";
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
@@ -201,15 +211,15 @@ impl Importer<'_> {
         let is_taken = |other: &str| {
             catalog.user_named(other).is_some()
                 || [USUAL_OWNER, SYSTEM_CLUSTER].contains(&other)
-                || other != name && access.roles.iter().any(|it| it.name == other)
+                || other != name && access.roles.iter().any(|role| role.name == other)
         };
         let stem = format!("{name}_{}", self.cluster.name);
         let stem = &stem[..stem.floor_char_boundary(STEM_BYTES_MAX)];
-        let numbered = (2..u32::MAX).map(|it| format!("{stem}_{it}"));
+        let numbered = (2..u32::MAX).map(|number| format!("{stem}_{number}"));
         let mut names = [name.to_owned(), stem.to_owned()]
             .into_iter()
             .chain(numbered);
-        names.find(|it| !is_taken(it)).unwrap_or_default()
+        names.find(|name| !is_taken(name)).unwrap_or_default()
     }
 
     /// Privileges are taken away first, so that no failure leaves the role with more than it should have.
@@ -221,7 +231,7 @@ impl Importer<'_> {
         carried: &Carried,
     ) -> ErrorResult<()> {
         let catalog = self.catalog();
-        let Some(options) = catalog.users.get(&id).map(|it| &it.options) else {
+        let Some(options) = catalog.users.get(&id).map(|user| &user.options) else {
             return Ok(());
         };
         let has = self.cluster.granted.get(&id).copied().unwrap_or_default();
@@ -292,17 +302,17 @@ impl Importer<'_> {
             let mut others = catalog
                 .clusters
                 .values()
-                .filter(|it| it.id != self.cluster.id);
+                .filter(|cluster| cluster.id != self.cluster.id);
             carried.roles.contains_key(id)
-                && !others.any(|it| it.admits(*id) || it.granted.contains_key(id))
-                && catalog.users.get(id).is_some_and(|it| {
-                    !it.creates_roles()
-                        && it.options.no_createdb
-                        && !it.options.bypasses_row_security
+                && !others.any(|cluster| cluster.admits(*id) || cluster.granted.contains_key(id))
+                && catalog.users.get(id).is_some_and(|user| {
+                    !user.creates_roles()
+                        && user.options.no_createdb
+                        && !user.options.bypasses_row_security
                 })
         };
         let role = catalog.users.get(&id);
-        if role.is_some_and(|it| self.user.manages(it, &catalog.users))
+        if role.is_some_and(|role| self.user.manages(role, &catalog.users))
             && memberships(&catalog.users, id, false)
                 .iter()
                 .all(is_confined)
@@ -311,7 +321,7 @@ impl Importer<'_> {
         }
         let message = format!(
             "role {} has privileges that do not come from the source, or user {} does not manage it. Make the change in pyql",
-            role.map_or("", |it| &it.name),
+            role.map_or("", |role| &role.name),
             self.user.name
         );
         Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))

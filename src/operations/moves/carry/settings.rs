@@ -64,10 +64,10 @@ impl Importer<'_> {
         report: &mut Report,
     ) -> BTreeMap<(Option<UserId>, String), &'a Setting> {
         let (owner, mut wanted) = (self.owner.id, BTreeMap::new());
-        let login = definitions.access.as_ref().map(|it| &it.login);
+        let login = definitions.access.as_ref().map(|access| &access.login);
         for setting in &definitions.settings {
             let users = setting.role.as_ref().map_or(vec![None], |role| {
-                let own = roles.get(role).copied().filter(|it| *it != owner);
+                let own = roles.get(role).copied().filter(|id| *id != owner);
                 let users = own
                     .into_iter()
                     .chain((Some(role) == login).then_some(owner));
@@ -82,9 +82,11 @@ impl Importer<'_> {
                 );
             }
             match pyql_session::carried_default(&setting.name, &setting.value) {
-                Ok(name) => {
-                    wanted.extend(users.into_iter().map(|it| ((it, name.clone()), setting)))
-                }
+                Ok(name) => wanted.extend(
+                    users
+                        .into_iter()
+                        .map(|user| ((user, name.clone()), setting)),
+                ),
                 Err(error) => report.leave_out_setting(setting, error.message()),
             }
         }
@@ -100,11 +102,14 @@ impl Importer<'_> {
     ) -> ErrorResult<()> {
         let (cluster, catalog) = (Some(self.cluster.id), self.catalog());
         let scope = DefaultScope { cluster, user };
-        let current = catalog.defaults_of(scope).iter().find(|it| it.0 == name);
-        if current.map(|it| &it.1) == value {
+        let current = catalog
+            .defaults_of(scope)
+            .iter()
+            .find(|setting| setting.0 == name);
+        if current.map(|setting| &setting.1) == value {
             return Ok(());
         }
-        if let Some(role) = user.filter(|it| *it != self.owner.id) {
+        if let Some(role) = user.filter(|id| *id != self.owner.id) {
             self.check_managed(role, carried)?;
         }
         let change = match value {

@@ -29,8 +29,10 @@ pub(super) async fn copy(
     let mut has_changed = false;
     for listed in &definitions.materialized {
         let namespace = schema.namespace_named(&listed.namespace);
-        let table = namespace.and_then(|it| schema.table_named(it, &listed.name));
-        let Some((table, view)) = table.and_then(|it| Some((it, schema.views.get(&it.id)?))) else {
+        let table = namespace.and_then(|namespace| schema.table_named(namespace, &listed.name));
+        let Some((table, view)) =
+            table.and_then(|table| Some((table, schema.views.get(&table.id)?)))
+        else {
             continue;
         };
         let version = version(&listed.version)?;
@@ -60,7 +62,10 @@ pub(super) async fn copy(
 
 async fn copy_rows(work: &mut ImportTransaction, agent: &Agent, table: &Arc<Table>) -> Result<()> {
     // A source that becomes the only replica keeps the rows itself, with their hidden keys.
-    let is_in_place = work.source.automatic.is_some_and(|it| it.copies_nothing);
+    let is_in_place = work
+        .source
+        .automatic
+        .is_some_and(|options| options.copies_nothing);
     let (number, mut key) = (work.source.number, 0);
     if is_in_place {
         load::send_changes(agent, number, vec![KeylessChange::Clear(table.id)]).await?;
@@ -101,7 +106,7 @@ pub(super) async fn recompute_views(
         if definitions
             .materialized
             .iter()
-            .any(|it| it.is_readable && it.qualified == *name)
+            .any(|view| view.is_readable && view.qualified == *name)
         {
             continue;
         }

@@ -134,7 +134,9 @@ impl Driver {
         async move {
             let runtime = &site.cluster.runtime;
             loop {
-                let is_followed = site.source().is_ok_and(|it| it.phase == Phase::Following);
+                let is_followed = site
+                    .source()
+                    .is_ok_and(|source| source.phase == Phase::Following);
                 let seconds = lag.lock().seconds(runtime.now());
                 manager.source.status.lock().lag_seconds = if is_followed { seconds } else { None };
                 runtime.sleep(LAG_PAUSE).await;
@@ -215,7 +217,7 @@ impl Driver {
                 .schema
                 .source
                 .as_ref()
-                .is_some_and(|it| it.phase == Phase::Serving);
+                .is_some_and(|source| source.phase == Phase::Serving);
             serves && mode.is_undecided() && self.examined.is_none_or(is_outdated)
         } else {
             mode.is_on()
@@ -245,7 +247,7 @@ impl Driver {
             None => true,
             Some(ended) => ended
                 .as_ref()
-                .is_err_and(|it| !it.is_lasting() || self.was_stalled),
+                .is_err_and(|error| !error.is_lasting() || self.was_stalled),
         };
         self.was_stalled = is_stalled;
         let Some(source) = self.migration.sole_source()? else {
@@ -414,7 +416,7 @@ impl Driver {
     }
 
     async fn take(&mut self, order: Order, reply: Reply) {
-        self.awaiting.retain(|it| !it.is_closed());
+        self.awaiting.retain(|sender| !sender.is_closed());
         let done = match order {
             Order::Attach(attachment) => match self.migration.attach(*attachment).await {
                 Ok(true) => return self.awaiting.push(reply),
@@ -436,7 +438,7 @@ impl Driver {
             }
             Order::Record(database, verification) => {
                 let site = self.migration.of(database).site;
-                site.update(|it| it.verification = Some(verification))
+                site.update(|source| source.verification = Some(verification))
                     .await
                     .and(Ok(Vec::new()))
             }
@@ -445,7 +447,7 @@ impl Driver {
                     .migration
                     .site
                     .source()
-                    .is_ok_and(|it| it.phase == Phase::Serving) =>
+                    .is_ok_and(|source| source.phase == Phase::Serving) =>
             {
                 self.reimport_in_place(&tables).await
             }
@@ -453,20 +455,22 @@ impl Driver {
                 Ok(()) => return self.awaiting.push(reply),
                 Err(failure) => Err(failure),
             },
-            Order::Cutover(options) => match self.migration.site.source().map(|it| it.phase) {
-                Ok(Phase::Standby) => match self.leave_standby(options).await {
-                    Ok(()) => return self.awaiting.push(reply),
-                    Err(failure) => Err(failure),
-                },
-                _ => {
-                    self.while_following(|it| Box::pin(it.cut_over(options)))
-                        .await
+            Order::Cutover(options) => {
+                match self.migration.site.source().map(|source| source.phase) {
+                    Ok(Phase::Standby) => match self.leave_standby(options).await {
+                        Ok(()) => return self.awaiting.push(reply),
+                        Err(failure) => Err(failure),
+                    },
+                    _ => {
+                        self.while_following(|migration| Box::pin(migration.cut_over(options)))
+                            .await
+                    }
                 }
-            },
-            Order::CatchUp => match self.migration.site.source().map(|it| it.phase) {
+            }
+            Order::CatchUp => match self.migration.site.source().map(|source| source.phase) {
                 Ok(Phase::Serving) => Ok(Vec::new()),
                 _ => {
-                    self.while_following(|it| Box::pin(it.catch_up_fully()))
+                    self.while_following(|migration| Box::pin(migration.catch_up_fully()))
                         .await
                 }
             },
@@ -522,9 +526,18 @@ impl Driver {
         crate::cutover::check_report(&definitions.forecast(), options)?;
         self.show_error(None);
         let has_stream = definitions.report.stream_obstacles.is_empty();
-        let begin = |it: &mut Source| {
-            (it.phase, it.number, it.automatic, it.has_stream) =
-                (Phase::Importing, it.number + 1, Some(options), has_stream)
+        let begin = |source: &mut Source| {
+            (
+                source.phase,
+                source.number,
+                source.automatic,
+                source.has_stream,
+            ) = (
+                Phase::Importing,
+                source.number + 1,
+                Some(options),
+                has_stream,
+            )
         };
         migration.site.update(begin).await
     }
@@ -548,7 +561,7 @@ impl Driver {
             let table = tables.iter().find(|id| {
                 schema
                     .table(**id)
-                    .is_some_and(|it| it.flat_name() == **name)
+                    .is_some_and(|table| table.flat_name() == **name)
             });
             let unknown = || {
                 Error::new(

@@ -40,7 +40,7 @@ impl Driver {
         Box::pin(self.accept_direct_changes()).await?;
         let sources = self.sources()?;
         self.told_counters
-            .retain(|id, _| sources.iter().any(|it| it.database == *id));
+            .retain(|id, _| sources.iter().any(|source| source.database == *id));
         let mut changed = self.acceptance.clone().and_then(Result::err);
         for source in &sources {
             if self.migration.replica_state(source)?.is_none() {
@@ -56,7 +56,7 @@ impl Driver {
             // One that does not answer must not hold up the others.
             changed = changed.or(self.tend(source).await.ok().flatten());
         }
-        let Some(source) = sources.iter().find(|it| it.share.arrival.is_some()) else {
+        let Some(source) = sources.iter().find(|source| source.share.arrival.is_some()) else {
             self.show_error(changed.as_ref());
             self.answer_awaiting(&Ok(()));
             return Ok(COUNTERS_PAUSE);
@@ -114,7 +114,7 @@ impl Driver {
         }
         let began = migration.now();
         self.drift
-            .retain(|_, it| it.schema == schema.version && began < it.valid_until);
+            .retain(|_, drift| drift.schema == schema.version && began < drift.valid_until);
         if let Some(known) = self.drift.get(&source.database) {
             return Ok(known.found.clone());
         }
@@ -163,7 +163,7 @@ impl Driver {
             let differs = source
                 .verification
                 .as_ref()
-                .is_some_and(|it| it.unequal().next().is_some());
+                .is_some_and(|verification| verification.unequal().next().is_some());
             differs
                 || matches!(
                     self.migration.replica_state(source),
@@ -189,7 +189,7 @@ impl Driver {
         let first = self.migration.site.source()?;
         if first.phase != Phase::Serving {
             let opened = self
-                .while_following(|it| Box::pin(it.open_comparison()))
+                .while_following(|migration| Box::pin(migration.open_comparison()))
                 .await?;
             return Ok(vec![(first.database, opened)]);
         }
@@ -231,7 +231,7 @@ impl Driver {
             }
             drop(running);
             let notices: std::result::Result<Vec<_>, Error> = results.into_iter().collect();
-            let _ = reply.send(notices.map(|it| it.concat()));
+            let _ = reply.send(notices.map(|notices| notices.concat()));
         });
     }
 }

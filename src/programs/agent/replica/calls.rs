@@ -110,7 +110,7 @@ fn is_large_delivery(request: &EndpointRequest) -> bool {
         rows += batch
             .transactions
             .iter()
-            .map(|it| changes(&it.writes))
+            .map(|transaction| changes(&transaction.writes))
             .sum::<u64>();
     }
     rows > SHORT_CALL_ROWS

@@ -293,9 +293,9 @@ impl AgentReplica {
                 replica.stable_at(order.stable);
                 let apply = self.delivered(call.cluster, order, contents)?;
                 let stored: Vec<(Index, usize)> = apply.entries.iter().filter_map(stored).collect();
-                let alters = apply.entries.iter().any(|it| {
+                let alters = apply.entries.iter().any(|entry| {
                     matches!(
-                        it.content,
+                        entry.content,
                         DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
                     )
                 });
@@ -397,7 +397,7 @@ impl AgentReplica {
                 .claim()
                 .await
                 .map_err(failed)?
-                .map(|it| it.cluster),
+                .map(|claim| claim.cluster),
             location: self.source.location(),
             shards: self.source.shards().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,
@@ -480,7 +480,7 @@ impl AgentReplica {
             return Err(Fault::Failed("a delivery lacks entries".to_owned()));
         }
         let entries = std::mem::take(&mut order.entries).into_iter().zip(contents);
-        let entries = entries.map(|it| self.delivery(it)).collect();
+        let entries = entries.map(|entry| self.delivery(entry)).collect();
         Ok(order.with_content(cluster, entries))
     }
 

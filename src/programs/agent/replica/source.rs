@@ -142,11 +142,11 @@ impl AgentReplica {
         sequence_values: &SequenceValues,
     ) -> Result<bool, Fault> {
         let claim = self.source.claim().await;
-        let claimed = claim.map_err(unreachable)?.map(|it| it.cluster);
+        let claimed = claim.map_err(unreachable)?.map(|claim| claim.cluster);
         let Some(own) = claimed.or(self.memory.cluster().await) else {
             return Ok(false);
         };
-        if cluster.is_some_and(|it| it != own) {
+        if cluster.is_some_and(|cluster| cluster != own) {
             return Err(Fault::Failed(
                 "the database is the source of another data cluster".to_owned(),
             ));
@@ -218,7 +218,7 @@ impl AgentReplica {
         if shard_tables::read(&mut *connection)
             .await?
             .iter()
-            .any(|it| it.shard == own)
+            .any(|holding| holding.shard == own)
         {
             return Ok(());
         }

@@ -119,7 +119,11 @@ impl Client {
         let result = self
             .sql(&format!("SELECT {columns} FROM {from}"), parameters)
             .await?;
-        let names = Vec::from_iter(columns.split(',').filter_map(|it| it.rsplit(' ').next()));
+        let names = Vec::from_iter(
+            columns
+                .split(',')
+                .filter_map(|column| column.rsplit(' ').next()),
+        );
         let rows = result["data"]
             .as_array()
             .map(Vec::as_slice)
@@ -144,7 +148,7 @@ impl Client {
         let notes = Vec::from_iter(notes.filter_map(Json::as_str));
         let lines = notes
             .iter()
-            .map(|it| format!("\nNote: {}", it.replace(char::is_control, " ")));
+            .map(|note| format!("\nNote: {}", note.replace(char::is_control, " ")));
         let text = format!("{message}{}", String::from_iter(lines));
         self.show(&json!({"message": message, "notes": notes}), &text);
         Ok(())
@@ -154,11 +158,11 @@ impl Client {
     pub(super) fn show_result(&self, result: &Json) {
         if let Some(rows) = result["data"].as_array() {
             let first = rows.first().and_then(Json::as_object);
-            let columns = Vec::from_iter(first.into_iter().flat_map(|it| it.keys()));
+            let columns = Vec::from_iter(first.into_iter().flat_map(|row| row.keys()));
             return self.show(&result["data"], &table(&columns, rows));
         }
-        let count = result["count"].as_u64().filter(|it| *it > 0);
-        let count = count.map(|it| format!(" {it}")).unwrap_or_default();
+        let count = result["count"].as_u64().filter(|count| *count > 0);
+        let count = count.map(|count| format!(" {count}")).unwrap_or_default();
         self.show(result, &format!("{}{count}", cell(result, "command")));
     }
 

@@ -44,10 +44,10 @@ impl Action {
             Action::Rotate(confirmation) => {
                 confirmation.ask(EFFECT)?;
                 let rotated = client.post("/pyql/keys/rotate", json!({})).await;
-                rotated.map_err(|it| it.hint("A rotation needs an admin, a quorum, and pyql 0.5 on all nodes. It is safe to repeat."))?;
+                rotated.map_err(|error| error.hint("A rotation needs an admin, a quorum, and pyql 0.5 on all nodes. It is safe to repeat."))?;
                 let status = wait_for_agents(client).await;
                 let hint = "The cluster key was rotated. Check the agents with `pyql keys status`.";
-                (status.map_err(|it| it.hint(hint))?, ROTATED)
+                (status.map_err(|error| error.hint(hint))?, ROTATED)
             }
         };
         let rows = agents(&status);
@@ -60,7 +60,7 @@ impl Action {
             &status,
             &format!("{heading}Rotations: {}\n{shown}", status["rotations"]),
         );
-        let pending = rows.iter().filter(|it| it["key"] != "current").count();
+        let pending = rows.iter().filter(|row| row["key"] != "current").count();
         if pending == 0 {
             return Ok(());
         }
@@ -78,7 +78,9 @@ async fn wait_for_agents(client: &Client) -> Result<Json> {
     let deadline = client.runtime.now() + SWITCH_MAX;
     loop {
         let status = client.get(STATUS).await?;
-        if agents(&status).iter().all(|it| it["key"] != "old") || client.runtime.now() >= deadline {
+        if agents(&status).iter().all(|agent| agent["key"] != "old")
+            || client.runtime.now() >= deadline
+        {
             return Ok(status);
         }
         client.runtime.sleep(POLL_PERIOD).await;

@@ -94,12 +94,12 @@ impl AdminCommand {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let connect = |flags: ConnectionFlags| flags.client(&runtime);
         match self {
-            AdminCommand::Users(it) => it.action.run(&connect(it.flags)?).await,
-            AdminCommand::Tokens(it) => it.action.run(&connect(it.flags)?).await,
-            AdminCommand::Databases(it) => it.action.run(&connect(it.flags)?).await,
-            AdminCommand::Nodes(it) => it.action.run(&connect(it.flags)?).await,
-            AdminCommand::Replicas(it) => it.action.run(&connect(it.flags)?).await,
-            AdminCommand::Keys(it) => it.action.run(&connect(it.flags)?).await,
+            AdminCommand::Users(command) => command.action.run(&connect(command.flags)?).await,
+            AdminCommand::Tokens(command) => command.action.run(&connect(command.flags)?).await,
+            AdminCommand::Databases(command) => command.action.run(&connect(command.flags)?).await,
+            AdminCommand::Nodes(command) => command.action.run(&connect(command.flags)?).await,
+            AdminCommand::Replicas(command) => command.action.run(&connect(command.flags)?).await,
+            AdminCommand::Keys(command) => command.action.run(&connect(command.flags)?).await,
             AdminCommand::Sql {
                 statement,
                 database,

@@ -87,7 +87,7 @@ impl Replica {
                    WHERE id = $1 AND cluster IN ($2::text, $3::text)";
         let name = database
             .split_once('/')
-            .map_or(database.as_str(), |it| it.1);
+            .map_or(database.as_str(), |parts| parts.1);
         let found = client.sql(sql, json!([id, database, name])).await?;
         let row = found["data"].get(0).ok_or_else(|| {
             let message = format!("database {database} has no replica {id}");

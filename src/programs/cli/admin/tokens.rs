@@ -53,8 +53,7 @@ impl Action {
                 database,
                 valid_for,
             } => {
-                let scope =
-                    json!({"cluster": database, "seconds": valid_for.map(|it| it.as_secs())});
+                let scope = json!({"cluster": database, "seconds": valid_for.map(|duration| duration.as_secs())});
                 let token = cell(&client.post("/auth/token/join", scope).await?, "join");
                 client.show(&json!({"id": listed_id(&token), "token": token}), &token);
                 Ok(())

@@ -52,7 +52,7 @@ pub(crate) enum Action {
     #[command(after_help = examples(&["users set-limit databases_per_user 10 --for ann"]))]
     SetLimit {
         /// The name of the limit
-        #[arg(value_parser = PossibleValuesParser::new(Limit::ALL.map(|it| it.name())))]
+        #[arg(value_parser = PossibleValuesParser::new(Limit::ALL.map(|limit| limit.name())))]
         limit: String,
         /// A count, or a size such as 10GB
         #[arg(required_unless_present = "reset", value_parser = crate::quantities::count_or_bytes)]
@@ -123,8 +123,8 @@ impl Action {
 /// Hashes a new password here, so that it reaches neither the network nor a log.
 fn password_clause(client: &Client, password: &str) -> String {
     let verifier = random_verifier(password, &client.runtime);
-    let [salt, stored, server] =
-        [&verifier.salt, &verifier.stored_key, &verifier.server_key].map(|it| STANDARD.encode(it));
+    let [salt, stored, server] = [&verifier.salt, &verifier.stored_key, &verifier.server_key]
+        .map(|bytes| STANDARD.encode(bytes));
     format!(
         "PASSWORD 'SCRAM-SHA-256${}:{salt}${stored}:{server}'",
         verifier.iterations

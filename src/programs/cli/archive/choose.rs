@@ -23,14 +23,14 @@ pub(super) async fn choose(
     let (mut found, mut failure) = (Vec::new(), None);
     for archive in archives {
         match inspect::catalog(archive, at).await {
-            Ok(catalog) => found.extend(catalog.map(|it| (archive.clone(), it))),
+            Ok(catalog) => found.extend(catalog.map(|catalog| (archive.clone(), catalog))),
             Err(error) if archive.group == target => failure = Some(error),
             Err(error) => return Err(error),
         }
     }
     // After a disaster recovery, the lost cluster still has the databases that were dropped since.
     if found.len() > 1
-        && let Some((own, old)) = found.iter().find(|it| it.0.group == target)
+        && let Some((own, old)) = found.iter().find(|entry| entry.0.group == target)
         && at.is_end()
         && last_time_before_drop(own, &old.catalog, name)
             .await?
@@ -65,7 +65,7 @@ pub(super) async fn last_time_before_drop(
     catalog: &Catalog,
     name: Option<&str>,
 ) -> Result<Option<i64>> {
-    if name.is_some_and(|it| !named(catalog, it).is_empty()) {
+    if name.is_some_and(|name| !named(catalog, name).is_empty()) {
         return Ok(None);
     }
     let has_it = |other: &Catalog| match name {
@@ -109,6 +109,6 @@ pub(super) fn describe(archive: &Archive, target: Uuid) -> String {
 /// The databases with a name, which is `NAME` or `OWNER/NAME`.
 pub(super) fn named<'a>(catalog: &'a Catalog, name: &str) -> Vec<&'a Arc<Cluster>> {
     let all = catalog.clusters.values();
-    all.filter(|it| it.name == name || catalog.qualified_name(it) == name)
+    all.filter(|cluster| cluster.name == name || catalog.qualified_name(cluster) == name)
         .collect()
 }

@@ -94,7 +94,7 @@ impl SourceFlags {
         let mut all = ArchiveStore::open(&location, &ArchiveKey::new(&key)?, runtime)?
             .archives()
             .await?;
-        all.retain(|it| self.group.is_none_or(|group| group == it.group));
+        all.retain(|archive| self.group.is_none_or(|group| group == archive.group));
         if all.is_empty() {
             return Err(invalid_argument(format!(
                 "there is no such archive in {}",

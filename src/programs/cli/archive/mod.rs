@@ -77,7 +77,7 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
             let until = coverage
                 .until(archive, cluster.id, extent.end)
                 .await?
-                .filter(|it| *it <= coverage.last_seen);
+                .filter(|until| *until <= coverage.last_seen);
             let name = found.catalog.qualified_name(cluster);
             let mut last = extent.last.map(|last| last.max(until.unwrap_or(last)));
             let periods = inspect::unlogged_periods(archive, cluster.id).await?;

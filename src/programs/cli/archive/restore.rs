@@ -200,20 +200,21 @@ impl Restoring<'_> {
     async fn run(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
         let mut names = clusters
             .iter()
-            .map(|it| self.old.catalog.qualified_name(it));
+            .map(|cluster| self.old.catalog.qualified_name(cluster));
         let Wanted {
             replace, resume, ..
         } = self.flags;
         if let Some(name) =
-            names.find(|it| self.target.clusters.contains(it) && !replace && !resume)
+            names.find(|name| self.target.clusters.contains(name) && !replace && !resume)
         {
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, format!("database {name} already exists"))
                 .hint("--replace replaces its contents, --as gives another name, and --resume continues a restore."));
         }
         let plans = self.plan_all(clusters).await?;
         // A disaster recovery brings back what it can, but a running cluster is not set back in part.
-        let must_be_whole = *replace || self.flags.dry_run || plans.iter().all(|it| it.1.is_err());
-        if must_be_whole && let Some(error) = plans.iter().find_map(|it| it.1.as_ref().err()) {
+        let must_be_whole =
+            *replace || self.flags.dry_run || plans.iter().all(|plan| plan.1.is_err());
+        if must_be_whole && let Some(error) = plans.iter().find_map(|plan| plan.1.as_ref().err()) {
             say("nothing was changed");
             return Err(error.clone());
         }
@@ -250,8 +251,13 @@ impl Restoring<'_> {
             }
             let action = if exists {
                 self.check_not_renamed(cluster, &name)?;
-                let existing = self.target.databases.iter().find(|it| it.name == name);
-                let what = existing.map_or(name.clone(), |it| overwritten(it, cluster.id));
+                let existing = self
+                    .target
+                    .databases
+                    .iter()
+                    .find(|database| database.name == name);
+                let what =
+                    existing.map_or(name.clone(), |database| overwritten(database, cluster.id));
                 format!("overwrite {what}")
             } else {
                 format!("create {name}")
@@ -281,7 +287,7 @@ impl Restoring<'_> {
 
     /// Prints the doubts that concern all databases.
     fn warn_of(&self, coverage: &Coverage) {
-        if let Some((from, to)) = self.flags.at.and_then(|it| coverage.jumps.around(it)) {
+        if let Some((from, to)) = self.flags.at.and_then(|time| coverage.jumps.around(time)) {
             let [from, to] = [from, to].map(shown_time);
             say(&format!(
                 "warning: a clock has jumped between {from} and {to}. Check users and the names of databases."
@@ -302,7 +308,12 @@ impl Restoring<'_> {
     /// Fails if either of two databases could be meant: the archived database under its new name,
     /// or the database that has taken its old name.
     fn check_not_renamed(&self, cluster: &Cluster, name: &str) -> Result<()> {
-        match self.target.databases.iter().find(|it| it.id == cluster.id) {
+        match self
+            .target
+            .databases
+            .iter()
+            .find(|database| database.id == cluster.id)
+        {
             Some(same) if same.name != name && self.flags.new_name.is_none() => {
                 let message = format!(
                     "{name} was renamed to {}, and another database has its name now",
@@ -339,7 +350,7 @@ impl Restoring<'_> {
             if is_dropped {
                 plan.distrust_end(self.old.time);
             }
-            let covered = needed.map_or(Ok(()), |it| plan.check_covers(it));
+            let covered = needed.map_or(Ok(()), |time| plan.check_covers(time));
             if covered.is_ok() || !may_catch_up || runtime.now() >= deadline {
                 return covered.map(|()| plan);
             }
@@ -433,7 +444,7 @@ impl Restoring<'_> {
         drop(meter);
         // The data cluster may have had another name or owner at the time of its backup.
         let owner = self.old.catalog.principal(cluster.owner);
-        snapshot.head.owner = owner.map(|it| it.name.clone()).unwrap_or_default();
+        snapshot.head.owner = owner.map(|owner| owner.name.clone()).unwrap_or_default();
         snapshot.head.name.clone_from(&cluster.name);
         let (id, catalog, own) = (
             runtime.random_uuid(),

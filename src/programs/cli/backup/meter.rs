@@ -99,7 +99,7 @@ pub(crate) fn say(text: &str) {
 
 /// Prints lines to standard output, with their cells aligned.
 pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
-    let width = |at: usize| lines.iter().map(|it| it[at].chars().count()).max();
+    let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max();
     let widths: [usize; N] = std::array::from_fn(|at| width(at).unwrap_or(0));
     for line in lines {
         let cells = line

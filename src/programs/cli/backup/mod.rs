@@ -170,7 +170,11 @@ async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime)
     }
     let store = shelf::open_existing(&store_flags.from, &store_flags.s3, runtime)?;
     let mut all = shelf::list(&store).await?;
-    all.retain(|it| name.map_or(it.is_complete || it.head.is_err(), |name| name == it.name()));
+    all.retain(|backup| {
+        name.map_or(backup.is_complete || backup.head.is_err(), |name| {
+            name == backup.name()
+        })
+    });
     if all.is_empty() {
         return Err(invalid_argument(format!(
             "there is no such backup in {}",

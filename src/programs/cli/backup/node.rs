@@ -141,7 +141,7 @@ impl BackupClient {
         let answer = self.call(Method::POST, CATALOG, body.into()).await?;
         let notes: Vec<String> = serde_json::from_slice(&answer).map_err(unexpected)?;
         let mut shown = self.shown_notes.lock();
-        for note in notes.iter().filter(|it| shown.insert((*it).clone())) {
+        for note in notes.iter().filter(|note| shown.insert((*note).clone())) {
             say(&format!("note: {note}"));
         }
         Ok(())

@@ -135,8 +135,12 @@ async fn restore_replica(
         return Err(invalid_argument("a file is taken for a replica, which does not name its owner".to_owned())
             .hint("Name the owner with --cluster OWNER/NAME. To restore a backup file, use --from - and standard input."));
     };
-    let scratch = tempfile::tempdir()
-        .map_err(|it| Error::new(SqlState::IO_ERROR, format!("no temporary directory: {it}")))?;
+    let scratch = tempfile::tempdir().map_err(|error| {
+        Error::new(
+            SqlState::IO_ERROR,
+            format!("no temporary directory: {error}"),
+        )
+    })?;
     let (runtime, directory) = (&node.runtime, scratch.path().to_owned());
     let (id, owner, name) = (runtime.random_uuid(), owner.to_owned(), name.to_owned());
     let open = move || Export::of_replica(id, &file, &directory, (owner.as_str(), name.as_str()));
@@ -176,7 +180,7 @@ fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
     };
     let log = restore
         .at
-        .map(|it| format!(", and the log up to {}", shown_time(it)));
+        .map(|time| format!(", and the log up to {}", shown_time(time)));
     say(&format!(
         "will {action} with the {} rows that {}/{} had at {}{}",
         head.rows,
@@ -287,8 +291,10 @@ async fn report(node: &BackupClient, job: Uuid, progress: JobProgress) -> Result
     progress
         .notes
         .iter()
-        .for_each(|it| say(&format!("note: {it}")));
-    progress.failure.map_or(Ok(()), |it| Err(it.into()))
+        .for_each(|note| say(&format!("note: {note}")));
+    progress
+        .failure
+        .map_or(Ok(()), |failure| Err(failure.into()))
 }
 
 /// Marks an error as having an unknown outcome if the leader was lost while finishing, since it

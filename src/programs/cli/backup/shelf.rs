@@ -48,15 +48,16 @@ impl StoredBackup {
     }
 
     pub(super) fn head(&self) -> Option<&Head> {
-        self.head.as_ref().ok().map(|it| &it.1)
+        self.head.as_ref().ok().map(|head| &head.1)
     }
 
     /// Whether the backup is of a data cluster that had this name: `name` or `owner/name`.
     pub(super) fn is_of(&self, cluster: &str) -> bool {
-        self.head().is_some_and(|it| match cluster.split_once('/') {
-            Some((owner, name)) => it.owner == owner && it.name == name,
-            None => it.name == cluster,
-        })
+        self.head()
+            .is_some_and(|head| match cluster.split_once('/') {
+                Some((owner, name)) => head.owner == owner && head.name == name,
+                None => head.name == cluster,
+            })
     }
 }
 
@@ -89,7 +90,13 @@ pub(super) fn file_of(header: &Header) -> String {
 pub(super) fn folder_of(id: Uuid, head: &Head) -> String {
     let name = head.name.chars().take(NAME_CHARACTERS_MAX);
     let name: String = name
-        .map(|it| if it.is_ascii_alphanumeric() { it } else { '_' })
+        .map(|character| {
+            if character.is_ascii_alphanumeric() {
+                character
+            } else {
+                '_'
+            }
+        })
         .collect();
     let time = jiff::Timestamp::from_microsecond(head.time).unwrap_or_default();
     format!(
@@ -129,8 +136,8 @@ pub(super) async fn list(store: &Store) -> Result<Vec<StoredBackup>> {
         let time = newest.entry(head.cluster).or_insert(head.time);
         *time = head.time.max(*time);
     }
-    let order = |it: &Head| (newest[&it.cluster], it.cluster, log_order(it));
-    all.sort_by_key(|it| (it.head().map(order), it.folder.clone()));
+    let order = |head: &Head| (newest[&head.cluster], head.cluster, log_order(head));
+    all.sort_by_key(|backup| (backup.head().map(order), backup.folder.clone()));
     Ok(all)
 }
 
@@ -143,7 +150,7 @@ fn log_order(head: &Head) -> (u64, u64, i64) {
 pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
     let files = BTreeSet::from_iter(store.files(folder, "").await?);
     Ok((0..u32::MAX)
-        .take_while(|it| files.contains(&numbered(*it)))
+        .take_while(|number| files.contains(&numbered(*number)))
         .count() as u32)
 }
 
@@ -177,31 +184,31 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     if let Some(name) = name.or(matches!(&all[..], [only] if only.is_complete).then_some("")) {
         let found = all
             .into_iter()
-            .find(|it| name.is_empty() || it.name() == name);
+            .find(|backup| name.is_empty() || backup.name() == name);
         return match found.ok_or_else(|| invalid_argument(format!("there is no backup {name}")))? {
             found if found.is_complete => Ok(found),
             _ => Err(invalid_argument(format!("the backup {name} is unfinished"))),
         };
     }
     // It may be the newest.
-    if let Some(damaged) = all.iter().find(|it| it.head.is_err()) {
+    if let Some(damaged) = all.iter().find(|backup| backup.head.is_err()) {
         let message = format!(
             "the head of {} is damaged; choose a backup with --backup",
             damaged.name()
         );
         return Err(Error::new(DAMAGED, message));
     }
-    all.retain(|it| it.is_complete);
+    all.retain(|backup| backup.is_complete);
     let sources = |all: &[StoredBackup]| {
         BTreeSet::from_iter(
             all.iter()
                 .filter_map(StoredBackup::head)
-                .map(|it| (&it.owner, &it.name)),
+                .map(|head| (&head.owner, &head.name)),
         )
         .len()
     };
     if sources(&all) > 1 {
-        all.retain(|it| it.is_of(cluster));
+        all.retain(|backup| backup.is_of(cluster));
         if sources(&all) != 1 {
             return Err(invalid_argument(
                 "there are backups of several data clusters; choose one with --backup",
@@ -211,8 +218,8 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     }
     // Only clocks could tell which of two databases with the same name is the newer one.
     let heads = || all.iter().filter_map(StoredBackup::head);
-    let earlier = heads().filter(|it| at.is_none_or(|at| it.time <= at));
-    let databases = BTreeSet::from_iter(earlier.map(|it| it.cluster));
+    let earlier = heads().filter(|head| at.is_none_or(|at| head.time <= at));
+    let databases = BTreeSet::from_iter(earlier.map(|head| head.cluster));
     if databases.len() > 1 && (restore.replace || at.is_some()) {
         let message =
             "the backups are of several databases that had the same name; choose one with --backup";
@@ -220,23 +227,25 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     }
     let candidates = heads()
         .enumerate()
-        .filter(|it| databases.contains(&it.1.cluster));
-    let times = candidates.map(|(position, it)| (position, it.time));
+        .filter(|entry| databases.contains(&entry.1.cluster));
+    let times = candidates.map(|(position, head)| (position, head.time));
     let found = PointInTime::new(at, restore.occurrence).find(times)?;
-    found.map(|it| all.swap_remove(it)).ok_or_else(|| match at {
-        Some(at) => invalid_argument(format!(
-            "there is no complete backup from before {}",
-            shown_time(at)
-        )),
-        None => invalid_argument("there is no complete backup"),
-    })
+    found
+        .map(|position| all.swap_remove(position))
+        .ok_or_else(|| match at {
+            Some(at) => invalid_argument(format!(
+                "there is no complete backup from before {}",
+                shown_time(at)
+            )),
+            None => invalid_argument("there is no complete backup"),
+        })
 }
 
 /// Deletes the backups of a data cluster that are older than a new one, except for the last
 /// complete ones. With the new one, `keep` of them stay.
 pub(super) async fn prune(store: &Store, new: &Head, keep: NonZeroUsize) -> Result<()> {
-    let is_older = |it: &Head| {
-        (it.group, it.cluster) == (new.group, new.cluster) && log_order(it) < log_order(new)
+    let is_older = |head: &Head| {
+        (head.group, head.cluster) == (new.group, new.cluster) && log_order(head) < log_order(new)
     };
     let mut kept = 1;
     for stored in list(store).await?.iter().rev() {
@@ -250,7 +259,7 @@ pub(super) async fn prune(store: &Store, new: &Head, keep: NonZeroUsize) -> Resu
         let mut files = store.files(&stored.folder, "").await?;
         files.retain(|file| {
             let name = file.strip_suffix(".new").unwrap_or(file);
-            name == END || name.parse().is_ok_and(|it| numbered(it) == name)
+            name == END || name.parse().is_ok_and(|number| numbered(number) == name)
         });
         // If this breaks off, the rest is an unfinished backup, which is deleted the next time.
         files.sort_by(|one, other| other.cmp(one));

@@ -37,7 +37,9 @@ impl StartedBackup {
     /// Shows the leader's warnings. It has some only if the backup cannot be restored.
     fn new(id: Uuid, head: Head, progress: &JobProgress) -> StartedBackup {
         let notes = &progress.notes;
-        notes.iter().for_each(|it| say(&format!("warning: {it}")));
+        notes
+            .iter()
+            .for_each(|note| say(&format!("warning: {note}")));
         StartedBackup {
             id,
             head,
@@ -110,10 +112,10 @@ impl BackupRun {
         }
         let last = all
             .iter()
-            .rfind(|it| it.is_complete && it.is_of(&self.cluster));
-        let age = last.and_then(|it| runtime.unix_micros().checked_sub(it.head()?.time));
+            .rfind(|backup| backup.is_complete && backup.is_of(&self.cluster));
+        let age = last.and_then(|backup| runtime.unix_micros().checked_sub(backup.head()?.time));
         let age = age
-            .and_then(|it| u64::try_from(it).ok())
+            .and_then(|age| u64::try_from(age).ok())
             .map_or(interval, Duration::from_micros);
         let mut pause = interval.saturating_sub(age);
         let mut signal = pin!(wait_for_signal());
@@ -169,7 +171,11 @@ impl BackupRun {
         };
         if let Err(error) = self.transfer((id, &head), first, write).await {
             // Without a part nothing can be resumed, and the leader need not keep its copy.
-            if first == 0 && !first_missing(store, &folder).await.is_ok_and(|it| it > 0) {
+            if first == 0
+                && !first_missing(store, &folder)
+                    .await
+                    .is_ok_and(|number| number > 0)
+            {
                 self.node.end(id).await;
                 return Err(error);
             }
@@ -188,16 +194,16 @@ impl BackupRun {
         let last = shelf::list(store)
             .await?
             .into_iter()
-            .rfind(|it| it.is_of(&self.cluster));
+            .rfind(|backup| backup.is_of(&self.cluster));
         let Some((Ok((id, head)), folder)) = last
-            .filter(|it| !it.is_complete)
-            .map(|it| (it.head, it.folder))
+            .filter(|backup| !backup.is_complete)
+            .map(|backup| (backup.head, backup.folder))
         else {
             return Ok(None);
         };
         match self.node.progress(id).await {
-            Ok(it) if it.is_waiting() && it.request == self.request() => {
-                Ok(Some((StartedBackup::new(id, head, &it), folder)))
+            Ok(progress) if progress.is_waiting() && progress.request == self.request() => {
+                Ok(Some((StartedBackup::new(id, head, &progress), folder)))
             }
             Err(error) if error.state() != NO_JOB => Err(error),
             _ => {

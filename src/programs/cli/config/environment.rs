@@ -26,26 +26,29 @@ pub(crate) fn warn_of_unknown_variables(program: &Command) {
 /// The variables of all commands count as known, because the container image sets them for all.
 fn warnings(program: &Command, names: &[String]) -> Vec<String> {
     let flags = all_flags(program);
-    let mut known = Vec::from_iter(flags.iter().filter_map(|it| variable(it)));
+    let mut known = Vec::from_iter(flags.iter().filter_map(|flag| variable(flag)));
     known.extend(original::VARIABLES);
     let unknown = names.iter().filter(|name| {
         !known.contains(&name.as_str())
-            && !TEST_PREFIXES.iter().any(|it| name.starts_with(it))
+            && !TEST_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             && !is_service_link(name, names)
     });
     let warning = |name: &String| {
         let suffix = name.strip_prefix(PREFIX)?;
         let long = suffix.to_lowercase().replace('_', "-");
-        let suggestion = match flags.iter().find(|it| it.get_long() == Some(long.as_str())) {
+        let suggestion = match flags
+            .iter()
+            .find(|flag| flag.get_long() == Some(long.as_str()))
+        {
             Some(flag) => Some(variable(flag).map_or(format!("the flag --{long}"), str::to_owned)),
             None => most_similar(
                 suffix,
-                known.iter().filter_map(|it| it.strip_prefix(PREFIX)),
+                known.iter().filter_map(|name| name.strip_prefix(PREFIX)),
             )
-            .map(|it| format!("{PREFIX}{it}")),
+            .map(|similar| format!("{PREFIX}{similar}")),
         };
         let advice = suggestion
-            .map(|it| format!("; did you mean {it}?"))
+            .map(|suggestion| format!("; did you mean {suggestion}?"))
             .unwrap_or_default();
         Some(format!(
             "ignoring unknown environment variable {name}{advice}"
@@ -67,7 +70,7 @@ fn all_flags(command: &Command) -> Vec<&Arg> {
 fn is_service_link(name: &str, names: &[String]) -> bool {
     let services = names
         .iter()
-        .filter_map(|it| it.strip_suffix("_SERVICE_HOST"));
+        .filter_map(|name| name.strip_suffix("_SERVICE_HOST"));
     services
         .filter_map(|service| name.strip_prefix(service))
         .any(|rest| rest.starts_with("_SERVICE_") || rest.starts_with("_PORT"))

@@ -21,20 +21,23 @@ impl ConfigFile {
     pub(super) fn read(path: &Path, command: &Command) -> Result<ConfigFile, String> {
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
         let table = text.parse::<Table>().map_err(|error| {
-            let before = text.bytes().take(error.span().map_or(0, |it| it.start));
-            let line = before.filter(|it| *it == b'\n').count() + 1;
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
             format!("line {line}: {}", error.message())
         })?;
         let mut file = ConfigFile::default();
         for (key, value) in table {
-            let Some((_, flag)) = settings(command).find(|it| it.0 == key) else {
+            let Some((_, flag)) = settings(command).find(|setting| setting.0 == key) else {
                 return Err(unknown_key(&key, &value, command));
             };
             let values = match value {
                 Value::Array(values) if is_list(flag) => values,
                 value => vec![value],
             };
-            let values: Result<_, _> = values.into_iter().map(|it| checked(flag, it)).collect();
+            let values: Result<_, _> = values
+                .into_iter()
+                .map(|value| checked(flag, value))
+                .collect();
             let values =
                 values.map_err(|reason| format!("invalid value for \"{key}\": {reason}"))?;
             file.0.insert(key, values);
@@ -43,24 +46,29 @@ impl ConfigFile {
     }
 
     pub(super) fn has(&self, flag: &Arg) -> bool {
-        key(flag).is_some_and(|it| self.0.contains_key(it))
+        key(flag).is_some_and(|key| self.0.contains_key(key))
     }
 
     /// The settings that no flag or variable in `given` overrides, as flags.
     pub(super) fn flags(&self, command: &Command, given: &ArgMatches) -> Vec<OsString> {
         let mut flags = Vec::new();
         for (key, flag) in settings(command) {
-            let others = settings(command).map(|it| it.1);
-            let alternatives = Vec::from_iter(
-                others.filter(|it| replaces(command, flag, it) || replaces(command, it, flag)),
-            );
-            if is_given(flag, given) || alternatives.iter().any(|it| is_given(it, given)) {
+            let others = settings(command).map(|setting| setting.1);
+            let alternatives =
+                Vec::from_iter(others.filter(|other| {
+                    replaces(command, flag, other) || replaces(command, other, flag)
+                }));
+            if is_given(flag, given)
+                || alternatives
+                    .iter()
+                    .any(|alternative| is_given(alternative, given))
+            {
                 continue;
             }
             for value in self.0.get(key).into_iter().flatten() {
                 // clap would see a conflict between `init = false` and `join`.
                 let is_off = is_switch(flag) && boolean(value) == Ok(false);
-                if !(is_off && alternatives.iter().any(|it| self.has(it))) {
+                if !(is_off && alternatives.iter().any(|alternative| self.has(alternative))) {
                     flags.push(format!("--{key}={value}").into());
                 }
             }
@@ -81,7 +89,7 @@ fn unknown_key(key: &str, value: &Value, command: &Command) -> String {
         return format!("unknown section [{key}]; the file has no sections");
     }
     let normalized = key.to_lowercase().replace('_', "-");
-    match most_similar(&normalized, settings(command).map(|it| it.0)) {
+    match most_similar(&normalized, settings(command).map(|setting| setting.0)) {
         Some(known) => format!("unknown key \"{key}\"; did you mean \"{known}\"?"),
         None => format!("unknown key \"{key}\"; the keys are the flags that --help lists"),
     }
@@ -104,7 +112,7 @@ fn checked(flag: &Arg, value: Value) -> Result<String, String> {
         return Ok(text);
     };
     let choices = flag.get_possible_values();
-    let choices = Vec::from_iter(choices.iter().map(|it| it.get_name()));
+    let choices = Vec::from_iter(choices.iter().map(|choice| choice.get_name()));
     Err(match error.source() {
         Some(reason) => reason.to_string(),
         None if choices.is_empty() => "it must not be empty".to_owned(),

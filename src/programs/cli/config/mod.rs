@@ -143,7 +143,9 @@ fn shown_value(flag: &Arg, matches: &ArgMatches) -> Option<String> {
 }
 
 fn reads_file(command: &Command) -> bool {
-    command.get_arguments().any(|it| it.get_id() == "config")
+    command
+        .get_arguments()
+        .any(|argument| argument.get_id() == "config")
 }
 
 /// The flags that the file can set, each with its key.
@@ -155,7 +157,7 @@ fn settings(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
 
 fn key(flag: &Arg) -> Option<&str> {
     flag.get_long()
-        .filter(|it| !flag.is_hide_set() && !["config", "check-config", "help"].contains(it))
+        .filter(|name| !flag.is_hide_set() && !["config", "check-config", "help"].contains(name))
 }
 
 fn is_switch(flag: &Arg) -> bool {
@@ -169,13 +171,13 @@ fn is_list(flag: &Arg) -> bool {
 /// Whether the value of a flag comes from the command line or from its variable.
 fn is_given(flag: &Arg, matches: &ArgMatches) -> bool {
     let source = matches.value_source(flag.get_id().as_str());
-    source.is_some_and(|it| it != ValueSource::DefaultValue)
+    source.is_some_and(|source| source != ValueSource::DefaultValue)
 }
 
 /// The known name that clap would suggest for an unknown name.
 fn most_similar<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     let parser =
-        PossibleValuesParser::new(known.map(|it| -> &'static str { it.to_owned().leak() }));
+        PossibleValuesParser::new(known.map(|name| -> &'static str { name.to_owned().leak() }));
     match parser.parse_ref(&Command::new("pyql"), None, OsStr::new(unknown)) {
         Ok(same) => Some(same),
         Err(error) => error

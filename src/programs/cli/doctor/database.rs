@@ -37,7 +37,7 @@ pub(super) async fn examine(
         let names = Vec::from_iter(
             schema
                 .visible_tables()
-                .map(|it| it.flat_name().into_owned()),
+                .map(|table| table.flat_name().into_owned()),
         );
         print(
             &(section("In its data cluster already", &names)
@@ -52,7 +52,7 @@ pub(super) async fn examine(
     let (examined, mut report) = forecast(&*database, &scope, runtime)
         .await
         .map_err(unread)?;
-    let needed = room_needed(examined.definitions.tables.iter().map(|it| &it.bytes));
+    let needed = room_needed(examined.definitions.tables.iter().map(|table| &table.bytes));
     check_room(needed, free, &mut report);
     if examined.definitions.tables.is_empty() && report.refusals.is_empty() {
         if !database.can_fence_writes(runtime).await.map_err(unread)? {
@@ -92,7 +92,7 @@ pub(crate) async fn forecast(
             unmet
                 .to_string()
                 .lines()
-                .map(|it| format!("the database: {it}")),
+                .map(|line| format!("the database: {line}")),
         );
     }
     Ok((examined, report))
@@ -121,11 +121,13 @@ fn section(title: &str, lines: &[String]) -> String {
 pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> String {
     let tables = schema
         .visible_tables()
-        .filter(|it| !schema.views.contains_key(&it.id));
-    let mut carried = Vec::from_iter(tables.map(|it| describe(it)));
+        .filter(|table| !schema.views.contains_key(&table.id));
+    let mut carried = Vec::from_iter(tables.map(|table| describe(table)));
     // The import makes triggers of its own, and a function for each that it translates.
-    let triggers = schema.triggers.values().flat_map(|it| it.iter());
-    let triggers = triggers.filter(|it| !is_generated(&it.name)).count();
+    let triggers = schema.triggers.values().flat_map(|trigger| trigger.iter());
+    let triggers = triggers
+        .filter(|trigger| !is_generated(&trigger.name))
+        .count();
     let routines = if engine == EngineKind::Postgres {
         schema.routines.len()
     } else {
@@ -189,7 +191,7 @@ fn next_step(report: &Report) -> &'static str {
 fn describe(table: &Table) -> String {
     let columns = table
         .visible()
-        .map(|(_, it)| format!("{} {}", it.name, it.declared()));
+        .map(|(_, column)| format!("{} {}", column.name, column.declared()));
     format!(
         "table {} ({})",
         table.flat_name(),

@@ -33,7 +33,10 @@ pub(super) async fn examine(
     diagnosis.check_client_clock(sent, runtime.unix_micros());
     print(&report(&diagnosis.findings, &url, &login.0));
     let findings = diagnosis.findings.iter();
-    let message = match findings.filter(|it| it.severity != Severity::Ok).count() {
+    let message = match findings
+        .filter(|finding| finding.severity != Severity::Ok)
+        .count()
+    {
         0 => return Ok(()),
         1 => "1 finding needs attention".to_owned(),
         count => format!("{count} findings need attention"),
@@ -51,7 +54,7 @@ pub(crate) async fn urgent_findings(
     login: &(String, String),
 ) -> Result<String> {
     let (url, Diagnosis { mut findings, .. }) = ask::<Diagnosis>(nodes, path, login).await?;
-    findings.retain(|it| it.severity != Severity::Ok);
+    findings.retain(|finding| finding.severity != Severity::Ok);
     Ok(report(&findings, &url, &login.0))
 }
 

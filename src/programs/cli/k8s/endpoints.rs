@@ -96,10 +96,12 @@ fn name_part(text: &str) -> Result<String, String> {
 }
 
 fn label(text: &str, signs: &str) -> Result<String, String> {
-    let is_plain = |it: char| it.is_ascii_alphanumeric();
+    let is_plain = |character: char| character.is_ascii_alphanumeric();
     let is_valid = text.starts_with(is_plain)
         && text.ends_with(is_plain)
-        && text.chars().all(|it| is_plain(it) || signs.contains(it));
+        && text
+            .chars()
+            .all(|character| is_plain(character) || signs.contains(character));
     if is_valid && text.len() <= NAME_MAX {
         Ok(text.to_owned())
     } else {

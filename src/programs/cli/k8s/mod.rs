@@ -134,7 +134,7 @@ impl K8s {
             is_applied,
         } in self.generator.manifests()?
         {
-            if let Some(file) = file.map(|it| format!("{it}.yaml")) {
+            if let Some(file) = file.map(|name| format!("{name}.yaml")) {
                 std::fs::write(&file, yaml(&objects))
                     .map_err(|error| failed(&format!("write {file}"), error))?;
                 print(&format!("# wrote {file}\n"));
@@ -165,7 +165,7 @@ fn apply(text: &str) -> io::Result<()> {
     let written = kubectl
         .stdin
         .take()
-        .map_or(Ok(()), |mut it| it.write_all(text.as_bytes()));
+        .map_or(Ok(()), |mut stdin| stdin.write_all(text.as_bytes()));
     match kubectl.wait()? {
         status if status.success() => written,
         status => Err(io::Error::other(status.to_string())),

@@ -87,7 +87,7 @@ impl Logging {
 /// Writes the messages that `RUST_LOG` selects. Those of openraft repeat what our own say, many
 /// times a second while a node is away.
 fn lines(format: Format) -> impl Layer<Registry> {
-    let debug = variable("PYQL_DEBUG").filter(|it| boolean(it) != Ok(false));
+    let debug = variable("PYQL_DEBUG").filter(|value| boolean(value) != Ok(false));
     let level = debug.map_or("warn", |_| "info");
     let filter = EnvFilter::try_from_default_env()
         .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off")));
@@ -115,7 +115,8 @@ fn lines(format: Format) -> impl Layer<Registry> {
 
 /// Whether OpenTelemetry's variables name a collector and do not turn traces off.
 fn wants_traces() -> bool {
-    let is = |name, value| variable(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+    let is =
+        |name, value| variable(name).is_some_and(|setting| setting.eq_ignore_ascii_case(value));
     let endpoint = variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
     let endpoint = endpoint.or_else(|| variable("OTEL_EXPORTER_OTLP_ENDPOINT"));
     endpoint.is_some() && !is("OTEL_SDK_DISABLED", "true") && !is("OTEL_TRACES_EXPORTER", "none")

@@ -60,7 +60,7 @@ fn resource() -> Resource {
     let name = Resource::builder().build().get(&Key::new("service.name"));
     let version = KeyValue::new("service.version", env!("CARGO_PKG_VERSION"));
     let resource = Resource::builder().with_attribute(version);
-    match name.filter(|it| !it.as_str().starts_with("unknown_service")) {
+    match name.filter(|name| !name.as_str().starts_with("unknown_service")) {
         Some(_) => resource.build(),
         None => resource.with_service_name("pyql").build(),
     }

@@ -19,7 +19,10 @@ const SOURCE_WAIT: Duration = Duration::from_secs(10);
 /// Fails if two URLs name the same database.
 pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
     for (position, database) in all.iter().enumerate() {
-        if all[..position].iter().any(|it| it.name == database.name) {
+        if all[..position]
+            .iter()
+            .any(|other| other.name == database.name)
+        {
             let message = format!("{} is given twice", database.name);
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
@@ -90,7 +93,10 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
         ));
     }
     let text = findings(source.engine.engine(), &examined.schema, &report);
-    print(&text.replace(|it: char| it.is_control() && it != '\n', " "));
+    print(&text.replace(
+        |character: char| character.is_control() && character != '\n',
+        " ",
+    ));
     let count = report.refusals.len() + report.cutover_obstacles.len();
     if count > 0 {
         let message = format!(
@@ -119,7 +125,7 @@ pub(super) async fn native_obstacle(setup: &Setup<'_>) -> Result<Option<String>>
         .engine
         .profile(runtime)
         .await
-        .map_err(|it| source.unread(&it))?
+        .map_err(|error| source.unread(&error))?
     else {
         return Ok(None);
     };
@@ -128,7 +134,7 @@ pub(super) async fn native_obstacle(setup: &Setup<'_>) -> Result<Option<String>>
             .engine
             .profile(runtime)
             .await
-            .map_err(|it| mirror.unread(&it))?
+            .map_err(|error| mirror.unread(&error))?
         {
             Some(found) => found.difference(&expected),
             None => Some("another engine".to_owned()),
@@ -167,7 +173,7 @@ async fn check_mirror(setup: &Setup<'_>, mirror: &Database, schema: &Schema) -> 
     tables.retain(|name| {
         schema
             .visible_tables()
-            .any(|it| it.flat_name() == name.as_str())
+            .any(|table| table.flat_name() == name.as_str())
     });
     if tables.is_empty() || setup.consent.replace {
         return Ok(());

@@ -59,16 +59,16 @@ impl Database {
             shard_tables::read(&mut *self.engine.source().connect(runtime).await?).await
         };
         let mut held = read.await.map_err(|error| self.unread(&error))?;
-        held.retain(|it| it.is_claimed);
-        if held.iter().all(|it| it.shard == Shard::FIRST) {
+        held.retain(|holding| holding.is_claimed);
+        if held.iter().all(|holding| holding.shard == Shard::FIRST) {
             return Ok(Vec::new());
         }
-        let parts = held.iter().map(|it| {
+        let parts = held.iter().map(|holding| {
             Ok(Database {
                 location: self.location.clone(),
-                shard: it.shard,
-                engine: self.location.shard(it.shard)?,
-                name: format!("{} (the tables of {})", self.name, it.holder()),
+                shard: holding.shard,
+                engine: self.location.shard(holding.shard)?,
+                name: format!("{} (the tables of {})", self.name, holding.holder()),
                 agent: OnceLock::new(),
             })
         });
@@ -89,7 +89,7 @@ impl Database {
                 return Ok(Role::Source(standing));
             }
             let mirrored = self.engine.replica_schema(runtime).await?;
-            Ok::<_, StorageError>(mirrored.map_or(Role::Free, |it| Role::Mirror(it.0)))
+            Ok::<_, StorageError>(mirrored.map_or(Role::Free, |mirrored| Role::Mirror(mirrored.0)))
         };
         read.await.map_err(|error| self.unread(&error))
     }
@@ -114,10 +114,10 @@ impl Database {
         let port_file = data.join(PORT_FILE);
         let last_port = std::fs::read_to_string(&port_file)
             .ok()
-            .and_then(|it| it.parse::<u16>().ok());
+            .and_then(|text| text.parse::<u16>().ok());
         let mut last_failure = String::new();
         let agent = loop {
-            let port = last_port.filter(|it| TcpListener::bind((host, *it)).is_ok());
+            let port = last_port.filter(|port| TcpListener::bind((host, *port)).is_ok());
             let config = Config {
                 databases: vec![self.location.clone().into()],
                 http: SocketAddr::new(host, port.unwrap_or(0)),
@@ -154,7 +154,7 @@ impl Database {
 
     /// How the agent joins; `None` until it has started.
     pub(super) fn applicant(&self) -> Option<&Applicant> {
-        self.agent.get().map(|it| &it.1)
+        self.agent.get().map(|agent| &agent.1)
     }
 
     pub(super) async fn stop_agent(&self) {

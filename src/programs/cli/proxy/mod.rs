@@ -170,7 +170,7 @@ impl Proxy {
         checks::before_start(&setup).await?;
         let starts = all
             .iter()
-            .map(|it| it.start_agent(&config, peer.ip(), &runtime));
+            .map(|database| database.start_agent(&config, peer.ip(), &runtime));
         let mut starting = Box::pin(try_join_all(starts));
         let started = runtime
             .timeout(AGENTS_WAIT, &mut starting)

@@ -66,14 +66,14 @@ async fn release(
     runtime: &Runtime,
 ) -> Result<()> {
     let (mut risks, mut checked) = (Vec::new(), Vec::new());
-    if let Some(missing) = data.filter(|it| !it.exists()) {
+    if let Some(missing) = data.filter(|directory| !directory.exists()) {
         risks.push(format!(
             "{} does not exist. If the directory is lost, leave --data out.",
             missing.display()
         ));
     }
-    let data = data.filter(|it| it.exists());
-    let lock = data.map(|it| runtime.disk().lock(it));
+    let data = data.filter(|directory| directory.exists());
+    let lock = data.map(|directory| runtime.disk().lock(directory));
     if let Some(Err(error)) = &lock {
         risks.push(format!("The proxy may still run: {error}."));
     }
@@ -189,7 +189,7 @@ async fn release_all(
 
 /// Fails if an interrupted release has left a mirror behind.
 async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
-    for mirror in mirrors.iter().filter(|it| !it.is_missing()) {
+    for mirror in mirrors.iter().filter(|mirror| !mirror.is_missing()) {
         if mirror.role(runtime).await?.cluster().is_some() {
             let error = refused(format!("{} still refuses direct writes", mirror.name));
             return Err(error.hint("Release it by itself, with --db and --force."));
@@ -255,7 +255,11 @@ async fn check_mirrors<'a>(
         risks.push("It has no list of its mirrors.".to_owned());
     }
     for (endpoint, name) in standing.replicas.iter().flatten() {
-        if is_complete && checked.iter().all(|it| it.endpoint != Some(*endpoint)) {
+        if is_complete
+            && checked
+                .iter()
+                .all(|mirror| mirror.endpoint != Some(*endpoint))
+        {
             risks.push(format!("It lists {name}, which may have later writes."));
         }
     }
@@ -268,7 +272,7 @@ async fn open_mirror(
     cluster: ClusterId,
     runtime: &Runtime,
 ) -> Result<Option<(Offline, Option<Uuid>)>> {
-    if !matches!(mirror.role(runtime).await?, Role::Mirror(it) if it == cluster) {
+    if !matches!(mirror.role(runtime).await?, Role::Mirror(mirrored) if mirrored == cluster) {
         return Ok(None);
     }
     let unread = |error| mirror.unread(&error);

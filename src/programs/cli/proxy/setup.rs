@@ -113,7 +113,7 @@ impl Setup<'_> {
         let mirrors = join_all(
             self.mirrors
                 .iter()
-                .map(|it| self.keep_joining(node, id, it)),
+                .map(|mirror| self.keep_joining(node, id, mirror)),
         );
         tokio::join!(self.keep_joining(node, id, self.source), mirrors);
         Ok(())
@@ -163,7 +163,7 @@ impl Setup<'_> {
         if let Some(known) = catalog
             .clusters
             .values()
-            .find(|it| it.owner == owner && it.name == login.database)
+            .find(|cluster| cluster.owner == owner && cluster.name == login.database)
         {
             return Ok(known.id);
         }
@@ -200,7 +200,7 @@ impl Setup<'_> {
             .schema
             .source
             .as_ref()
-            .is_some_and(|it| it.phase == Phase::Serving);
+            .is_some_and(|source| source.phase == Phase::Serving);
         match known_replica(&state, endpoint) {
             Some(replica) if serves => manager.joins.set_weight(&state, replica.id, 1).await,
             _ => {
@@ -224,20 +224,20 @@ impl Setup<'_> {
         if progress
             .password
             .as_ref()
-            .is_some_and(|it| password::check(&password, it))
+            .is_some_and(|verifier| password::check(&password, verifier))
         {
             return Ok(());
         }
         let system = node.groups.system.following();
         let (catalog, owner) = (system.catalog(), entry(node, id)?.owner);
-        let user = catalog.user_named(&name).filter(|it| it.id == owner);
+        let user = catalog.user_named(&name).filter(|user| user.id == owner);
         let user =
             user.ok_or_else(|| refused(format!("\"{name}\" does not own the pyql database")))?;
         let verifier = random_verifier(&password, self.runtime);
         if !user
             .verifier
             .as_ref()
-            .is_some_and(|it| password::check(&password, it))
+            .is_some_and(|verifier| password::check(&password, verifier))
         {
             system.admin().set_password(owner, verifier.clone()).await?;
         }
@@ -263,11 +263,18 @@ impl Setup<'_> {
     /// Adds a new mirror, or tells the data cluster the new address of an agent.
     async fn announce(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
         let mut applicant = self.applicant(database).await;
-        let state = node.groups.parts().logs.get(id).and_then(|it| it.cluster());
+        let state = node
+            .groups
+            .parts()
+            .logs
+            .get(id)
+            .and_then(|log| log.cluster());
         let state =
             state.ok_or_else(|| Error::unavailable("the pyql database is not on this node"))?;
-        let known = applicant.database.and_then(|it| known_replica(&state, it));
-        if let Some(ReplicaLocation::Remote(agent)) = known.map(|it| &it.location)
+        let known = applicant
+            .database
+            .and_then(|endpoint| known_replica(&state, endpoint));
+        if let Some(ReplicaLocation::Remote(agent)) = known.map(|replica| &replica.location)
             && agent.address == applicant.address
             && agent.token == applicant.token
         {
@@ -278,7 +285,7 @@ impl Setup<'_> {
             .role(self.runtime)
             .await?
             .cluster()
-            .is_some_and(|it| it != id)
+            .is_some_and(|cluster| cluster != id)
         {
             return Err(of_another_cluster(database));
         }
@@ -355,7 +362,7 @@ async fn lead(node: &Node, id: ClusterId) -> Result<Arc<GroupServices>> {
         .group
         .report
         .leader
-        .is_some_and(|it| it != node.id())
+        .is_some_and(|leader| leader != node.id())
     {
         node.groups
             .system
@@ -371,7 +378,10 @@ async fn join(node: &Node, id: ClusterId, options: JoinOptions) -> Result<Vec<St
     let services = lead(node, id).await?;
     // The source's roles are created with the privileges of this user.
     let catalog = services.catalog();
-    let admin = catalog.users.values().find(|it| it.kind == UserKind::Admin);
+    let admin = catalog
+        .users
+        .values()
+        .find(|user| user.kind == UserKind::Admin);
     let admin = admin.ok_or_else(|| refused("the cluster has no admin"))?;
     let state = services.manager()?.cluster.definition()?;
     joining::join(&services, admin, &state, options).await

@@ -124,7 +124,8 @@ impl Sandbox {
 
 /// Fails if the directory has the data of a sandbox that cannot continue with so many nodes.
 fn check_node_count(data: &Path, nodes: usize) -> Result<()> {
-    let existing = (1..=NODES_MAX as usize).rfind(|it| member::node_path(data, *it).exists());
+    let existing =
+        (1..=NODES_MAX as usize).rfind(|number| member::node_path(data, *number).exists());
     let needed = match existing {
         Some(count) if nodes < count => count,
         None if nodes > 1 && data.join("log").exists() => 1,

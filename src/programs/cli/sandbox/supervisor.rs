@@ -105,14 +105,16 @@ fn members(config: &NodeConfig, peer: SocketAddr, count: u16) -> Result<Vec<Memb
     let http = reserve("--http", config.http)?;
     let peer = reserve("--peer", peer)?;
     let member = |index: usize| {
-        let others = http.iter().filter(|it| **it != http[index]);
+        let others = http.iter().filter(|address| **address != http[index]);
         Member {
             number: index + 1,
             directory: config.data.clone(),
             pg: pg[index],
             http: http[index],
             peer: peer[index],
-            others: others.map(|it| reachable(*it).to_string()).collect(),
+            others: others
+                .map(|address| reachable(*address).to_string())
+                .collect(),
         }
     };
     Ok((0..http.len()).map(member).collect())
@@ -129,7 +131,7 @@ impl Supervisor {
     /// Starts all nodes, and waits until any node can be killed.
     async fn start(&mut self) -> Result<()> {
         let members = self.members.iter().cloned();
-        let (old, new): (Vec<_>, Vec<_>) = members.partition(|it| it.data().exists());
+        let (old, new): (Vec<_>, Vec<_>) = members.partition(|member| member.data().exists());
         for member in &old {
             self.running.push(Process::start(member).map_err(failed)?);
         }
@@ -175,7 +177,7 @@ impl Supervisor {
                 return false;
             }
             let answer = self.get(member, "/cluster/pyql/ready").send().await;
-            if !answer.is_ok_and(|it| it.status().is_success()) {
+            if !answer.is_ok_and(|response| response.status().is_success()) {
                 return false;
             }
         }
@@ -189,8 +191,12 @@ impl Supervisor {
             return false;
         };
         answer.json::<Checkup>().await.is_ok_and(|checkup| {
-            checkup.nodes.iter().filter(|it| it.is_voter).count() >= REDUNDANT_NODES
-                && checkup.tolerance.weakest.iter().all(|it| it.losses() > 0)
+            checkup.nodes.iter().filter(|node| node.is_voter).count() >= REDUNDANT_NODES
+                && checkup
+                    .tolerance
+                    .weakest
+                    .iter()
+                    .all(|database| database.losses() > 0)
         })
     }
 
@@ -204,7 +210,7 @@ impl Supervisor {
             let Ok(Some(status)) = process.child.try_wait() else {
                 return true;
             };
-            if status.code().is_some_and(|it| it != 0) {
+            if status.code().is_some_and(|code| code != 0) {
                 print(&format!("{}\n", process.end_of_log()));
             }
             let (number, own) = (process.member.number, std::process::id());
@@ -218,7 +224,11 @@ impl Supervisor {
     fn restart_stopped(&mut self) -> Result<()> {
         for member in &self.members {
             let number = member.number;
-            if !self.running.iter().any(|it| it.member.number == number) {
+            if !self
+                .running
+                .iter()
+                .any(|process| process.member.number == number)
+            {
                 let process = Process::start(member).map_err(failed)?;
                 print(&format!(
                     "Node {number} is restarting with PID {}.\n",
@@ -245,7 +255,11 @@ impl Supervisor {
                 url(member)
             )
         });
-        let hosts = Vec::from_iter(self.members.iter().map(|it| reachable(it.pg).to_string()));
+        let hosts = Vec::from_iter(
+            self.members
+                .iter()
+                .map(|member| reachable(member.pg).to_string()),
+        );
         let urls = Vec::from_iter(self.members.iter().map(url));
         let ((user, password), (admin, admin_password)) = (DEMO, ADMIN);
         print(&format!(

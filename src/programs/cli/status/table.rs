@@ -64,7 +64,7 @@ impl Selection {
             rows.as_array()
                 .into_iter()
                 .flatten()
-                .filter(|it| it["replicas"] != 0),
+                .filter(|row| row["replicas"] != 0),
         );
         if let Some(filter) = &self.filter {
             let name = |row: &Json| text(row.get("cluster").unwrap_or(&row["name"]));
@@ -89,7 +89,7 @@ pub(super) fn tables(answer: &str, selection: &Selection) -> serde_json::Result<
     let places = if has_places { "ZONE AND LABELS" } else { "" };
     let nodes = rows("nodes").map(|row| {
         let [id, address, state, behind] =
-            ["id", "address", "state", "behind"].map(|it| cell(row, it));
+            ["id", "address", "state", "behind"].map(|column| cell(row, column));
         [id, address, state, behind, place(row)]
     });
     let warning = answer.get("node").and_then(Json::as_u64).map(|node| {
@@ -104,7 +104,7 @@ pub(super) fn tables(answer: &str, selection: &Selection) -> serde_json::Result<
         table(["NODE", "ADDRESS", "STATE", "BEHIND", places], nodes),
     ];
     tables.extend(database_tables(&answer, selection));
-    tables.retain(|it| !it.is_empty());
+    tables.retain(|table| !table.is_empty());
     Ok(tables.join("\n"))
 }
 
@@ -129,20 +129,20 @@ fn database_tables(answer: &Json, selection: &Selection) -> Vec<String> {
     let databases = databases.map(|row| {
         cluster(
             row,
-            rows("members").find(|it| it["cluster_id"] == row["id"]),
+            rows("members").find(|member| member["cluster_id"] == row["id"]),
         )
     });
     // The row of a missing node stands for its replicas and their repairs.
     let is_missing = |row: &Json| {
-        rows("nodes").any(|it| it["address"] == row["address"] && it["state"] == "missing")
+        rows("nodes").any(|node| node["address"] == row["address"] && node["state"] == "missing")
     };
     let replicas = choose("replicas", "replicas", &|row| {
         (row["state"] != "in_sync" && !is_missing(row)).then(|| u8::from(row["phase"].is_null()))
     });
     let missing = Vec::from_iter(
         rows("replicas")
-            .filter(|it| is_missing(it))
-            .map(|it| &it["id"]),
+            .filter(|replica| is_missing(replica))
+            .map(|replica| &replica["id"]),
     );
     let jobs = choose("jobs", "jobs", &|row| {
         let is_routine = row["kind"] == "compare" || row["kind"] == "compact_log";
@@ -180,9 +180,9 @@ fn transaction_rank(row: &Json, all: &Json) -> u8 {
         .as_array()
         .into_iter()
         .flatten()
-        .filter(|it| it["cluster"] == row["cluster"]);
-    let mut blockers = others.filter_map(|it| it["blocked_by"].as_array());
-    if blockers.any(|it| it.contains(&row["session"])) {
+        .filter(|other| other["cluster"] == row["cluster"]);
+    let mut blockers = others.filter_map(|other| other["blocked_by"].as_array());
+    if blockers.any(|sessions| sessions.contains(&row["session"])) {
         return 0;
     }
     1 + u8::from(row["waits_for"].is_null())
@@ -190,7 +190,7 @@ fn transaction_rank(row: &Json, all: &Json) -> u8 {
 
 fn place(node: &Json) -> String {
     ["zone", "labels"]
-        .map(|it| cell(node, it))
+        .map(|column| cell(node, column))
         .join(" ")
         .trim()
         .to_owned()
@@ -203,9 +203,12 @@ fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
     } else {
         in_sync
     };
-    let reason = member.map(|it| cell(it, "reason")).unwrap_or_default();
-    let [name, owner, leader, nodes] = ["name", "owner", "leader", "nodes"].map(|it| cell(row, it));
-    let is_closed = member.is_some_and(|it| it["state"] == "closed");
+    let reason = member
+        .map(|member| cell(member, "reason"))
+        .unwrap_or_default();
+    let [name, owner, leader, nodes] =
+        ["name", "owner", "leader", "nodes"].map(|column| cell(row, column));
+    let is_closed = member.is_some_and(|member| member["state"] == "closed");
     let leader = if is_closed {
         "hibernating".to_owned()
     } else {
@@ -216,7 +219,7 @@ fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
 
 fn replica(row: &Json, is_node_missing: bool) -> [String; 8] {
     let [cluster, id, engine, address, state, behind] =
-        ["cluster", "id", "engine", "address", "state", "behind"].map(|it| cell(row, it));
+        ["cluster", "id", "engine", "address", "state", "behind"].map(|column| cell(row, column));
     let note = if is_node_missing {
         "its node is unreachable".to_owned()
     } else {
@@ -228,14 +231,14 @@ fn replica(row: &Json, is_node_missing: bool) -> [String; 8] {
 
 fn source(row: &Json) -> [String; 6] {
     let [cluster, location, phase, activity, error] =
-        ["cluster", "location", "phase", "activity", "error"].map(|it| cell(row, it));
+        ["cluster", "location", "phase", "activity", "error"].map(|column| cell(row, column));
     let retained = row["retained_bytes"]
         .as_u64()
-        .map(|it| format!("{} MiB", it.div_ceil(1 << 20)));
+        .map(|bytes| format!("{} MiB", bytes.div_ceil(1 << 20)));
     let copied = (!activity.is_empty() && !row["rows_done"].is_null())
         .then(|| format!("{} of about {} rows", row["rows_done"], row["rows_total"]));
     let mut notes = vec![activity, copied.unwrap_or_default(), error];
-    notes.retain(|it| !it.is_empty());
+    notes.retain(|note| !note.is_empty());
     [
         cluster,
         location,
@@ -248,7 +251,8 @@ fn source(row: &Json) -> [String; 6] {
 
 fn quorum(row: &Json) -> [String; 4] {
     let [leader, term, reached, voters, needed, applied] =
-        ["leader", "term", "reached", "voters", "needed", "applied"].map(|it| cell(row, it));
+        ["leader", "term", "reached", "voters", "needed", "applied"]
+            .map(|column| cell(row, column));
     let leader = if leader.is_empty() {
         "none".to_owned()
     } else {
@@ -264,8 +268,8 @@ fn quorum(row: &Json) -> [String; 4] {
 
 fn job(row: &Json) -> [String; 6] {
     let [kind, cluster, replica, state, note] =
-        ["kind", "cluster", "replica", "state", "note"].map(|it| cell(row, it));
-    let progress = match ["done", "total", "unit"].map(|it| cell(row, it)) {
+        ["kind", "cluster", "replica", "state", "note"].map(|column| cell(row, column));
+    let progress = match ["done", "total", "unit"].map(|column| cell(row, column)) {
         [done, ..] if done.is_empty() => done,
         [done, total, unit] if total.is_empty() || total == "0" => format!("{done} {unit}"),
         [done, total, unit] => format!("{done} of {total} {unit}"),
@@ -295,7 +299,9 @@ fn transaction(row: &Json) -> [String; 9] {
 
 fn seconds(row: &Json, column: &str) -> String {
     let seconds = row.get(column).and_then(Json::as_f64);
-    seconds.map(|it| format!("{it:.1}s")).unwrap_or_default()
+    seconds
+        .map(|seconds| format!("{seconds:.1}s"))
+        .unwrap_or_default()
 }
 
 /// Returns a value as text; an empty text for null and for a missing column.
@@ -323,10 +329,10 @@ fn note(replica: &Json) -> String {
     let parts = [
         Some(cell(replica, "phase")),
         Some(rows)
-            .filter(|it| !it.is_empty())
-            .map(|it| format!("{it} rows")),
-        number("rows_per_second").map(|it| format!("{it:.0} rows/s")),
-        number("seconds_left").map(|it| format!("{it:.0} s left")),
+            .filter(|rows| !rows.is_empty())
+            .map(|rows| format!("{rows} rows")),
+        number("rows_per_second").map(|rate| format!("{rate:.0} rows/s")),
+        number("seconds_left").map(|seconds| format!("{seconds:.0} s left")),
         Some(cell(replica, "reason")),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());

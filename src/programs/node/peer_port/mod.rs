@@ -145,7 +145,7 @@ impl PeerServer {
         let Some(peers) = self.groups.parts().peers.clone() else {
             return;
         };
-        let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
+        let Some(caller) = certificate.and_then(|certificate| peers.owner(certificate)) else {
             return;
         };
         peers.seen_at(caller, peer.ip().to_canonical());
@@ -312,7 +312,7 @@ impl PeerServer {
 
     fn is_removed(&self, node: NodeId) -> bool {
         let peers = self.groups.parts().peers.as_ref();
-        peers.is_some_and(|it| it.is_removed(node))
+        peers.is_some_and(|peers| peers.is_removed(node))
     }
 
     /// Returns the manager of the nodes if this node leads.
@@ -336,13 +336,15 @@ impl PeerServer {
         let own = record
             .peer
             .as_ref()
-            .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
+            .filter(|peer| peers.owner(&peer.certificate) == Some(caller))?;
         peers.moved(caller, &own.address);
         if let Some(nodes) = self.nodes() {
             nodes.admit_from(Some(caller), &record).await.ok()?;
         }
         let mut roster = peers.roster();
-        roster.nodes.retain(|it| !roster.removed.contains(&it.id));
+        roster
+            .nodes
+            .retain(|node| !roster.removed.contains(&node.id));
         serde_json::to_vec(&roster).ok()
     }
 

@@ -78,8 +78,8 @@ fn a_commit_takes_two_calls_to_each_follower() {
         found(&world).await?;
         let calls = Arc::new(AtomicU32::new(0));
         let counter = calls.clone();
-        world.cut(move |it| {
-            let is_call = (it.from, it.to) == (1, 2) && !it.is_answer;
+        world.cut(move |message| {
+            let is_call = (message.from, message.to) == (1, 2) && !message.is_answer;
             counter.fetch_add(is_call.into(), Ordering::Relaxed);
             false
         });
@@ -172,7 +172,7 @@ async fn name_a_source(world: &World) -> Verdict {
     };
     let log = world.replicas(1).unwrap().log.clone();
     let proposed = log.propose(Command::Schema(Arc::new(entry))).await;
-    let accepted = proposed.is_ok_and(|it| it.answer.refused.is_none());
+    let accepted = proposed.is_ok_and(|proposed| proposed.answer.refused.is_none());
     require(accepted, "the source is refused")
 }
 
@@ -197,7 +197,7 @@ fn a_serializable_transaction_conflicts_with_an_entry_in_flight() {
         world.sleep(20).await;
         let second = begin_script(&world, script).await.unwrap();
         finished(first).await?;
-        let is_refused = second.is_err_and(|it| it.state().as_str() == "40001");
+        let is_refused = second.is_err_and(|error| error.state().as_str() == "40001");
         require(is_refused, "write skew")
     });
 }

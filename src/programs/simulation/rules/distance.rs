@@ -45,7 +45,10 @@ async fn measure(world: Arc<World>) -> Verdict {
         trips.push((sum / clients).div_duration_f64(ROUND_TRIP + JITTER));
     }
     println!("{trips:.2?}");
-    require(trips.iter().all(|it| *it < 2.5), "too many round trips")
+    require(
+        trips.iter().all(|round_trips| *round_trips < 2.5),
+        "too many round trips",
+    )
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn an_old_member_stays_until_the_new_one_has_the_rows() {
     needs(Rule::RowsBeforeVote, "a copy is lost", |world| async move {
         world.found_on(4, 3).await?;
         world.network.lock().resets = true;
-        world.cut(|it| it.touches(4) && !it.is_log);
+        world.cut(|message| message.touches(4) && !message.is_log);
         world.move_replica(1, 3, 4).await;
         world.sleep(3000).await;
         require(world.definition(1).in_sync().count() == 3, "a copy is lost")?;
@@ -56,7 +56,7 @@ fn a_member_that_the_directory_lacks_is_kept() {
     needs(Rule::Tombstone, "a member is deleted", |world| async move {
         world.found(3).await?;
         write(&world, 1).await?;
-        let member = || world.serving(3).map(|it| it.log.member());
+        let member = || world.serving(3).map(|group| group.log.member());
         let before = member().expect("node 3 is a founder");
         world.crash(3);
         world.start(3).await;
@@ -127,7 +127,7 @@ fn a_closed_data_cluster_is_repaired_and_moved() {
     let run = simulate(0, None, |world| async move {
         world.found_on(4, 3).await?;
         write(&world, 1).await?;
-        let is_closed_on = |nodes: &[u64]| nodes.iter().all(|it| world.serving(*it).is_none());
+        let is_closed_on = |nodes: &[u64]| nodes.iter().all(|node| world.serving(*node).is_none());
         world
             .until("the closing", || is_closed_on(&[1, 2, 3]))
             .await?;
@@ -160,8 +160,8 @@ fn members_from_before_a_recovery_never_learn_its_term() {
     let run = simulate(0, None, |machines| async move {
         machines.found_on(5, 3).await?;
         let world = machines.sibling("recovered", [4, 5, 3]).await?;
-        let lost = [4, 5].map(|it| world.process(it).pid);
-        lost.iter().for_each(|it| it.hold(None));
+        let lost = [4, 5].map(|node| world.process(node).pid);
+        lost.iter().for_each(|pid| pid.hold(None));
         let log = world.serving(3).unwrap().log.clone();
         let recovery = CatalogCommand::RecoverCluster {
             cluster: world.cluster,
@@ -200,7 +200,7 @@ fn a_recovery_of_the_system_group_keeps_the_data_clusters_of_other_nodes() {
             world.sleep(2000).await;
             write(&world, 5).await?;
             let written = world.read(5).await.unwrap();
-            (1..=4).for_each(|it| world.crash(it));
+            (1..=4).for_each(|node| world.crash(node));
             let directory = world.next_directory(4).1.join("log");
             let logs = StoppedLogs::open(&world.runtime, &directory).await.unwrap();
             let recovery = CatalogCommand::Recover {

@@ -159,7 +159,7 @@ fn a_replica_that_went_back_gets_no_lease() {
         world.sleep(300).await;
         // A session may know any earlier stable index.
         let stable = world.replicas(1).unwrap().stable();
-        (0..=stable.0).for_each(|it| tell_stable(&world, 3, Index(it)));
+        (0..=stable.0).for_each(|index| tell_stable(&world, 3, Index(index)));
         world.read(3).await;
         world.judge().await
     });
@@ -172,7 +172,7 @@ fn a_stale_leader_grants_no_lease() {
         world.found(3).await?;
         world.process(1).pid.hold(Some("log-liveness"));
         world.process(3).pid.hold(Some("log-elections"));
-        world.cut(|it| it.touches(1));
+        world.cut(|message| message.touches(1));
         write(&world, 2).await?;
         let _ = world
             .runtime
@@ -195,7 +195,7 @@ async fn lose_the_only_answer(world: Arc<World>, restarts: bool) -> Verdict {
         .until("the entry", || world.definition(1).last_write > before)
         .await?;
     world.network.lock().resets = true;
-    world.cut(|it| it.from == AGENT);
+    world.cut(|message| message.from == AGENT);
     world.recover(1).await;
     world.sleep(500).await;
     if restarts {
@@ -232,7 +232,7 @@ fn it_is_also_repeated_after_a_restart_of_the_other_nodes() {
             let write = begin_write(&world, 1, WriteMethod::Point);
             world.sleep(20).await;
             world.network.lock().resets = true;
-            world.cut(|it| it.is_answer && !it.is_log);
+            world.cut(|message| message.is_answer && !message.is_log);
             world.recover(1).await;
             world.process(1).pid.fail();
             world.sleep(15).await;
@@ -313,12 +313,12 @@ async fn forget_a_lease(world: Arc<World>, is_taken_out: bool) -> Verdict {
     write(&world, 1).await?;
     world.sleep(STABLE_MILLIS).await;
     world.network.lock().resets = true;
-    world.cut(|it| it.touches(3));
+    world.cut(|message| message.touches(3));
     if is_taken_out {
         let third = world
             .definition(1)
             .in_sync()
-            .find(|it| it.location == ReplicaLocation::Embedded(NodeId(3)))
+            .find(|replica| replica.location == ReplicaLocation::Embedded(NodeId(3)))
             .unwrap()
             .id;
         world.process(1).pid.enter(|| {
@@ -357,7 +357,7 @@ fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
     needs(Rule::SupportInVotes, "a later proof", |world| async move {
         world.found(3).await?;
         world.process(3).pid.hold(Some("log-elections"));
-        world.cut(|it| it.is_log && it.touches(1) && it.touches(2));
+        world.cut(|message| message.is_log && message.touches(1) && message.touches(2));
         world.sleep(400).await;
         let log = world.serving(1).unwrap().log.clone();
         let proof = async move { log.prove_leadership().await };
@@ -382,7 +382,7 @@ fn a_candidate_with_a_shorter_log_yields() {
     needs(Rule::Yield, "no leader", |world| async move {
         world.found(3).await?;
         world.process(2).pid.hold(Some("log-elections"));
-        world.cut(|it| it.is_log && it.from == 1 && it.to == 3);
+        world.cut(|message| message.is_log && message.from == 1 && message.to == 3);
         let _logged = begin_write(&world, 1, WriteMethod::Point);
         world.sleep(50).await;
         world.network.lock().resets = true;

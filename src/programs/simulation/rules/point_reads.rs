@@ -60,7 +60,7 @@ async fn check_reads(world: &World, reads: &str, must_wait: bool) -> Verdict {
             let answer = world.runtime.timeout(Duration::from_millis(1), query).await;
             let is_right = answer
                 .as_ref()
-                .map_or(must_wait, |it| it.is_some() && !must_wait);
+                .map_or(must_wait, |answer| answer.is_some() && !must_wait);
             require(is_right, &format!("{read} at node {node}: {answer:?}"))?;
         }
     }

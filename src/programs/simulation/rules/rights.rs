@@ -50,7 +50,7 @@ fn a_revocation_waits_for_the_lease_of_a_node_that_misses_it() {
     needs(Rule::CatalogLease, "a revoked user", |world| async move {
         found_on_the_third(&world).await?;
         world.process(3).pid.hold(Some("log-liveness"));
-        world.cut(|it| it.touches(3));
+        world.cut(|message| message.touches(3));
         revoke_and_read(&world, 1).await
     });
 }
@@ -65,7 +65,7 @@ fn it_also_waits_for_a_lease_from_an_earlier_leader() {
             found_on_the_third(&world).await?;
             world.process(3).pid.hold(Some("log-liveness"));
             world.network.lock().resets = true;
-            world.cut(|it| it.touches(3));
+            world.cut(|message| message.touches(3));
             world.crash(1);
             world.start(1).await;
             revoke_and_read(&world, 2).await
@@ -109,7 +109,7 @@ fn a_change_that_was_not_found_never_takes_effect() {
             };
             move_lead(1, 3).await?;
             world.network.lock().resets = true;
-            world.cut(|it| it.is_catalog && it.from == 3);
+            world.cut(|message| message.is_catalog && message.from == 3);
             let request = Relayed {
                 session: 1,
                 request: 1,
@@ -180,7 +180,7 @@ fn a_change_over_a_quota_is_refused_without_retries() {
         let began = world.runtime.now();
         let created = world.process(3).run(created.boxed()).await.unwrap();
         require(
-            created.is_err_and(|it| it.state() == SqlState::CONFIGURATION_LIMIT_EXCEEDED),
+            created.is_err_and(|error| error.state() == SqlState::CONFIGURATION_LIMIT_EXCEEDED),
             "the quota is not reported",
         )?;
         require(

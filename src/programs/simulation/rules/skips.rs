@@ -18,7 +18,7 @@ async fn recover_at_the_skip(world: Arc<World>, repeated_percent: u64) -> Verdic
     (1..=3).for_each(|node| world.process(node).pid.fail());
     let write = begin_write(&world, 1, WriteMethod::Point);
     world.sleep(250).await;
-    world.cut(|it| it.is_log && it.to == 3);
+    world.cut(|message| message.is_log && message.to == 3);
     require(matches!(write.await, Ok(Effect::Refused(_))), "not skipped")?;
     (1..=3).for_each(|node| world.process(node).pid.recover());
     world.sleep(150).await;
@@ -102,7 +102,7 @@ async fn apply_unheard(world: &Arc<World>) -> Verdict<Task<Effect>> {
     world.process(3).pid.hold(Some("replica-writer"));
     let write = begin_write(world, 1, WriteMethod::Point);
     world.sleep(20).await;
-    world.cut(|it| !it.is_log && it.from == 3);
+    world.cut(|message| !message.is_log && message.from == 3);
     world.process(3).pid.recover();
     Ok(write)
 }
@@ -157,7 +157,7 @@ fn a_replica_with_a_skipped_write_does_not_take_over() {
 fn a_replica_that_catches_up_remains_able_to_take_over() {
     needs(Rule::CatchUpLimit, "no successor", |world| async move {
         found_with_one_successor(&world).await?;
-        world.cut(|it| !it.is_log && it.to == 3);
+        world.cut(|message| !message.is_log && message.to == 3);
         write(&world, 1).await?;
         // The pause before its next repair ends while the replication senders are held.
         world.sleep(100).await;

@@ -65,7 +65,7 @@ impl<'a> WriteExecutor<'a> {
             let (index, row) = self.row_to_lock(&wanted, mode, contended).await?;
             let result = self.result_for(&wanted, row.as_ref());
             let row = match row {
-                Some(row) if result.as_ref().is_some_and(|it| !it.is_empty()) => row,
+                Some(row) if result.as_ref().is_some_and(|rows| !rows.is_empty()) => row,
                 _ => return Ok(result),
             };
             let lock = self.transaction.lock(

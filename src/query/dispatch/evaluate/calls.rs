@@ -129,7 +129,7 @@ impl WriteExecutor<'_> {
     ) -> Result<Vec<Row>, StatementError> {
         self.only_reads = true;
         let undo_point = self.transaction.undo_point();
-        let mark = self.caller.as_ref().map(|it| it.mark());
+        let mark = self.caller.as_ref().map(|caller| caller.mark());
         // A single expression is the usual case in scripts, and is not worth the search.
         let has_several = query.without_clauses().is_some_and(|all| all.len() > 1);
         let ordered = has_several
@@ -148,7 +148,7 @@ impl WriteExecutor<'_> {
             }
             None => self.rows_locked(query).await,
         };
-        let rows = rows.map_err(|it| crate::damage::retry_in(self.transaction, it));
+        let rows = rows.map_err(|error| crate::damage::retry_in(self.transaction, error));
         if let Err(refused) = &rows {
             self.transaction.return_to(&undo_point);
             self.rewind_caller(mark.as_ref(), matches!(refused, StatementError::Replan));
@@ -164,7 +164,7 @@ impl WriteExecutor<'_> {
             .draft()
             .conversions()
             .iter()
-            .map(|it| it.table)
+            .map(|conversion| conversion.table)
             .collect();
         self.load_converted_tables(&converted).await?;
         let rows = self
@@ -190,8 +190,13 @@ impl WriteExecutor<'_> {
         for wanted in &all {
             let outer = self.transaction.rows().frozen();
             if wanted.is_stable && outer.is_none() {
-                let is_current = |it: &(usize, _)| it.0 == self.transaction.draft().changes().len();
-                let frozen = self.at_start.clone().filter(is_current).map(|it| it.1);
+                let is_current =
+                    |entry: &(usize, _)| entry.0 == self.transaction.draft().changes().len();
+                let frozen = self
+                    .at_start
+                    .clone()
+                    .filter(is_current)
+                    .map(|entry| entry.1);
                 self.transaction.rows_mut().freeze(frozen);
             }
             let called = self.call(&wanted.invocation).await;
@@ -234,7 +239,7 @@ impl WriteExecutor<'_> {
                 || self
                     .tables
                     .iter()
-                    .filter(|it| it.is_temporary())
+                    .filter(|table| table.is_temporary())
                     .any(is_altered))
         {
             return Err(Error::unsupported(format!(

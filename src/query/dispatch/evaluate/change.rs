@@ -129,7 +129,10 @@ impl WriteExecutor<'_> {
         let read = ReadState::Read(index);
         let is_stepwise = self.is_stepwise(rules);
         // Volatile functions are called for one row after the other.
-        let returned = change.returning.iter().flat_map(|it| &it.expressions);
+        let returned = change
+            .returning
+            .iter()
+            .flat_map(|returning| &returning.expressions);
         let at_once = change.set.is_some() && { returned }.any(is_volatile);
 
         for (old, rest) in found {

@@ -65,7 +65,7 @@ impl WriteExecutor<'_> {
                 let is_changed = self
                     .snapshot
                     .as_ref()
-                    .is_some_and(|it| it.has_changed(rules, &old));
+                    .is_some_and(|snapshot| snapshot.has_changed(rules, &old));
                 if is_changed || !seen.is_first(rules, &old) {
                     continue;
                 }
@@ -111,7 +111,7 @@ impl WriteExecutor<'_> {
         done: &mut WriteOutput,
     ) -> EvaluationResult<Option<(Row, Option<Row>)>> {
         let new = self.updated_row(change, &row, &rest).await?;
-        let rows = (source.narrow(row), new.map(|it| source.narrow(it)));
+        let rows = (source.narrow(row), new.map(|row| source.narrow(row)));
         let changed = self.change_in(change, (named, source), rows, ReadState::Read(index));
         let Some(PartitionRowChange { stored, shown }) = changed.await? else {
             return Ok(None);
@@ -194,7 +194,7 @@ impl WriteExecutor<'_> {
         }
         if !stays && !rules.children.is_empty() {
             // For a foreign key to the whole table, the row was updated.
-            stored.1 = shown.clone().map(|it| source.narrow(it));
+            stored.1 = shown.clone().map(|row| source.narrow(row));
         }
         Ok(Some(PartitionRowChange { stored, shown }))
     }

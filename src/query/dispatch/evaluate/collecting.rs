@@ -19,7 +19,7 @@ pub(super) fn collecting(query: &Query) -> Collecting {
 }
 
 fn is_recursive(query: &mut Query) -> bool {
-    let mut found = query.with.iter().any(|it| it.recursive);
+    let mut found = query.with.iter().any(|common| common.recursive);
     visit::subqueries_mut(query, &mut |inner| found |= is_recursive(inner));
     found
 }
@@ -30,16 +30,19 @@ fn is_independent(query: &Query) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    let has_call = |it: &Expression| visit::any(it, &mut Expression::is_session_call);
+    let has_call =
+        |expression: &Expression| visit::any(expression, &mut Expression::is_session_call);
     let sorts_by_result = query
         .order_by
         .iter()
         .any(|key| matches!(key.by, SortBy::Column(at) if has_call(&select.projection[at])));
-    let has_sets = count(query, |it| it.is_set_call() && has_call(it)) > 0;
+    let has_sets = count(query, |expression| {
+        expression.is_set_call() && has_call(expression)
+    }) > 0;
     if select.distinct != Distinct::No || query.limit.is_some() && (sorts_by_result || has_sets) {
         return false;
     }
-    let calls_any = |it: &Expression| it.called_routine().is_some();
+    let calls_any = |expression: &Expression| expression.called_routine().is_some();
     match &select.from[..] {
         [From::Subquery { query: inner, .. }] if count(inner, Expression::is_session_call) > 0 => {
             select.filter.is_none()
@@ -79,7 +82,7 @@ fn independent(part: &Expression) -> usize {
             ..
         } => branches
             .iter()
-            .map(|it| &it.1)
+            .map(|branch| &branch.1)
             .chain(otherwise.as_deref())
             .map(independent)
             .sum(),

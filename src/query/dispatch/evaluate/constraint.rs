@@ -173,7 +173,9 @@ impl WriteExecutor<'_> {
         let table = rules.table.id;
         let before = rules.unique_keys(old)?;
         let after = new.map(|new| rules.unique_keys(new)).transpose()?;
-        let keys_stay = after.as_ref().is_some_and(|it| same_keys(&before, it));
+        let keys_stay = after
+            .as_ref()
+            .is_some_and(|after| same_keys(&before, after));
         // The weaker mode lets other transactions go on adding references to this row.
         let mode = if keys_stay {
             Mode::NoKeyUpdate

@@ -82,7 +82,7 @@ impl WriteExecutor<'_> {
     pub(crate) fn with_old_tables(&self, mut request: ClusterReadRequest) -> ClusterReadRequest {
         let is_old = |id: TableId| {
             let overlay = request.overlay.as_ref();
-            self.is_converted(id) && overlay.is_none_or(|it| it.table(id).is_none())
+            self.is_converted(id) && overlay.is_none_or(|overlay| overlay.table(id).is_none())
         };
         if self.transaction.draft().conversions().is_empty()
             || !tables(&request.query).into_iter().any(is_old)
@@ -119,12 +119,12 @@ impl WriteExecutor<'_> {
             .draft()
             .conversions()
             .iter()
-            .any(|it| it.table == id)
+            .any(|conversion| conversion.table == id)
     }
 
     fn is_readable(&self, id: TableId) -> bool {
         let table = self.schema.table(id);
-        table.is_some_and(|it| self.old_rows(it, RelationId(0)).is_some())
+        table.is_some_and(|table| self.old_rows(table, RelationId(0)).is_some())
     }
 
     /// The query for the rows of a changed table over its old definition, if there is one.
@@ -139,13 +139,14 @@ impl WriteExecutor<'_> {
             .table(table.id)?;
         let conversions = self.transaction.conversions_of(table.id);
         let mut steps = conversions.iter();
-        let columns =
-            steps.try_fold(whole_row(old, relation), |columns, it| it.columns(&columns))?;
+        let columns = steps.try_fold(whole_row(old, relation), |columns, conversion| {
+            conversion.columns(&columns)
+        })?;
         let last = &conversions.last()?.to;
         let wanted = table
             .columns
             .iter()
-            .map(|it| Some(columns[last.position(it.id)?].clone()));
+            .map(|column| Some(columns[last.position(column.id)?].clone()));
         let projection: Vec<Expression> = wanted.collect::<Option<_>>()?;
         Some(of_select(plain(
             projection,
@@ -157,7 +158,7 @@ impl WriteExecutor<'_> {
 
 /// Calls `visit` with each item in the FROM of a query, at any depth.
 fn each_item_within(query: &mut Query, visit: &mut dyn FnMut(&mut From)) {
-    visit::subqueries_mut(query, &mut |it| each_item_within(it, visit));
+    visit::subqueries_mut(query, &mut |subquery| each_item_within(subquery, visit));
     if let Body::Select(select) = &mut query.body {
         for item in &mut select.from {
             visit::each_item_mut(item, visit);

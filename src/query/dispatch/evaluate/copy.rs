@@ -82,9 +82,9 @@ impl CopyState {
         let mut all = self
             .defaults
             .iter()
-            .map(|it| &it.1)
-            .chain(self.filter.as_deref().map(|it| &it.0));
-        all.any(|it| visit::any(it, &mut Expression::is_session_call))
+            .map(|default| &default.1)
+            .chain(self.filter.as_deref().map(|filter| &filter.0));
+        all.any(|expression| visit::any(expression, &mut Expression::is_session_call))
     }
 }
 
@@ -123,7 +123,10 @@ impl WriteExecutor<'_> {
             self.was_empty(copying, &table).await?;
         }
         let rules = self.rules_of_copy(copying)?;
-        let has_triggers = rules.partitions.as_ref().is_some_and(|it| it.has_triggers);
+        let has_triggers = rules
+            .partitions
+            .as_ref()
+            .is_some_and(|partitions| partitions.has_triggers);
         if has_triggers
             || !rules.triggers.is_empty()
             || rules.needs_session

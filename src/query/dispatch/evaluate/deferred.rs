@@ -122,7 +122,7 @@ impl WriteExecutor<'_> {
             // The checks are not removed: a later ROLLBACK TO SAVEPOINT may undo
             // the change that satisfied one.
             let mut deferred = self.transaction.constraints().checks().to_vec();
-            deferred.retain(|it| keys.is_none_or(|keys| keys.contains(&it.key())));
+            deferred.retain(|check| keys.is_none_or(|keys| keys.contains(&check.key())));
             let deferred: Vec<DeferredCheck> = deferred
                 .into_iter()
                 .filter_map(|check| self.adapt_to_schema(check).transpose())
@@ -146,7 +146,7 @@ impl WriteExecutor<'_> {
         };
         let rules = self.rules(child)?;
         let mut parents = rules.parents.iter();
-        let reference = parents.find(|it| it.key.id == check.reference.key.id);
+        let reference = parents.find(|parent| parent.key.id == check.reference.key.id);
         Ok(reference.map(|reference| {
             DeferredCheck::Foreign(ForeignCheck {
                 reference: reference.clone(),
@@ -216,7 +216,7 @@ impl WriteExecutor<'_> {
                 let values = &check.values;
                 let lock = self.parent_lock_key(reference, values).ok().flatten();
                 let has_changed =
-                    lock.is_some_and(|it| self.transaction.changed_since_snapshot(it.1));
+                    lock.is_some_and(|lock| self.transaction.changed_since_snapshot(lock.1));
                 match check.end {
                     ForeignKeySide::Child if has_changed => concurrent_update(),
                     ForeignKeySide::Child => reference.no_parent(values, &self.context),

@@ -18,13 +18,13 @@ impl WriteExecutor<'_> {
         passed: &PassedChecks,
     ) -> Result<(), StatementError> {
         let mut limited = BTreeMap::new();
-        let unchecked = changes.iter().filter(|it| !passed.has_index_of(it));
+        let unchecked = changes.iter().filter(|change| !passed.has_index_of(change));
         for (id, keys) in unchecked.filter_map(reindexed_keys) {
             if !id.is_temporary()
                 && let Some(table) = self.schema.table(id).cloned()
             {
                 let rules = self.rules(&table)?;
-                if keys.iter().any(|it| rules.limits_entries(it)) {
+                if keys.iter().any(|key| rules.limits_entries(key)) {
                     limited.insert(id, rules);
                 }
             }
@@ -45,9 +45,11 @@ impl WriteExecutor<'_> {
 /// Returns the table and the index keys for which a schema change may create new index entries.
 fn reindexed_keys(change: &SchemaChange) -> Option<(TableId, Vec<IndexKey>)> {
     let keys = match change {
-        SchemaChange::AddIndex { index, .. } => {
-            index.columns.iter().map(|it| it.key.clone()).collect()
-        }
+        SchemaChange::AddIndex { index, .. } => index
+            .columns
+            .iter()
+            .map(|column| column.key.clone())
+            .collect(),
         SchemaChange::AddPrimaryKey { columns, .. } => {
             columns.iter().copied().map(IndexKey::Column).collect()
         }

@@ -29,7 +29,8 @@ impl WriteExecutor<'_> {
         let unique = rules.unique(key);
         let exclusion = unique.exclusion.as_ref();
         let exclusion = exclusion.ok_or_else(|| Error::internal("no exclusion constraint"))?;
-        let is_other = |row: &Row| own.is_none_or(|it| !same_values(&rules.key_of(row), it));
+        let is_other =
+            |row: &Row| own.is_none_or(|own_key| !same_values(&rules.key_of(row), own_key));
         self.load_for_lookups(&[table.id]).await?;
         for row in self.transaction.write_set().rows_with(table.id, key.lock)? {
             if exclusion.conflicts(&key.values, &row, &self.context)? && is_other(&row) {
@@ -57,7 +58,7 @@ impl WriteExecutor<'_> {
                 return Ok(self
                     .find_excluding(rules, key, Some(&own))
                     .await?
-                    .map(|it| it.0));
+                    .map(|found| found.0));
             }
         }
         Ok(None)
@@ -71,8 +72,9 @@ impl WriteExecutor<'_> {
     ) -> Result<(), StatementError> {
         let table = self.table(table).await?;
         let rules = self.rules(&table)?;
-        let unique = rules.uniques.iter().find(|it| it.object == id);
-        let Some((unique, exclusion)) = unique.and_then(|it| Some((it, it.exclusion.as_ref()?)))
+        let unique = rules.uniques.iter().find(|unique| unique.object == id);
+        let Some((unique, exclusion)) =
+            unique.and_then(|unique| Some((unique, unique.exclusion.as_ref()?)))
         else {
             return Ok(());
         };
@@ -112,7 +114,7 @@ impl WriteExecutor<'_> {
             return Ok(());
         };
         let (one, other) = row.split_at(exclusion.parts.len());
-        let keys = [one, other].map(|it| rules.key_text(unique, it, &self.context));
+        let keys = [one, other].map(|key| rules.key_text(unique, key, &self.context));
         Err(violation::not_exclusive(&table, &unique.name, &keys).into())
     }
 }

@@ -155,7 +155,7 @@ impl WriteExecutor<'_> {
         let shown = Vec::from_iter(
             columns
                 .iter()
-                .map(|it| collated::as_key(it).unwrap_or(it).clone()),
+                .map(|column| collated::as_key(column).unwrap_or(column).clone()),
         );
         let mut select = plain(shown.clone(), from, Some(and(conditions)));
         let counted = count_of_rows()?;
@@ -224,8 +224,11 @@ impl WriteExecutor<'_> {
         let child = &self.table(*table).await?;
         let parent = &self.whole_table(*parent).await?;
         let referenced = |at: usize| Expression::column(PARENT, at, parent.columns[at].ty.clone());
-        let shown: Vec<_> = columns.iter().map(|it| it.1.clone()).collect();
-        let mut conditions: Vec<_> = shown.iter().map(|it| not(is_null(it.clone()))).collect();
+        let shown: Vec<_> = columns.iter().map(|column| column.1.clone()).collect();
+        let mut conditions: Vec<_> = shown
+            .iter()
+            .map(|column| not(is_null(column.clone())))
+            .collect();
         let mut matches = Vec::with_capacity(columns.len());
         for (left, at) in shown.iter().zip(parent_columns) {
             matches.push(comparison("=", left.clone(), referenced(*at))?);

@@ -67,11 +67,11 @@ impl WriteExecutor<'_> {
         };
         let left = (room / BOUNDED_PART).saturating_sub(self.transaction.rows().growth());
         let mut bound = self.bound(changes, file);
-        if bound.is_some_and(|it| it > left || !storage.is_measured()) {
+        if bound.is_some_and(|bound| bound > left || !storage.is_measured()) {
             let measured = measure(self.transaction.cluster.clone(), tables.clone()).await;
-            bound = measured.and_then(|it| self.bound(changes, it));
+            bound = measured.and_then(|measured| self.bound(changes, measured));
         }
-        if let Some(bound) = bound.filter(|it| *it <= left) {
+        if let Some(bound) = bound.filter(|bound| *bound <= left) {
             self.transaction.rows_mut().add_growth(bound);
             return Ok(());
         }
@@ -83,7 +83,10 @@ impl WriteExecutor<'_> {
             let old_rules = self.rules(&old)?;
             let new_rules = self.transaction.cluster.rules(&after, new, &self.context)?;
             let mut found = self.scan_now(&old).await?;
-            let own: Vec<_> = conversions.iter().filter(|it| it.table == new.id).collect();
+            let own: Vec<_> = conversions
+                .iter()
+                .filter(|conversion| conversion.table == new.id)
+                .collect();
             while let rows = found.next().await?
                 && !rows.is_empty()
             {

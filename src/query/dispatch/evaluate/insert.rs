@@ -49,13 +49,13 @@ impl WriteExecutor<'_> {
         let update = insert
             .on_conflict
             .as_ref()
-            .and_then(|it| it.update.as_ref());
+            .and_then(|conflict| conflict.update.as_ref());
         let events: &[Event] = if update.is_some() {
             &[Event::Insert, Event::Update]
         } else {
             &[Event::Insert]
         };
-        let set = assigned_positions(update.map_or(&[], |it| &it.set));
+        let set = assigned_positions(update.map_or(&[], |update| &update.set));
         self.begin_statement(&inserting.rules, events, &set).await?;
 
         match &insert.source {
@@ -152,7 +152,12 @@ impl WriteExecutor<'_> {
         self.transaction.note_search(rules.table.id);
         // The rows would only pass through memory.
         let written = self.transaction.write_set_mut();
-        if written.bulk().is_none() && written.tables().iter().all(|it| *it == rules.table.id) {
+        if written.bulk().is_none()
+            && written
+                .tables()
+                .iter()
+                .all(|table| *table == rules.table.id)
+        {
             self.transaction.spill()?;
         }
         let mut results = Vec::<Row>::new().into_iter();

@@ -190,7 +190,7 @@ impl WriteExecutor<'_> {
             );
         }
         let derived;
-        let (asked, keys) = match self.plan.and_then(|it| it.locking_query(query)) {
+        let (asked, keys) = match self.plan.and_then(|plan| plan.locking_query(query)) {
             Some(planned) => planned,
             None => {
                 derived =
@@ -231,7 +231,7 @@ impl WriteExecutor<'_> {
         } else {
             None
         };
-        let start = effects.map(|it| (it.mark(), it));
+        let start = effects.map(|effects| (effects.mark(), effects));
         let attempts = if has_effects {
             EXACT_ATTEMPTS_MAX
         } else {

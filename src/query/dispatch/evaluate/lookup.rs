@@ -110,7 +110,7 @@ impl WriteExecutor<'_> {
                 .map(Some),
         };
         if let Some(row) = known {
-            return Ok(row.map(|it| (it, ReadState::Fresh)));
+            return Ok(row.map(|row| (row, ReadState::Fresh)));
         }
         // A foreign key may have other types than the key, which the write set then has not recognized.
         let has_own_types = |key: &[Value]| {
@@ -123,7 +123,7 @@ impl WriteExecutor<'_> {
         } else {
             self.committed(table, lookup, values).await?
         };
-        Ok(rows.pop().map(|it| (it, ReadState::Read(index))))
+        Ok(rows.pop().map(|row| (row, ReadState::Read(index))))
     }
 
     /// Returns `Some` if the transaction knows which row has a primary key, without asking a replica.

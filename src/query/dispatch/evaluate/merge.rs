@@ -165,7 +165,7 @@ impl WriteExecutor<'_> {
 
     fn check_unchanged(&self, rules: &Rules, row: &Row) -> Result<()> {
         let snapshot = self.snapshot.as_ref();
-        if !snapshot.is_some_and(|it| it.has_changed(rules, row)) {
+        if !snapshot.is_some_and(|snapshot| snapshot.has_changed(rules, row)) {
             return Ok(());
         }
         let message = "MERGE command cannot affect row a second time";
@@ -192,13 +192,13 @@ fn actions_of<'a>(
         others: results.map(|position| (merge.results, position)).collect(),
     });
     let action = |step: &'a CompoundStep| match &step.plan.statement {
-        Statement::Insert(it) => Ok(MergeStep::Insert(InsertState::new(it, rules.clone()))),
-        Statement::Update(it) => Ok(MergeStep::Change(UpdateOrDelete::of_update(
-            it,
+        Statement::Insert(insert) => Ok(MergeStep::Insert(InsertState::new(insert, rules.clone()))),
+        Statement::Update(update) => Ok(MergeStep::Change(UpdateOrDelete::of_update(
+            update,
             evaluation.clone(),
         ))),
-        Statement::Delete(it) => Ok(MergeStep::Change(UpdateOrDelete::of_delete(
-            it,
+        Statement::Delete(delete) => Ok(MergeStep::Change(UpdateOrDelete::of_delete(
+            delete,
             evaluation.clone(),
         ))),
         _ => Err(unexpected()),

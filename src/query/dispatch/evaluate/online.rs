@@ -43,15 +43,15 @@ impl WriteExecutor<'_> {
                     table,
                     partitioning,
                 } => {
-                    let parent = self.schema.partition_parent(*table).map(|it| it.0);
-                    parent != partitioning.parent.as_ref().map(|it| it.0)
+                    let parent = self.schema.partition_parent(*table).map(|parent| parent.0);
+                    parent != partitioning.parent.as_ref().map(|parent| parent.0)
                 }
                 other => !matches!(other, SchemaChange::Comment { .. }),
             })
         };
         changes().next().is_some()
             && (changes().all(is_checked_by_replicas)
-                || changes().all(|it| matches!(it, SchemaChange::Validate { .. })))
+                || changes().all(|change| matches!(change, SchemaChange::Validate { .. })))
             && !statement.is_temporary()
             && self.transaction.draft().changes().is_empty()
             && !self.transaction.has_written_rows()
@@ -77,13 +77,13 @@ impl WriteExecutor<'_> {
             };
             built.push((*table, self.transaction.builds().len() - 1));
             // These will probably fail, and can do so without the lock.
-            let is_due = |it: &&_| !is_valid && subject(it) == Some((*table, &*index.name));
+            let is_due = |change: &&_| !is_valid && subject(change) == Some((*table, &*index.name));
             for check in Vec::from_iter(checks().filter(is_due)) {
                 self.check_rows(check).await?;
             }
         }
         let mut changes = statement.changes.iter();
-        if changes.any(|it| matches!(it, SchemaChange::Validate { .. })) {
+        if changes.any(|change| matches!(change, SchemaChange::Validate { .. })) {
             // A constraint that is NOT VALID already holds for the rows that are written meanwhile.
             let cluster = self.transaction.cluster.clone();
             for check in Vec::from_iter(checks()) {
@@ -143,10 +143,10 @@ impl WriteExecutor<'_> {
         }
         let is_unwritten = !self.transaction.write_set().holds(id);
         // Replicas resolve the names in a conversion with the schema that they have.
-        let keeps_names = |it: &SchemaChange| match it {
+        let keeps_names = |change: &SchemaChange| match change {
             SchemaChange::RenameTable { .. } | SchemaChange::SetNamespace { .. } => false,
             SchemaChange::AlterSequence(_) | SchemaChange::DropConstraint { .. } => true,
-            _ => it.table() == Some(id),
+            _ => change.table() == Some(id),
         };
         let builds = match change {
             // No writer waits for an import, and a replica sorts faster when it applies the change.
@@ -163,7 +163,7 @@ impl WriteExecutor<'_> {
         let after = builds.then(|| self.schema.stored().apply(slice::from_ref(change)))?;
         let mut fills = Vec::new();
         let changes = self.transaction.draft().changes().iter();
-        for change in changes.filter(|it| it.table() == Some(id)) {
+        for change in changes.filter(|change| change.table() == Some(id)) {
             match change {
                 SchemaChange::AddColumn { column, fill, .. } => {
                     fills.push((column.id, fill.clone()));

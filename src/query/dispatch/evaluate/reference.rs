@@ -73,7 +73,7 @@ impl WriteExecutor<'_> {
         values: &[Value],
     ) -> Result<Option<(TableId, LockKey)>> {
         let stored = self.stored_reference(reference, values)?;
-        Ok(stored.map(|it| (it.parent.id, it.parent_lock_key(values))))
+        Ok(stored.map(|reference| (reference.parent.id, reference.parent_lock_key(values))))
     }
 
     /// Resolves a foreign key to the table or partition that would store the referenced row.
@@ -95,14 +95,16 @@ impl WriteExecutor<'_> {
         let own = rules
             .children
             .iter()
-            .find(|it| it.key.id == reference.key.id);
+            .find(|child| child.key.id == reference.key.id);
         own.cloned().ok_or_else(lost).map(Some)
     }
 
     /// Whether a row that an UPDATE may have moved is still in the table that a key references.
     fn stays_referenced(&self, rules: &Rules, reference: &Reference, new: &Row) -> Result<bool> {
         let lineage = self.schema.lineage(rules.table.id);
-        let levels = lineage.take_while(|it| *it != reference.key.parent).count();
+        let levels = lineage
+            .take_while(|ancestor| *ancestor != reference.key.parent)
+            .count();
         let stays = rules
             .partition_constraint
             .encloses_above(levels, new, &self.context)?;
@@ -232,13 +234,13 @@ impl WriteExecutor<'_> {
             .schema
             .object_lineage(child.id, reference.key.id)
             .last();
-        let table = declaring.and_then(|it| self.schema.table(it.0));
+        let table = declaring.and_then(|declaring| self.schema.table(declaring.0));
         let rules = self.rules(table.unwrap_or(child))?;
         let names = reference
             .child_positions
             .iter()
-            .map(|it| &child.columns[*it].name);
-        let set = names.filter_map(|it| Some(rules.table.column_named(it)?.0));
+            .map(|position| &child.columns[*position].name);
+        let set = names.filter_map(|name| Some(rules.table.column_named(name)?.0));
         Ok(self
             .begin_statement(&rules, &[event], &set.collect::<Vec<_>>())
             .await?)
@@ -394,7 +396,10 @@ impl WriteExecutor<'_> {
         if let Some((row, ReadState::Read(_))) = &found
             && self.kept(lock).is_none()
         {
-            let key = table.key_positions().into_iter().map(|it| row[it].clone());
+            let key = table
+                .key_positions()
+                .into_iter()
+                .map(|position| row[position].clone());
             self.keep(lock, KeptRow::Exists(key.collect()));
         }
         Ok(found.is_some())

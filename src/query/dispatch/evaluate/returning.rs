@@ -53,7 +53,7 @@ impl WriteExecutor<'_> {
         target: (RelationId, &Table),
         row: &Row,
     ) -> EvaluationResult<()> {
-        for check in checks.iter().filter(|it| it.row == kind) {
+        for check in checks.iter().filter(|check| check.row == kind) {
             self.check_view(check, target, row).await?;
         }
         Ok(())

@@ -103,7 +103,7 @@ impl WriteExecutor<'_> {
         if let Some(table) = statement.emptied {
             self.truncate(&[table]).await?;
         }
-        let filled = created(&statement.changes).next().map(|it| it.id);
+        let filled = created(&statement.changes).next().map(|table| table.id);
         match (&statement.fill, statement.emptied.or(filled)) {
             (Some(query), Some(table)) => self.fill(table, query).await,
             _ => Ok(0),
@@ -246,7 +246,7 @@ fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
             _ => continue,
         };
         let old = schema.table_above(table);
-        if let Some(parent) = old.xor(new).filter(|it| parents.insert(*it)) {
+        if let Some(parent) = old.xor(new).filter(|parent| parents.insert(*parent)) {
             affected.extend(schema.affected_by_partition(table, parent));
         }
     }
@@ -273,7 +273,7 @@ fn tables_changed(changes: &[SchemaChange], schema: &Schema) -> BTreeSet<TableId
     };
     let own = changes.iter().filter_map(SchemaChange::table);
     let others = changes.iter().flat_map(referenced);
-    let others = others.flat_map(|it| schema.partition_tree(it));
+    let others = others.flat_map(|id| schema.partition_tree(id));
     own.chain(others)
         .filter(|table| !new.contains(table))
         .collect()

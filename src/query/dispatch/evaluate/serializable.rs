@@ -38,7 +38,7 @@ impl WriteExecutor<'_> {
             };
             let partitions = plan.partitions.get(&scan.table.id).into_iter().flatten();
             let ids = partitions.chain([&scan.table.id]);
-            for id in ids.filter(|it| !it.is_temporary()) {
+            for id in ids.filter(|id| !id.is_temporary()) {
                 let Some(table) = self.schema.table(*id) else {
                     reads.add_table(*id);
                     continue;
@@ -85,7 +85,7 @@ impl WriteExecutor<'_> {
         // Other transactions can only conflict on committed rows, not on this transaction's rows.
         request.overlay = None;
         let (_, keys) = self.read_all(request).await?;
-        let members = keys.iter().map(|it| LockKey::primary(table.id, it));
+        let members = keys.iter().map(|key| LockKey::primary(table.id, key));
         Ok((keys.len() <= RANGE_ROWS_MAX).then(|| members.collect()))
     }
 }
@@ -94,7 +94,7 @@ impl WriteExecutor<'_> {
 fn in_table(conditions: &[Condition], named: &Table, table: &Table) -> Vec<Condition> {
     let convert = |condition: &Condition| {
         let name = &named.columns[condition.position].name;
-        let (position, _) = table.visible().find(|(_, it)| it.name == *name)?;
+        let (position, _) = table.visible().find(|(_, column)| column.name == *name)?;
         Some(Condition {
             position,
             ..condition.clone()
@@ -105,10 +105,14 @@ fn in_table(conditions: &[Condition], named: &Table, table: &Table) -> Vec<Condi
 
 fn keys_where(table: &Arc<Table>, conditions: &[Condition]) -> Result<Query> {
     let column = |at: usize| Expression::column(CHILD, at, table.columns[at].ty.clone());
-    let term = |it: &Condition| {
-        let ty = table.columns[it.position].ty.without_modifier();
-        let value = Expression::constant(it.value.clone(), ty);
-        comparison(it.comparison.operator(), column(it.position), value)
+    let term = |condition: &Condition| {
+        let ty = table.columns[condition.position].ty.without_modifier();
+        let value = Expression::constant(condition.value.clone(), ty);
+        comparison(
+            condition.comparison.operator(),
+            column(condition.position),
+            value,
+        )
     };
     let filter = Expression {
         kind: ExpressionKind::And(conditions.iter().map(term).collect::<Result<_>>()?),

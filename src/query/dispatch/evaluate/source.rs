@@ -31,8 +31,8 @@ fn tie_of(change: &SchemaChange) -> Option<(u32, u32)> {
             table,
             partitioning,
         } => Some((table.0, partitioning.parent.as_ref()?.0.0)),
-        SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => {
-            Some((it.id.0, it.owner?.0.0))
+        SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => {
+            Some((sequence.id.0, sequence.owner?.0.0))
         }
         SchemaChange::DropPrimaryKey {
             table, sequence, ..
@@ -59,7 +59,7 @@ impl WriteExecutor<'_> {
         // The source refuses a taken name too, but the check below has the better error for it.
         if followed
             .as_ref()
-            .is_err_and(|it| it.state() != SqlState::FEATURE_NOT_SUPPORTED)
+            .is_err_and(|error| error.state() != SqlState::FEATURE_NOT_SUPPORTED)
         {
             return followed;
         }
@@ -80,15 +80,15 @@ impl WriteExecutor<'_> {
             let handle = replicas.source_in(source.database)?;
             let has_only_tables =
                 handle.endpoint.engine() != EngineKind::Postgres && !schema.is_closed();
-            let stays = |it: &SchemaChange| {
-                matches!(it, SchemaChange::Privileges(_)) || schema.is_of_own_definition(it)
+            let stays = |change: &SchemaChange| {
+                matches!(change, SchemaChange::Privileges(_)) || schema.is_of_own_definition(change)
             };
             let mut changes = statement
                 .changes
                 .iter()
-                .filter(|it| !(has_only_tables && stays(it)));
+                .filter(|change| !(has_only_tables && stays(change)));
             changes
-                .any(|it| schema.concerns(source.database, it))
+                .any(|change| schema.concerns(source.database, change))
                 .then_some(handle)
         });
         concerned.collect()
@@ -109,8 +109,8 @@ impl WriteExecutor<'_> {
         let is_new = |oid: u32| oid >= before.next_object && before.adopter(oid).is_none();
         let heir = ties
             .iter()
-            .filter(|it| is_new(it.0))
-            .find_map(|it| before.source_in(before.adopter(it.1)?));
+            .filter(|tie| is_new(tie.0))
+            .find_map(|tie| before.source_in(before.adopter(tie.1)?));
         if let Some(source) = heir {
             let mut source = Source::clone(source);
             source.share.adopt((before.next_object, after.next_object));
@@ -118,35 +118,39 @@ impl WriteExecutor<'_> {
                 .await?;
         }
         let owners = &self.schema;
-        let subjects = BTreeSet::from_iter(changes.iter().filter_map(|it| before.subject_of(it)));
+        let subjects = BTreeSet::from_iter(
+            changes
+                .iter()
+                .filter_map(|change| before.subject_of(change)),
+        );
         for oid in subjects
             .into_iter()
-            .filter(|it| owners.adopter(*it).is_some())
+            .filter(|oid| owners.adopter(*oid).is_some())
         {
             let mut needs = after.needs_of(TableId(oid));
             // Sources can have namespaces, extensions and functions in common.
             for id in before
                 .tables
                 .keys()
-                .filter(|it| owners.adopter(it.0) == owners.adopter(oid))
+                .filter(|id| owners.adopter(id.0) == owners.adopter(oid))
             {
                 needs = &needs - &before.needs_of(*id);
             }
             ties.extend(
                 needs
                     .difference(&before.needs_of(TableId(oid)))
-                    .map(|it| (oid, *it)),
+                    .map(|needed| (oid, *needed)),
             );
         }
         let Some((one, other)) = ties
             .into_iter()
-            .find(|it| owners.adopter(it.0) != owners.adopter(it.1))
+            .find(|tie| owners.adopter(tie.0) != owners.adopter(tie.1))
         else {
             return Ok(());
         };
         let names = BTreeMap::from_iter(after.adoptable());
         let [one, other] =
-            [one, other].map(|it| names.get(&it).map_or("an object", String::as_str));
+            [one, other].map(|oid| names.get(&oid).map_or("an object", String::as_str));
         let message = format!(
             "{one} cannot depend on {other}, since the two do not come from the same database"
         );
@@ -170,10 +174,10 @@ impl WriteExecutor<'_> {
             transaction.cluster.log.node.catalog(),
             transaction.cluster.entry()?,
         );
-        let user = transaction.user().and_then(|it| catalog.users.get(&it));
+        let user = transaction.user().and_then(|id| catalog.users.get(&id));
         // A refresh defines nothing.
         let defines = !statement.changes.is_empty() && statement.emptied.is_none();
-        if defines && !user.is_some_and(|it| entry.is_administered_by(it)) {
+        if defines && !user.is_some_and(|user| entry.is_administered_by(user)) {
             self.schema.check_open()?;
             let message =
                 "only the owner of the database can change its schema while it has a source";
@@ -185,7 +189,7 @@ impl WriteExecutor<'_> {
             .replicas
             .handles_in_sync()
             .iter()
-            .all(|it| it.id != source.id)
+            .all(|handle| handle.id != source.id)
         {
             self.schema.check_open()?;
             let error =

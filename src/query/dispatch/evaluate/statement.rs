@@ -29,7 +29,7 @@ impl WriteExecutor<'_> {
     ) -> Result<WriteOutput, StatementError> {
         let undo_point = self.transaction.undo_point();
         let restart = self.context.restart_point();
-        let mark = self.caller.as_ref().map(|it| it.mark());
+        let mark = self.caller.as_ref().map(|caller| caller.mark());
         for attempt in 0..ATTEMPTS_MAX {
             let outcome = self.attempt(writing, attempt).await;
             let snapshot = self.snapshot.take();
@@ -42,7 +42,9 @@ impl WriteExecutor<'_> {
             self.fired = Default::default();
             match outcome {
                 // An error on an outdated snapshot may not occur on current rows, so it is retried.
-                Err(Interrupted::Refused(refused)) if snapshot.is_none_or(|it| !it.outdated) => {
+                Err(Interrupted::Refused(refused))
+                    if snapshot.is_none_or(|snapshot| !snapshot.outdated) =>
+                {
                     let refused = damage::retry_in(self.transaction, refused);
                     self.rewind_caller(mark.as_ref(), matches!(refused, StatementError::Replan));
                     return Err(refused);
@@ -153,7 +155,10 @@ impl WriteExecutor<'_> {
     /// TRUNCATE … RESTART IDENTITY: restarts the sequences that the tables own.
     /// Other transactions see this after the commit.
     fn restart_sequences(&mut self, tables: &[TableId]) {
-        for sequence in tables.iter().flat_map(|it| self.schema.sequences_of(*it)) {
+        for sequence in tables
+            .iter()
+            .flat_map(|table| self.schema.sequences_of(*table))
+        {
             let sequence_value = SequenceValue::before_first(sequence);
             self.transaction
                 .sequences()

@@ -222,15 +222,15 @@ impl WriteExecutor<'_> {
                         .schema
                         .table(*table)
                         .into_iter()
-                        .flat_map(|it| &it.foreign_keys);
-                    dropped.extend(keys.filter(|it| it.id == *constraint));
+                        .flat_map(|table| &table.foreign_keys);
+                    dropped.extend(keys.filter(|key| key.id == *constraint));
                 }
                 SchemaChange::PutPartitioning { .. } => {}
                 _ => return Ok(()),
             }
         }
         self.refuse_discarding("ALTER TABLE", |key, _| {
-            dropped.iter().any(|it| it.id == key.id)
+            dropped.iter().any(|dropped_key| dropped_key.id == key.id)
         })
     }
 
@@ -270,8 +270,8 @@ impl WriteExecutor<'_> {
         let conversions = self.transaction.conversions_of(id);
         let mut batches = self.stored_rows(&old).await?;
         // If a change numbers the rows, all of them have to be sorted first.
-        let counts = conversions.iter().any(|it| it.counts());
-        let moved = conversions.iter().any(|it| it.moves_keys());
+        let counts = conversions.iter().any(|conversion| conversion.counts());
+        let moved = conversions.iter().any(|conversion| conversion.moves_keys());
         let mut all = Vec::new();
         let key = old.key_positions();
         loop {

@@ -26,14 +26,17 @@ pub(super) struct TargetTable {
 impl TargetTable {
     /// Converts a row from the layout of the named table to that of the partition.
     pub(super) fn narrow(&self, row: Row) -> Row {
-        self.leaf.as_ref().map(|it| it.narrow(&row)).unwrap_or(row)
+        self.leaf
+            .as_ref()
+            .map(|leaf| leaf.narrow(&row))
+            .unwrap_or(row)
     }
 
     /// Converts a row from the layout of the partition to that of the named table.
     pub(super) fn widen<'r>(&self, row: Cow<'r, Row>) -> Cow<'r, Row> {
         self.leaf
             .as_ref()
-            .map(|it| Cow::Owned(it.widen(&row)))
+            .map(|leaf| Cow::Owned(leaf.widen(&row)))
             .unwrap_or(row)
     }
 
@@ -42,14 +45,14 @@ impl TargetTable {
         match &self.leaf {
             Some(leaf) => named
                 .iter()
-                .filter_map(|it| leaf.position_of(*it))
+                .filter_map(|position| leaf.position_of(*position))
                 .collect(),
             None => named,
         }
     }
 
     pub(super) fn has_same_order(&self) -> bool {
-        self.leaf.as_ref().is_none_or(|it| it.has_same_order())
+        self.leaf.as_ref().is_none_or(|leaf| leaf.has_same_order())
     }
 }
 
@@ -130,10 +133,13 @@ impl WriteExecutor<'_> {
             &self.parameters,
             &self.context,
         )?;
-        let own = read.partitions.iter().filter(|it| it.0 == relation);
+        let own = read
+            .partitions
+            .iter()
+            .filter(|partition| partition.0 == relation);
         let own = own
-            .map(|it| it.1)
-            .filter(|it| !self.schema.is_partitioned(*it));
+            .map(|entry| entry.1)
+            .filter(|id| !self.schema.is_partitioned(*id));
         let own: Vec<_> = own.collect();
         for table in &own {
             self.lock_table(*table, mode).await?;

@@ -21,7 +21,7 @@ impl WriteExecutor<'_> {
             let emptied = temporary.tables_with(OnCommit::DeleteRows);
             for table in emptied.iter().filter_map(|id| self.schema.table(*id)) {
                 let mut children = self.schema.children_of(table.id);
-                if let Some((child, _)) = children.find(|(it, _)| !emptied.contains(&it.id)) {
+                if let Some((child, _)) = children.find(|(child, _)| !emptied.contains(&child.id)) {
                     return Err(keeps_references(child, table).into());
                 }
                 temporary.truncate(table.id);

@@ -82,7 +82,7 @@ impl WriteExecutor<'_> {
             for armed in rules
                 .triggers
                 .iter()
-                .filter(|it| !it.trigger.is_for_rows && it.fires(event, set))
+                .filter(|trigger| !trigger.trigger.is_for_rows && trigger.fires(event, set))
             {
                 match self.due(armed, event, (None, None)).await? {
                     Some(due) if armed.trigger.is_before => drop(self.fire(due, Vec::new()).await?),
@@ -164,8 +164,9 @@ impl WriteExecutor<'_> {
     pub(super) async fn after_row(&mut self, rules: &Rules, change: RowEvent<'_>) -> Result<()> {
         let event = change.event();
         let mut own = rules.triggers.iter();
-        let own = own
-            .find(|it| it.trigger.options.has_transition_tables() && it.fires(event, change.set));
+        let own = own.find(|armed| {
+            armed.trigger.options.has_transition_tables() && armed.fires(event, change.set)
+        });
         if let Some(armed) = own {
             self.note_transition((armed, event), change, |row| armed.record(Some(row)))?;
         }
@@ -178,7 +179,7 @@ impl WriteExecutor<'_> {
             if let Some(due) = self.due(armed, event, (change.old, change.new)).await? {
                 let rows = change.old.into_iter().chain(change.new);
                 self.fired.bytes +=
-                    size_of::<QueuedTrigger>() + rows.map(|it| row_bytes(it)).sum::<usize>();
+                    size_of::<QueuedTrigger>() + rows.map(|row| row_bytes(row)).sum::<usize>();
                 self.context.limits.check_collected(self.fired.bytes)?;
                 self.fired.rows.push(due);
             }
@@ -205,9 +206,9 @@ impl WriteExecutor<'_> {
                     .schema
                     .ancestry(partition)
                     .skip(1)
-                    .any(|it| it == due.armed.table.id)
+                    .any(|ancestor| ancestor == due.armed.table.id)
         });
-        found.map(|it| (it.armed.clone(), event))
+        found.map(|due| (due.armed.clone(), event))
     }
 
     /// Adds a change to the transition tables of a trigger's table.
@@ -220,7 +221,7 @@ impl WriteExecutor<'_> {
         let tables = self.fired.transitions.entry((armed.table.id, event));
         for (table, row) in tables.or_default().iter_mut().zip([change.old, change.new]) {
             table.extend(row.map(&record));
-            self.fired.bytes += row.map_or(0, |it| row_bytes(it));
+            self.fired.bytes += row.map_or(0, |row| row_bytes(row));
         }
         self.context.limits.check_collected(self.fired.bytes)
     }
@@ -238,8 +239,11 @@ impl WriteExecutor<'_> {
             if options.has_transition_tables() {
                 let arrays = tables.entry(key).or_insert_with(|| {
                     let rows = transitions.remove(&key).unwrap_or_default();
-                    rows.map(|it| {
-                        Value::Array(Arc::new(Array::one_dimensional(armed.row_type.clone(), it)))
+                    rows.map(|rows| {
+                        Value::Array(Arc::new(Array::one_dimensional(
+                            armed.row_type.clone(),
+                            rows,
+                        )))
                     })
                 });
                 let pairs = options.transition_tables().into_iter().zip(arrays.iter());
@@ -363,7 +367,7 @@ fn unless_redundant(firing: Firing) -> Result<Value> {
             "suppress_redundant_updates_trigger: must be called before update for each row";
         return Err(Error::new(SqlState::TRIGGER_PROTOCOL_VIOLATED, message));
     }
-    let [old, new] = [&firing.old, &firing.new].map(|it| row_hash(std::slice::from_ref(it)));
+    let [old, new] = [&firing.old, &firing.new].map(|row| row_hash(std::slice::from_ref(row)));
     Ok(if old == new { Value::Null } else { firing.new })
 }
 
@@ -383,8 +387,8 @@ fn with_time(firing: &Firing, context: &Context) -> Result<Value> {
         return Err(Error::new(SqlState::TRIGGER_PROTOCOL_VIOLATED, message));
     };
     let refused = |message| Err(Error::new(SqlState(*b"09000"), message));
-    let mut columns = table.visible().map(|it| it.1).enumerate();
-    let Some((position, column)) = columns.find(|it| it.1.name == *name) else {
+    let mut columns = table.visible().map(|entry| entry.1).enumerate();
+    let Some((position, column)) = columns.find(|entry| entry.1.name == *name) else {
         return refused(format!("\"{}\" has no attribute \"{name}\"", table.name));
     };
     if !matches!(column.ty, Type::Timestamp(_) | Type::Timestamptz(_)) {
@@ -411,7 +415,9 @@ fn for_rows<'r>(
     event: Event,
     set: &'r [usize],
 ) -> impl Iterator<Item = &'r Arc<EnabledTrigger>> {
-    rules.triggers.iter().filter(move |it| {
-        it.trigger.is_for_rows && it.trigger.is_before == is_before && it.fires(event, set)
+    rules.triggers.iter().filter(move |trigger| {
+        trigger.trigger.is_for_rows
+            && trigger.trigger.is_before == is_before
+            && trigger.fires(event, set)
     })
 }

@@ -137,10 +137,10 @@ impl WriteExecutor<'_> {
         for (key, condition) in candidates {
             if evaluate(condition, &scope, &self.context)? == Value::Bool(true) {
                 // A partition has keys of its own that stand for those of the named table.
-                let own = rules.uniques.iter().map(|it| it.object);
+                let own = rules.uniques.iter().map(|unique| unique.object);
                 target.extend(own.filter(|own| {
                     let mut lineage = self.schema.object_lineage(rules.table.id, *own);
-                    lineage.any(|it| it.1 == *key)
+                    lineage.any(|entry| entry.1 == *key)
                 }));
             }
         }
@@ -195,7 +195,7 @@ impl WriteExecutor<'_> {
         let Some(mut new) = self
             .upserted(&upsert, &shown)
             .await?
-            .map(|it| into.narrow(it))
+            .map(|row| into.narrow(row))
         else {
             return Ok(None);
         };
@@ -304,12 +304,15 @@ fn is_arbiter(target: Option<&[ObjectId]>, unique: &Unique) -> bool {
 }
 
 fn check_arbiters(rules: &Rules, target: Option<&[ObjectId]>, conflict: &OnConflict) -> Result<()> {
-    let mut arbiters = rules.uniques.iter().filter(|it| is_arbiter(target, it));
-    if conflict.update.is_some() && arbiters.clone().any(|it| it.exclusion.is_some()) {
+    let mut arbiters = rules
+        .uniques
+        .iter()
+        .filter(|unique| is_arbiter(target, unique));
+    if conflict.update.is_some() && arbiters.clone().any(|arbiter| arbiter.exclusion.is_some()) {
         let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
-    if !arbiters.any(|it| it.deferrable) {
+    if !arbiters.any(|arbiter| arbiter.deferrable) {
         return Ok(());
     }
     let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";

@@ -60,22 +60,28 @@ impl<'a> WriteStatement<'a> {
     /// Whether parts of the statement must all read the snapshot from its
     /// beginning.
     pub(super) fn needs_snapshot(&self) -> bool {
-        let queries =
-            |returning: Option<&Returning>| returning.is_some_and(|it| it.query.is_some());
+        let queries = |returning: Option<&Returning>| {
+            returning.is_some_and(|returning| returning.query.is_some())
+        };
         match self {
             WriteStatement::Compound(_) => true,
             WriteStatement::Query(_) => false,
-            WriteStatement::Change(change) if change.checks.iter().any(|it| it.query.is_some()) => {
+            WriteStatement::Change(change)
+                if change.checks.iter().any(|check| check.query.is_some()) =>
+            {
                 true
             }
-            WriteStatement::Insert(insert) if insert.checks.iter().any(|it| it.query.is_some()) => {
+            WriteStatement::Insert(insert)
+                if insert.checks.iter().any(|check| check.query.is_some()) =>
+            {
                 true
             }
             WriteStatement::Change(change) => queries(change.returning),
             WriteStatement::Insert(insert) => {
                 let conflict = insert.on_conflict.as_ref();
                 let update = conflict.and_then(|conflict| conflict.update.as_ref());
-                queries(insert.returning.as_ref()) || update.is_some_and(|it| it.query.is_some())
+                queries(insert.returning.as_ref())
+                    || update.is_some_and(|update| update.query.is_some())
             }
         }
     }

@@ -98,7 +98,10 @@ impl Drop for Trace {
         if !self.span.is_disabled() {
             self.span
                 .record("db.query.text", self.text())
-                .record("db.response.returned_rows", self.rows.map(|it| it as i64))
+                .record(
+                    "db.response.returned_rows",
+                    self.rows.map(|rows| rows as i64),
+                )
                 .record("db.response.status_code", code)
                 .record("otel.status_code", code.map(|_| "error"));
         }
@@ -150,6 +153,7 @@ impl StatementOrigin {
 /// Returns the id of a request of a PostgreSQL client. A relayed request has the same id at each
 /// leader, since the next leader must repeat the responses that the client has received.
 pub(super) fn request_id(relayed: Option<Relayed>, random: impl FnOnce() -> u64) -> String {
-    let hash = |it: Relayed| xxh3_64_with_seed(&it.session.to_le_bytes(), it.request);
+    let hash =
+        |relayed: Relayed| xxh3_64_with_seed(&relayed.session.to_le_bytes(), relayed.request);
     format!("{:016x}", relayed.map_or_else(random, hash))
 }

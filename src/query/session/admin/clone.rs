@@ -30,7 +30,7 @@ impl Administration<'_> {
         let (services, cancel) = (self.env.services.clone(), self.env.control.token());
         let catalog = services.catalog();
         check_cluster_name(name)?;
-        if locale.is_some_and(|it| *it != source.locale) {
+        if locale.is_some_and(|locale| *locale != source.locale) {
             let message = "new locale is incompatible with the locale of the template database";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .hint("Leave the locale out, or use template0 as template."));
@@ -38,7 +38,7 @@ impl Administration<'_> {
         if catalog
             .clusters
             .values()
-            .any(|it| it.owner == owner && it.name == name)
+            .any(|cluster| cluster.owner == owner && cluster.name == name)
         {
             let message = format!("database \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
@@ -72,12 +72,15 @@ impl Administration<'_> {
             .check_creates_databases()?;
         if self
             .template(template)?
-            .is_none_or(|it| it.id != order.template)
+            .is_none_or(|template| template.id != order.template)
         {
             return Err(no_template(template));
         }
         let (catalog, name) = (self.env.services.catalog(), order.temporary_name());
-        let clone = catalog.clusters.values().find(|it| it.name == name);
+        let clone = catalog
+            .clusters
+            .values()
+            .find(|cluster| cluster.name == name);
         let id = clone.ok_or_else(leader_lost)?.id;
         self.admin
             .rename_cluster(id, &order.name)

@@ -45,7 +45,9 @@ pub fn carried_default(name: &str, value: &str) -> Result<String> {
 }
 
 fn usual_name(name: &str) -> String {
-    find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned())
+    find(name).map_or(name.to_ascii_lowercase(), |definition| {
+        definition.name.to_owned()
+    })
 }
 
 fn refuse_without_default(name: &str) -> Result<()> {
@@ -67,8 +69,8 @@ impl Administration<'_> {
         role: Option<&str>,
     ) -> Result<DefaultScope> {
         let catalog = self.env.services.catalog();
-        let role = role.filter(|it| *it != "all");
-        let user = role.map(|it| self.role(it)).transpose()?;
+        let role = role.filter(|name| *name != "all");
+        let user = role.map(|name| self.role(name)).transpose()?;
         match (user, database) {
             (Some(user), _) => self.need_manager_unless(user)?,
             (None, None) => self.need_admin()?,
@@ -76,10 +78,10 @@ impl Administration<'_> {
         }
         let cluster = database.map(|name| match user {
             Some(_) => resolve_name(&catalog, name, self.env.identity.user()),
-            None => self.existing(&catalog, name).map(|it| it.id),
+            None => self.existing(&catalog, name).map(|cluster| cluster.id),
         });
         let cluster = cluster.transpose()?;
-        if cluster.is_some_and(|it| catalog.cluster(it).is_none()) {
+        if cluster.is_some_and(|id| catalog.cluster(id).is_none()) {
             return Err(Error::unsupported(
                 "a setting for the system's own database",
             ));

@@ -71,7 +71,7 @@ impl<'a> Administration<'a> {
                 sets_locale,
                 template,
             } => {
-                let template = template.as_deref().map(|it| (it, *sets_locale));
+                let template = template.as_deref().map(|template| (template, *sets_locale));
                 self.create_database(name, owner.as_deref(), locale.clone(), template)
                     .await
             }
@@ -175,7 +175,12 @@ impl<'a> Administration<'a> {
 
     /// Fails with 42501 unless the current role and all authors `may` do something to roles.
     fn need_right(&self, action: &str, may: impl Fn(&User) -> bool) -> Result<()> {
-        if !self.env.identity.acting_user().is_some_and(|it| may(it)) {
+        if !self
+            .env
+            .identity
+            .acting_user()
+            .is_some_and(|user| may(user))
+        {
             let message = format!("permission denied to {action}");
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
@@ -186,12 +191,12 @@ impl<'a> Administration<'a> {
     fn need_manager(&self, verb: &str, role: UserId) -> Result<()> {
         let catalog = self.env.catalog();
         let role = catalog.users.get(&role);
-        if let Some(role) = role.filter(|it| is_predefined(it.id)) {
+        if let Some(role) = role.filter(|role| is_predefined(role.id)) {
             let message = format!("role name \"{}\" is reserved", role.name);
             return Err(Error::new(SqlState::RESERVED_NAME, message));
         }
-        self.need_right(&format!("{verb} role"), |it| {
-            role.is_some_and(|role| it.manages(role, &catalog.users))
+        self.need_right(&format!("{verb} role"), |user| {
+            role.is_some_and(|role| user.manages(role, &catalog.users))
         })
     }
 

@@ -78,16 +78,18 @@ impl Administration<'_> {
     ) -> Result<()> {
         let catalog = self.env.catalog();
         let cluster = self.existing(&catalog, database)?;
-        let has_connect = privileges.is_none_or(|it| it.contains(Privileges::CONNECT));
+        let has_connect =
+            privileges.is_none_or(|privileges| privileges.contains(Privileges::CONNECT));
         if is_revoke
             && !has_connect
-            && privileges.is_some_and(|it| it.contains(Privileges::TEMPORARY))
+            && privileges.is_some_and(|privileges| privileges.contains(Privileges::TEMPORARY))
         {
             return Err(Error::unsupported("REVOKE TEMPORARY without CONNECT"));
         }
         // Whoever can connect may create temporary objects.
-        let privileges = privileges.map(|it| it - Privileges::TEMPORARY);
-        let (public, named): (Vec<_>, Vec<_>) = users.iter().cloned().partition(|it| it == PUBLIC);
+        let privileges = privileges.map(|privileges| privileges - Privileges::TEMPORARY);
+        let (public, named): (Vec<_>, Vec<_>) =
+            users.iter().cloned().partition(|user| user == PUBLIC);
         if !public.is_empty() && !is_revoke && privileges != Some(Privileges::NONE) {
             return Err(Error::unsupported("GRANT on a database to PUBLIC"));
         }
@@ -108,7 +110,7 @@ impl Administration<'_> {
         mut users: Vec<UserId>,
         is_revoke: bool,
     ) -> Result<()> {
-        users.retain(|it| *it != cluster.owner);
+        users.retain(|user| *user != cluster.owner);
         if users.is_empty() {
             return Ok(());
         }
@@ -123,7 +125,7 @@ impl Administration<'_> {
         if self.env.block.is_open() {
             if users
                 .iter()
-                .all(|it| cluster.is_shared_with(*it) != is_revoke)
+                .all(|user| cluster.is_shared_with(*user) != is_revoke)
             {
                 return Ok(());
             }
@@ -253,9 +255,10 @@ impl Administration<'_> {
         let services = &self.env.services;
         services.gather().await;
         let sessions = services.registry().views_with_reads().into_iter();
-        let active = sessions.filter(|it| it.database == id.oid() && it.activity.is_active);
-        join_all(active.map(|it| async move {
-            let process = i32::try_from(it.id).unwrap_or_default();
+        let active =
+            sessions.filter(|session| session.database == id.oid() && session.activity.is_active);
+        join_all(active.map(|view| async move {
+            let process = i32::try_from(view.id).unwrap_or_default();
             if let Some(session) = services.registry().get(process) {
                 (session.interrupt)(Interrupt::Terminate);
                 services
@@ -297,7 +300,7 @@ impl Administration<'_> {
             gathered = services.gather().await;
         }
         let report = gathered.clusters.get(&id);
-        let detail = match report.map(|it| it.prepared_transactions) {
+        let detail = match report.map(|report| report.prepared_transactions) {
             None | Some(0) => return Ok(()),
             Some(1) => "There is 1 prepared transaction using the database.".to_owned(),
             Some(count) => format!("There are {count} prepared transactions using the database."),
@@ -313,7 +316,11 @@ impl Administration<'_> {
         loop {
             services.gather().await;
             let sessions = services.registry().views_with_reads();
-            let detail = match sessions.iter().filter(|it| it.database == id.oid()).count() {
+            let detail = match sessions
+                .iter()
+                .filter(|session| session.database == id.oid())
+                .count()
+            {
                 0 => return Ok(()),
                 1 => "There is 1 other session using the database.".to_owned(),
                 count => format!("There are {count} other sessions using the database."),
@@ -373,7 +380,8 @@ impl Administration<'_> {
         let catalog = self.env.services.catalog();
         self.admin.note_request().await?;
         for cluster in catalog.clusters.values() {
-            let has_access = |it| cluster.granted.contains_key(it) || cluster.access.contains(it);
+            let has_access =
+                |user| cluster.granted.contains_key(user) || cluster.access.contains(user);
             if users.iter().any(has_access) {
                 // Revoking CONNECT also ends the sharing.
                 let change = RoleChange {

@@ -41,7 +41,7 @@ impl Administration<'_> {
         self.need_admin_option(&roles)?;
         options
             .member_of
-            .extend(roles.into_iter().map(|it| (it, false)));
+            .extend(roles.into_iter().map(|role| (role, false)));
         let kind = kind(given.admin == Some(true));
         let id = UserId(self.admin.new_id());
         let command = self
@@ -58,12 +58,14 @@ impl Administration<'_> {
             self.need_admin()?;
         }
         if attributes.createdb == Some(true) {
-            self.need_right("grant CREATEDB", |it| it.check_creates_databases().is_ok())?;
+            self.need_right("grant CREATEDB", |user| {
+                user.check_creates_databases().is_ok()
+            })?;
         }
         let io = self.env.io_for(&[Type::TIMESTAMPTZ]);
         let valid_until = given.valid_until.as_ref();
         Ok(Attributes {
-            valid_until: valid_until.map(|it| timestamptz(it, io)).transpose()?,
+            valid_until: valid_until.map(|text| timestamptz(text, io)).transpose()?,
             ..attributes
         })
     }
@@ -92,9 +94,9 @@ impl Administration<'_> {
         let users = &catalog.users;
         let lacking = |user: Option<&User>| {
             let grantable = user
-                .map(|it| it.grantable(roles, users))
+                .map(|user| user.grantable(roles, users))
                 .unwrap_or_default();
-            let mut others = roles.iter().filter(|it| !grantable.contains(it));
+            let mut others = roles.iter().filter(|role| !grantable.contains(role));
             others.find_map(|id| users.get(id))
         };
         if let Some(role) = lacking(self.env.identity.actor().user.as_deref()) {
@@ -175,10 +177,10 @@ impl Administration<'_> {
     /// Drops a user when the transaction commits. That happens before the transaction's other
     /// changes are logged, so neither the schema before them nor the one after them may name it.
     async fn drop_user_at_commit(&mut self, id: UserId) -> Result<()> {
-        let names_it = |schema: &Schema| schema.named_roles().any(|it| it == Role::User(id));
+        let names_it = |schema: &Schema| schema.named_roles().any(|role| role == Role::User(id));
         if names_it(&*self.env.schema()?) {
             let catalog = self.env.catalog();
-            let name = catalog.users.get(&id).map_or("", |it| &it.name);
+            let name = catalog.users.get(&id).map_or("", |user| &user.name);
             let message =
                 format!("role \"{name}\" cannot be dropped because some objects depend on it");
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
@@ -221,10 +223,10 @@ impl Administration<'_> {
         }
         let catalog = self.env.catalog();
         let found =
-            |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
+            |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|id| catalog.users.get(id)));
         if found(&grantees)
             .iter()
-            .any(|it| inherits == Some(it.options.no_inherit))
+            .any(|grantee| inherits == Some(grantee.options.no_inherit))
         {
             return Err(Error::unsupported(
                 "an INHERIT option that differs from the member's attribute",
@@ -252,8 +254,8 @@ impl Administration<'_> {
 
     /// Creates the predefined roles among `names` that do not exist yet. Only an admin may do so.
     async fn ensure_predefined(&mut self, names: &[String]) -> Result<()> {
-        for name in names.iter().filter(|it| it.starts_with("pg_")) {
-            match PREDEFINED.into_iter().find(|it| it.0 == name) {
+        for name in names.iter().filter(|name| name.starts_with("pg_")) {
+            match PREDEFINED.into_iter().find(|role| role.0 == name) {
                 _ if self.need_admin().is_err() => {}
                 Some((name, id)) => self.admin.ensure_predefined(name, id).await?,
                 None if self.user_id(name).is_ok() => {}

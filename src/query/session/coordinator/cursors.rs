@@ -36,13 +36,15 @@ impl Session {
         let mut deferred = may_defer
             .then(|| self.deferred_calls(&extended, &parameters))
             .flatten();
-        let input = deferred.as_ref().map_or(&extended, |it| &it.calls.input);
+        let input = deferred
+            .as_ref()
+            .map_or(&extended, |deferred| &deferred.calls.input);
         let written = self.env.block.write_mark();
         let mut rows = self.cursor_rows(input, parameters.clone()).await;
         // Only the whole query can be planned again after a concurrent schema change.
         if rows
             .as_ref()
-            .is_err_and(|it| it.state() == SqlState::SERIALIZATION_FAILURE)
+            .is_err_and(|error| error.state() == SqlState::SERIALIZATION_FAILURE)
             && plan.schema_version != self.env.schema()?.planning_version()
             && deferred.take().is_some()
         {
@@ -123,7 +125,8 @@ impl Session {
         let version = self.env.schema()?.planning_version();
         let plan = Arc::new(deferred.calls.plan(rows.to_vec(), version));
         // Whoever fetches must not lend their privileges to the author of the query.
-        let opener = Some(deferred.role).filter(|it| Some(*it) != self.env.identity.actor().role());
+        let opener =
+            Some(deferred.role).filter(|role| Some(*role) != self.env.identity.actor().role());
         let mut authored = AuthorScope::enter(self, &deferred.authors);
         let mut authored = AuthorScope::enter(&mut *authored, &plan.authors);
         let mut session = OwnerScope::enter(&mut *authored, opener);

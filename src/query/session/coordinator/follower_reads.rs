@@ -16,7 +16,8 @@ impl Session {
         statements.iter().all(|sql| {
             // Planning any other statement may write to the audit log.
             let parsed = self.env.within_limits(sql, || parse::parse(sql));
-            let is_query = |it: &parse::Parsed| matches!(it.statement, syntax::Statement::Query(_));
+            let is_query =
+                |parsed: &parse::Parsed| matches!(parsed.statement, syntax::Statement::Query(_));
             parsed.is_ok_and(|all| all.iter().all(is_query))
                 && self
                     .plan(sql, types)

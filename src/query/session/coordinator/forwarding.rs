@@ -84,7 +84,7 @@ impl Session {
             // A session with too many settings forgets the empty ones anyway.
             let _ = env
                 .settings
-                .change(&mut env.identity, |it| it.set(name, None));
+                .change(&mut env.identity, |variables| variables.set(name, None));
         }
     }
 
@@ -93,7 +93,7 @@ impl Session {
         let block = &self.env.block;
         let (snapshot, _closer) = block
             .transaction()
-            .and_then(|it| it.offer_snapshot())
+            .and_then(|transaction| transaction.offer_snapshot())
             .unzip();
         if !block.is_explicit() {
             return None;

@@ -202,7 +202,7 @@ impl Store<'_> {
             ON CONFLICT (loid, pageno) DO UPDATE SET data = excluded.data";
         let list = Array::one_dimensional(
             Type::Bytea,
-            pages.map(|it| Value::Bytes(it.into())).collect(),
+            pages.map(|page| Value::Bytes(page.into())).collect(),
         );
         let list = (
             Value::Array(Arc::new(list)),
@@ -223,12 +223,15 @@ impl Store<'_> {
     fn exists(&self) -> Result<bool> {
         let schema = self.session.env.schema()?;
         let storage = schema.namespace_named(STORAGE);
-        Ok(storage.is_some_and(|it| schema.table_named(it, "pg_largeobject").is_some()))
+        Ok(storage
+            .is_some_and(|namespace| schema.table_named(namespace, "pg_largeobject").is_some()))
     }
 
     async fn run(&mut self, sql: &str, parameters: Vec<(Value, Type)>) -> Result<Vec<Row>> {
-        let (values, types): (Vec<_>, Vec<_>) =
-            parameters.into_iter().map(|it| (it.0, Some(it.1))).unzip();
+        let (values, types): (Vec<_>, Vec<_>) = parameters
+            .into_iter()
+            .map(|parameter| (parameter.0, Some(parameter.1)))
+            .unzip();
         let plan = self.session.plan(sql, &types)?;
         Ok(InSession(self.session)
             .run(&plan, values, usize::MAX)

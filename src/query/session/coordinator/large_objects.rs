@@ -21,7 +21,12 @@ impl Session {
         operation: Operation,
         invocation: &Invocation,
     ) -> Result<Vec<Value>> {
-        let arguments = Vec::from_iter(invocation.arguments.iter().map(|it| it.0.clone()));
+        let arguments = Vec::from_iter(
+            invocation
+                .arguments
+                .iter()
+                .map(|argument| argument.0.clone()),
+        );
         let context = self.env.context(&self.env.schema()?);
         let owner = context.actor.roles.owning(None);
         let mut session = OwnerScope::enter(self, Some(owner));

@@ -233,10 +233,12 @@ impl Session {
         if settings
             .parsed()
             .statement_timeout
-            .is_none_or(|it| it > limit)
+            .is_none_or(|timeout| timeout > limit)
         {
             let milliseconds = limit.as_millis().to_string();
-            settings.change(identity, |it| it.fix("statement_timeout", &milliseconds));
+            settings.change(identity, |variables| {
+                variables.fix("statement_timeout", &milliseconds)
+            });
         }
     }
 

@@ -59,7 +59,9 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         let _turn = match &plan.statement {
-            Statement::Schema(it) if !it.is_temporary() => Box::pin(self.schema_turn()).await?,
+            Statement::Schema(statement) if !statement.is_temporary() => {
+                Box::pin(self.schema_turn()).await?
+            }
             _ => None,
         };
 
@@ -102,7 +104,11 @@ impl Session {
     }
 
     async fn schema_turn(&mut self) -> Result<Option<SchemaTurn>> {
-        let transaction = self.env.block.transaction().map(|it| it.owner());
+        let transaction = self
+            .env
+            .block
+            .transaction()
+            .map(|transaction| transaction.owner());
         let (cluster, limits) = (self.env.database.cluster().clone(), self.env.wait_limits());
         SchemaTurn::take(&cluster, transaction, &limits).await
     }
@@ -347,7 +353,10 @@ fn enter_block(env: &mut Environment, plan: &Plan) -> Result<()> {
     {
         return Err(not_in_block(&format!("{} CONCURRENTLY", statement.tag)));
     }
-    let of_transaction = env.block.transaction().and_then(|it| it.chosen_replica());
+    let of_transaction = env
+        .block
+        .transaction()
+        .and_then(|transaction| transaction.chosen_replica());
     for chosen in env
         .settings
         .parsed()

@@ -145,7 +145,7 @@ pub(super) async fn apply_effects(
                 let transaction = transaction
                     .ok_or_else(|| Error::unsupported("pg_export_snapshot() at this place"))?;
                 let exported = Box::pin(pyql_dispatch::export_snapshot(transaction, &schema, name));
-                exported.await.map_err(|it| it.into_error())?;
+                exported.await.map_err(|error| error.into_error())?;
             }
             SessionEffect::NotOwned(lock) => {
                 let message = format!("you don't own a lock of type {}", lock.mode_name());

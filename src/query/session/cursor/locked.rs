@@ -28,7 +28,7 @@ impl LockedRows {
     ) -> Result<LockedRows> {
         let mut written = HashMap::new();
         for row in rows {
-            for (table, key) in keys.iter().filter_map(|it| stored_key(it, row, &schema)) {
+            for (table, key) in keys.iter().filter_map(|key| stored_key(key, row, &schema)) {
                 if let Some(Some(stored)) = writes.get(table, &key)? {
                     written.insert((table, encode_key(&key)), row_hash(&stored).0);
                 }
@@ -46,14 +46,14 @@ impl LockedRows {
     ) -> Result<bool> {
         for (table, key) in keys
             .iter()
-            .filter_map(|it| stored_key(it, row, &self.schema))
+            .filter_map(|key| stored_key(key, row, &self.schema))
         {
             // ALTER TABLE moves unchanged rows into the write set.
             if schema.table(table) == self.schema.table(table)
                 && let Some(stored) = writes.get(table, &key)?
             {
                 let before = self.written.get(&(table, encode_key(&key)));
-                if stored.is_none_or(|it| before != Some(&row_hash(&it).0)) {
+                if stored.is_none_or(|row| before != Some(&row_hash(&row).0)) {
                     return Ok(true);
                 }
             }

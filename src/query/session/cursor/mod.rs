@@ -179,7 +179,11 @@ impl Cursors {
         // PostgreSQL also computes all rows of a cursor WITH HOLD.
         let has_written_ahead = !declared.hold
             && has_written
-            && writes_for_each_row(deferred.as_ref().map_or(&plan, |it| &it.calls.input));
+            && writes_for_each_row(
+                deferred
+                    .as_ref()
+                    .map_or(&plan, |deferred| &deferred.calls.input),
+            );
         let pending = deferred.map_or(Pending::Nothing, |deferred| {
             let input = std::mem::replace(&mut rows, RowStream::Ready(Vec::new()));
             let width = deferred.calls.input.columns.len();
@@ -265,7 +269,7 @@ impl Cursors {
         let cursor = self
             .open
             .get_mut(name)
-            .filter(|it| it.number == pending.cursor);
+            .filter(|cursor| cursor.number == pending.cursor);
         cursor.ok_or_else(|| no_cursor(name))
     }
 
@@ -332,7 +336,11 @@ impl Cursors {
 
     /// Fails if the writes of a cursor's query would outlast rows that nobody has fetched.
     pub(crate) fn check_fetched(&self) -> Result<()> {
-        if !self.portals.iter().all(|it| it.1.load(Ordering::Relaxed)) {
+        if !self
+            .portals
+            .iter()
+            .all(|portal| portal.1.load(Ordering::Relaxed))
+        {
             return Err(unfetched_writes());
         }
         self.open.values().try_for_each(Cursor::check_fetched)
@@ -402,7 +410,7 @@ impl Cursors {
 
     /// Closes the cursors that were declared inside more than `depth` savepoints.
     pub(crate) fn roll_back_to(&mut self, depth: usize) {
-        self.portals.retain(|it| it.0 <= depth);
+        self.portals.retain(|portal| portal.0 <= depth);
         self.open
             .retain(|_, cursor| cursor.held || cursor.depth <= depth);
     }
@@ -411,7 +419,7 @@ impl Cursors {
     pub(crate) fn release(&mut self, depth: usize) {
         self.portals
             .iter_mut()
-            .for_each(|it| it.0 = it.0.min(depth));
+            .for_each(|portal| portal.0 = portal.0.min(depth));
         for cursor in self.open.values_mut() {
             cursor.depth = cursor.depth.min(depth);
         }
@@ -512,7 +520,7 @@ impl Cursor {
             return Err(refused("is held from a previous transaction"));
         }
         let locks = locks_rows(&self.plan);
-        let mut keys = self.keys.iter().filter(|it| it.table.id == table.id);
+        let mut keys = self.keys.iter().filter(|key| key.table.id == table.id);
         let key = match (keys.next(), keys.next()) {
             (Some(key), None) if key.table.key == table.key => Ok(key),
             (Some(_), Some(_)) => Err("has multiple FOR UPDATE/SHARE references to"),

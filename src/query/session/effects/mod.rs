@@ -282,7 +282,7 @@ impl SessionEffects {
         let mut statement = std::mem::take(&mut self.state.lock().statement);
         let due = statement
             .journal
-            .extract_if(.., |it| !matches!(it, SessionEffect::Step(_)))
+            .extract_if(.., |effect| !matches!(effect, SessionEffect::Step(_)))
             .collect();
         (statement, due)
     }
@@ -401,10 +401,13 @@ impl SessionEffects {
     pub(crate) fn roll_back(&self, savepoint: usize) {
         let mut state = self.state.lock();
         let kept = savepoint.min(state.pending.len());
-        let locks = state.pending.drain(kept..).filter_map(|it| match it {
-            PendingAction::Unlock(lock) => Some(lock),
-            PendingAction::Commit { .. } | PendingAction::Roles(_) => None,
-        });
+        let locks = state
+            .pending
+            .drain(kept..)
+            .filter_map(|action| match action {
+                PendingAction::Unlock(lock) => Some(lock),
+                PendingAction::Commit { .. } | PendingAction::Roles(_) => None,
+            });
         let locks: Vec<_> = locks.collect();
         if !locks.is_empty() {
             self.cluster.advisory.unlock_each(self.owner, locks);
@@ -434,7 +437,9 @@ impl SessionEffects {
     fn entry(&self) -> Option<Arc<SessionEntry>> {
         let process = self.state.lock().process;
         let found = self.observer.services.registry().get(process);
-        found.filter(|it| (it.database, it.owner) == (self.observer.cluster.id.oid(), self.owner.0))
+        found.filter(|entry| {
+            (entry.database, entry.owner) == (self.observer.cluster.id.oid(), self.owner.0)
+        })
     }
 }
 
@@ -456,7 +461,7 @@ impl Effects for SessionEffects {
         let found = self
             .observer
             .interruptible(process, authors)?
-            .map(|it| (it, how));
+            .map(|session| (session, how));
         let exists = found.is_some();
         let effect = SessionEffect::Interrupt(process, found);
         self.running()?.statement.journal.push(effect);
@@ -464,7 +469,7 @@ impl Effects for SessionEffects {
     }
 
     fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
-        let client = self.entry().map(|it| it.client).unwrap_or_default();
+        let client = self.entry().map(|entry| entry.client).unwrap_or_default();
         (client.address, client.server)
     }
 

@@ -36,7 +36,7 @@ impl SessionMonitor {
             && !self.cluster.is_system()
             && catalog
                 .user_named(&other.user)
-                .is_some_and(|it| !is_admin(it));
+                .is_some_and(|user| !is_admin(user));
         let may = |user: &User| {
             is_admin(user)
                 || *other.user == user.name
@@ -63,7 +63,7 @@ impl Monitor for SessionMonitor {
     fn blockers(&self, process: i32) -> Vec<i32> {
         let session = self.services.registry().get(process);
         session
-            .map(|it| self.services.node_services.blockers(&it))
+            .map(|session| self.services.node_services.blockers(&session))
             .unwrap_or_default()
     }
 
@@ -76,13 +76,17 @@ impl Monitor for SessionMonitor {
         let entry = match stored {
             Stored::Table(id) if id.is_temporary() => return Ok(None),
             Stored::Database(oid) => {
-                match catalog.clusters.values().find(|it| it.id.oid() == oid) {
+                match catalog
+                    .clusters
+                    .values()
+                    .find(|cluster| cluster.id.oid() == oid)
+                {
                     Some(entry) => entry.clone(),
                     // The database of the system stores nothing.
                     None => {
                         return Ok(catalog
                             .system_cluster
-                            .filter(|it| it.oid() == oid)
+                            .filter(|id| id.oid() == oid)
                             .map(|_| 0));
                     }
                 }
@@ -103,7 +107,7 @@ impl Monitor for SessionMonitor {
             }
         };
         let size = cluster.statistics.size(&cluster.replicas, stored)?;
-        Ok(size.map(|it| it.bytes))
+        Ok(size.map(|size| size.bytes))
     }
 
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()> {

@@ -58,7 +58,7 @@ impl SessionState {
 
     /// Adds a custom setting that a follower has defined, with an empty value.
     pub fn define_setting(&mut self, name: &str) {
-        if self.settings.iter().all(|it| it.0 != name) {
+        if self.settings.iter().all(|setting| setting.0 != name) {
             self.settings.push((name.to_owned(), String::new()));
         }
     }
@@ -250,8 +250,13 @@ impl Failover<'_> {
             return false;
         }
         let end = Turn(Index(u64::MAX), u64::MAX);
-        let later = cluster.log.with_signals(|it| it.between(received, end));
-        later.is_some_and(|all| all.iter().all(|it| !state.channels.contains(&it.channel)))
+        let later = cluster
+            .log
+            .with_signals(|signals| signals.between(received, end));
+        later.is_some_and(|all| {
+            all.iter()
+                .all(|notification| !state.channels.contains(&notification.channel))
+        })
     }
 
     /// Counts a read that this node has answered while another one leads.

@@ -161,7 +161,10 @@ impl SessionPlanner<'_> {
             None => self.plan(&plan.text, &types)?,
         };
         new.check_columns(&plan.columns)?;
-        let limited = plan.derived.added_limit.and_then(|it| new.limited(it));
+        let limited = plan
+            .derived
+            .added_limit
+            .and_then(|limit| new.limited(limit));
         Ok(limited.unwrap_or(new))
     }
 
@@ -206,7 +209,7 @@ impl SessionPlanner<'_> {
             statement: sql.clone(),
             prepared_at: self.env.now(),
             parameters: plan.parameters.clone(),
-            results: plan.columns.iter().map(|it| it.ty.oid()).collect(),
+            results: plan.columns.iter().map(|column| column.ty.oid()).collect(),
             from_sql: false,
         });
     }

@@ -95,7 +95,11 @@ impl PreparedStatements {
             statement: prepared.source.clone(),
             prepared_at: prepared.prepared_at,
             parameters: prepared.parameters.clone(),
-            results: prepared.columns.iter().map(|it| it.ty.oid()).collect(),
+            results: prepared
+                .columns
+                .iter()
+                .map(|column| column.ty.oid())
+                .collect(),
             from_sql: true,
         });
         by_sql.chain(self.by_protocol.values().cloned()).collect()

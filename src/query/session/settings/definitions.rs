@@ -526,8 +526,11 @@ pub(super) fn all() -> impl Iterator<Item = &'static SettingDefinition> {
 }
 
 pub(crate) fn find(name: &str) -> Option<&'static SettingDefinition> {
-    static BY_NAME: LazyLock<HashMap<&str, &SettingDefinition>> =
-        LazyLock::new(|| all().map(|it| (it.name, it)).collect());
+    static BY_NAME: LazyLock<HashMap<&str, &SettingDefinition>> = LazyLock::new(|| {
+        all()
+            .map(|definition| (definition.name, definition))
+            .collect()
+    });
     // Queries ask for some settings each time that they run.
     let exact = BY_NAME.get(name).copied();
     exact.or_else(|| all().find(|definition| definition.name.eq_ignore_ascii_case(name)))

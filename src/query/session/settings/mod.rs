@@ -65,7 +65,9 @@ impl SavedSettings {
     /// Returns the memory that the copies may take. Until a transaction runs SET, all are shared.
     pub(crate) fn bytes(&self) -> usize {
         let outcomes = self.outcomes.as_ref();
-        outcomes.map_or(0, |it| self.variables.bytes() + it.committed.bytes())
+        outcomes.map_or(0, |outcomes| {
+            self.variables.bytes() + outcomes.committed.bytes()
+        })
     }
 }
 

@@ -61,14 +61,14 @@ impl ParsedSettings {
             request_id: variables
                 .get("pyql.request_id")
                 .ok()
-                .filter(|it| !it.is_empty()),
+                .filter(|id| !id.is_empty()),
             replica: ChosenReplica::named(variables.replica()),
             isolation: variables.isolation("default_transaction_isolation"),
             read_only: variables.flag("default_transaction_read_only"),
             deferrable: variables.flag("default_transaction_deferrable"),
             is_replica: variables
                 .get(REPLICATION_ROLE)
-                .is_ok_and(|it| it == "replica"),
+                .is_ok_and(|role| role == "replica"),
         }
     }
 }

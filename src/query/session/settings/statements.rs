@@ -56,7 +56,8 @@ pub(crate) fn set(
     }
     let catalog = env.services.catalog();
     env.identity.check_setting(&catalog, &lower, value)?;
-    if lower == APPROXIMATE_SEARCH && value.is_some_and(|it| matches!(boolean(name, it), Ok(true)))
+    if lower == APPROXIMATE_SEARCH
+        && value.is_some_and(|value| matches!(boolean(name, value), Ok(true)))
     {
         let schema = env.schema()?;
         if !owner_allows_approximation(&env.context(&schema)) {

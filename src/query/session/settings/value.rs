@@ -290,7 +290,8 @@ fn time_zone(value: &str) -> Result<String, String> {
     if is_interval {
         let literal = value[8..].trim_start().strip_prefix('\'');
         let literal = literal.and_then(|literal| literal.strip_suffix('\''));
-        let interval = literal.and_then(|it| Interval::parse(it, IntervalStyle::Postgres).ok());
+        let interval =
+            literal.and_then(|literal| Interval::parse(literal, IntervalStyle::Postgres).ok());
         let interval = interval.ok_or_else(String::new)?;
         if interval.months != 0 {
             return Err("Cannot specify months in time zone interval.".to_owned());

@@ -127,7 +127,7 @@ impl SessionVariables {
     /// The name of SET SESSION AUTHORIZATION, unless it is the user's own.
     pub(crate) fn other_authorization(&self) -> Option<&str> {
         let name = self.values.get(AUTHORIZATION);
-        name.filter(|it| Some(*it) != self.initial.get(AUTHORIZATION))
+        name.filter(|name| Some(*name) != self.initial.get(AUTHORIZATION))
             .map(String::as_str)
     }
 
@@ -295,7 +295,7 @@ impl SessionVariables {
         let own = std::mem::replace(&mut self.values, self.initial.clone());
         for name in [ROLE, AUTHORIZATION] {
             Arc::make_mut(&mut self.values)
-                .extend(own.get(name).map(|it| (name.to_owned(), it.clone())));
+                .extend(own.get(name).map(|value| (name.to_owned(), value.clone())));
         }
         self.define_all(&own);
     }
@@ -504,7 +504,11 @@ mod tests {
     #[test]
     fn custom_settings_are_bounded() {
         let mut variables = SessionVariables::default();
-        let mut set = |name: &str, value| variables.set(name, Some(value)).map_err(|it| it.state());
+        let mut set = |name: &str, value| {
+            variables
+                .set(name, Some(value))
+                .map_err(|error| error.state())
+        };
         let long = format!("a.{}", "b".repeat(CUSTOM_NAME_BYTES_MAX));
         assert_eq!(set(&long, "1"), Err(SqlState::NAME_TOO_LONG));
         for number in 0..VALUES_MAX {

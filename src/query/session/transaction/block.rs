@@ -233,10 +233,10 @@ impl TransactionBlock {
 
     /// Whether the block is read-only, and also after the end of any of its savepoints.
     pub(crate) fn stays_read_only(&self) -> bool {
-        let earlier = self.savepoints.iter().map(|it| it.read_only);
+        let earlier = self.savepoints.iter().map(|savepoint| savepoint.read_only);
         earlier
             .chain([self.modes.read_only])
-            .all(|it| it == Some(true))
+            .all(|read_only| read_only == Some(true))
     }
 
     pub(crate) fn deferrable(&self) -> Option<bool> {
@@ -348,12 +348,18 @@ impl TransactionBlock {
     /// Whether a query sees the latest committed state and nothing else: the
     /// transaction has not changed its tables or the schema, and has no snapshot.
     pub(crate) fn reads_newest(&self, plan: &pyql_plan::Plan) -> bool {
-        let is_unchanged = self.transaction.as_ref().is_none_or(|it| {
-            it.draft().changes().is_empty()
-                && it.chosen_replica().is_none()
-                && !plan.tables.iter().any(|id| it.write_set().holds(*id))
+        let is_unchanged = self.transaction.as_ref().is_none_or(|transaction| {
+            transaction.draft().changes().is_empty()
+                && transaction.chosen_replica().is_none()
+                && !plan
+                    .tables
+                    .iter()
+                    .any(|id| transaction.write_set().holds(*id))
         });
-        let is_read_committed = self.modes.isolation.is_some_and(|it| !it.keeps_snapshot());
+        let is_read_committed = self
+            .modes
+            .isolation
+            .is_some_and(|isolation| !isolation.keeps_snapshot());
         !self.is_open() || is_read_committed && is_unchanged && !self.is_failed
     }
 
@@ -419,13 +425,14 @@ impl TransactionBlock {
 
     /// Returns how many of the open savepoints were set before a mark.
     pub fn depth_of(&self, mark: u64) -> usize {
-        self.savepoints.partition_point(|it| it.number < mark)
+        self.savepoints
+            .partition_point(|savepoint| savepoint.number < mark)
     }
 
     /// Returns a mark that follows so many of the open savepoints.
     pub fn mark_at(&self, depth: usize) -> u64 {
         let next = self.savepoints.get(depth);
-        next.map_or(self.savepoints_set, |it| it.number)
+        next.map_or(self.savepoints_set, |savepoint| savepoint.number)
     }
 
     /// Runs RELEASE SAVEPOINT. Returns the number of savepoints before the released one.

@@ -20,10 +20,10 @@ pub(crate) fn deferrable_keys(
     for (qualifier, name) in names {
         let schema = &context.schema;
         let searched = match qualifier {
-            Some(it) => vec![
+            Some(name) => vec![
                 schema
-                    .namespace_named(it)
-                    .ok_or_else(|| unknown_schema(it))?,
+                    .namespace_named(name)
+                    .ok_or_else(|| unknown_schema(name))?,
             ],
             None => searched(context),
         };
@@ -31,11 +31,11 @@ pub(crate) fn deferrable_keys(
             schema
                 .tables
                 .values()
-                .filter(move |it| it.namespace == namespace)
+                .filter(move |table| table.namespace == namespace)
         };
         let home = searched
             .into_iter()
-            .find(|it| tables(*it).any(|table| has_constraint(schema, table, name)));
+            .find(|namespace| tables(*namespace).any(|table| has_constraint(schema, table, name)));
         let before = found.len();
         let mut fixed = false;
         for table in home.into_iter().flat_map(tables) {
@@ -89,7 +89,7 @@ fn constraint_triggers<'a>(
     name: &'a str,
 ) -> impl Iterator<Item = &'a Arc<Trigger>> + use<'a> {
     let triggers = schema.triggers_of(table.id).iter();
-    triggers.filter(move |it| it.options.is_constraint && it.name == name)
+    triggers.filter(move |trigger| trigger.options.is_constraint && trigger.name == name)
 }
 
 fn has_constraint(schema: &Schema, table: &Table, name: &str) -> bool {
@@ -98,7 +98,7 @@ fn has_constraint(schema: &Schema, table: &Table, name: &str) -> bool {
         || table
             .indexes
             .iter()
-            .any(|it| it.constraint && it.name == name)
-        || table.foreign_keys.iter().any(|it| it.name == name)
-        || table.checks.iter().any(|it| it.name == name)
+            .any(|index| index.constraint && index.name == name)
+        || table.foreign_keys.iter().any(|key| key.name == name)
+        || table.checks.iter().any(|check| check.name == name)
 }

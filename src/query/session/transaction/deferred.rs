@@ -30,9 +30,12 @@ struct DeferredCall {
 impl DeferredCalls {
     /// Adds a call. Returns the approximate size of all calls.
     pub(crate) fn add(&mut self, invocation: Invocation, authors: Authors) -> usize {
-        let rows = invocation.firing.iter().flat_map(|it| [&it.old, &it.new]);
-        let bytes: usize = rows.map(|it| row_bytes(std::slice::from_ref(it))).sum();
-        let before = self.calls.last().map_or(0, |it| it.total_bytes);
+        let rows = invocation
+            .firing
+            .iter()
+            .flat_map(|firing| [&firing.old, &firing.new]);
+        let bytes: usize = rows.map(|row| row_bytes(std::slice::from_ref(row))).sum();
+        let before = self.calls.last().map_or(0, |call| call.total_bytes);
         let total_bytes = before + size_of::<Invocation>() + bytes;
         self.calls.push(DeferredCall {
             invocation: Arc::new(invocation),
@@ -52,23 +55,24 @@ impl DeferredCalls {
     pub(crate) fn expect_none_for(&self, statement: &Statement) -> Result<()> {
         let (verb, tables) = match statement {
             Statement::Truncate { tables, .. } => ("TRUNCATE", tables.clone()),
-            Statement::Schema(it) => (
-                it.tag,
-                it.changes
+            Statement::Schema(schema_statement) => (
+                schema_statement.tag,
+                schema_statement
+                    .changes
                     .iter()
-                    .filter_map(|it| it.table_of_rows())
+                    .filter_map(|change| change.table_of_rows())
                     .collect(),
             ),
             _ => return Ok(()),
         };
-        let pending = self.calls.iter().filter(|it| !it.is_made);
-        let mut firings = pending.flat_map(|it| &it.invocation.firing);
+        let pending = self.calls.iter().filter(|call| !call.is_made);
+        let mut firings = pending.flat_map(|call| &call.invocation.firing);
         firings
-            .find(|it| tables.contains(&it.table.id))
-            .map_or(Ok(()), |it| {
+            .find(|firing| tables.contains(&firing.table.id))
+            .map_or(Ok(()), |firing| {
                 let message = format!(
                     "cannot {verb} \"{}\" because it has pending trigger events",
-                    it.table.name
+                    firing.table.name
                 );
                 Err(Error::new(SqlState::OBJECT_IN_USE, message))
             })
@@ -84,7 +88,8 @@ impl DeferredCalls {
         let is_due = |call: &DeferredCall| {
             let firing = call.invocation.firing.as_ref().zip(deferral);
             !call.is_made
-                && firing.is_none_or(|(it, deferral)| !deferral.is_trigger_deferred(&it.trigger))
+                && firing
+                    .is_none_or(|(firing, deferral)| !deferral.is_trigger_deferred(&firing.trigger))
         };
         let at = from + self.calls.get(from..)?.iter().position(is_due)?;
         self.calls[at].is_made = true;

@@ -47,7 +47,7 @@ impl Descriptors {
     /// Closes the descriptors that `is_meant` chooses by their number and their object.
     pub(crate) fn close(&mut self, is_meant: impl Fn(i64, i64) -> bool) {
         for (number, place) in (0..).zip(self.all()) {
-            place.take_if(|it| is_meant(number, it.oid));
+            place.take_if(|descriptor| is_meant(number, descriptor.oid));
         }
     }
 

@@ -131,7 +131,7 @@ fn run_preview(
 pub(crate) async fn check_unnamed(services: &GroupServices, id: UserId) -> Result<Vec<String>> {
     let catalog = services.catalog();
     // The system group refuses to drop the owner of a data cluster.
-    let owns_none = catalog.clusters.values().all(|it| it.owner != id);
+    let owns_none = catalog.clusters.values().all(|cluster| cluster.owner != id);
     let name = match catalog.users.get(&id) {
         Some(user) if owns_none => &user.name,
         _ => return Ok(Vec::new()),
@@ -181,13 +181,13 @@ pub(super) async fn undo(services: &GroupServices, logged: &[Arc<CheckedCommand>
 
 /// Whether nothing remains of a command once these users are dropped.
 fn concerns_only(command: &CatalogCommand, users: &[UserId]) -> bool {
-    let are_among = |ids: &[UserId]| ids.iter().all(|it| users.contains(it));
+    let are_among = |ids: &[UserId]| ids.iter().all(|id| users.contains(id));
     match command {
         CatalogCommand::CreateUser { id, .. }
         | CatalogCommand::AlterUser { id, .. }
         | CatalogCommand::RenameUser { id, .. }
         | CatalogCommand::DropUser { id } => users.contains(id),
-        CatalogCommand::Defaults(of, _) => of.user.is_some_and(|it| users.contains(&it)),
+        CatalogCommand::Defaults(of, _) => of.user.is_some_and(|user| users.contains(&user)),
         CatalogCommand::Roles(change) => {
             are_among(&change.grantees)
                 || matches!(&change.granted, Granted::Roles(roles, _) if are_among(roles))

@@ -21,7 +21,7 @@ const HEALTH_AGE: Duration = Duration::from_secs(3);
 
 pub(super) async fn of_leader(http: Http, caller: RestCaller) -> Result<Response, Failure> {
     let catalog = http.services.catalog();
-    let admin = catalog.users.values().find(|it| is_admin(it)).cloned();
+    let admin = catalog.users.values().find(|user| is_admin(user)).cloned();
     let user = admin.ok_or_else(|| Failure::read(&Error::internal("there is no admin")))?;
     let admin = RestCaller {
         id: user.id,
@@ -56,15 +56,18 @@ async fn recent(http: &Http, admin: Option<&RestCaller>) -> Result<Arc<Health>, 
     };
     // Requests take turns, so that many pages cause one examination.
     let mut last = cache.lock().await;
-    if let Some(health) = last.as_ref().filter(|it| it.at.elapsed() < HEALTH_AGE) {
+    if let Some(health) = last
+        .as_ref()
+        .filter(|health| health.at.elapsed() < HEALTH_AGE)
+    {
         return Ok(health.clone());
     }
     let (checkup, mut findings) = Box::pin(doctor::examine(http, admin)).await?;
-    findings.retain(|it| it.severity != Severity::Ok);
+    findings.retain(|finding| finding.severity != Severity::Ok);
     let listeners = checkup
         .nodes
         .iter()
-        .filter_map(|it| Some((it.id.to_string(), it.vitals.as_ref()?.pg?)));
+        .filter_map(|node| Some((node.id.to_string(), node.vitals.as_ref()?.pg?)));
     let health = Health {
         at: Instant::now(),
         summary: json!({

@@ -62,8 +62,8 @@ pub(super) fn routes() -> Router {
 
 /// Redirects browsers to the console. For REST clients the path does not exist.
 async fn root(headers: HeaderMap) -> Response {
-    let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok());
-    if accepted.is_some_and(|it| it.starts_with("text/html")) {
+    let accepted = headers.get(ACCEPT).and_then(|header| header.to_str().ok());
+    if accepted.is_some_and(|accepted| accepted.starts_with("text/html")) {
         to_console().into_response()
     } else {
         StatusCode::NOT_FOUND.into_response()

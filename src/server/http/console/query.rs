@@ -291,7 +291,10 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
         let message = format!("there is no parameter ${}", given.len() + 1);
         return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
     }
-    given.iter().flatten().try_for_each(|it| refuse_zero(it))?;
+    given
+        .iter()
+        .flatten()
+        .try_for_each(|parameter| refuse_zero(parameter))?;
     let names = session.env().naming(&mut types.iter())?;
     let io = session.env().io_for(types);
     let read = |(given, ty): (&Option<String>, &Type)| match given {

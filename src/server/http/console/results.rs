@@ -85,7 +85,8 @@ impl QueryResults {
             return Vec::new();
         }
         self.bytes += columns.len() * COLUMN_BYTES;
-        let head = |it: &OutputColumn| json!({"name": it.name, "type": it.ty.to_string()});
+        let head =
+            |column: &OutputColumn| json!({"name": column.name, "type": column.ty.to_string()});
         columns.iter().map(head).collect()
     }
 
@@ -96,7 +97,9 @@ impl QueryResults {
         columns: &[OutputColumn],
         stream: RowStream,
     ) -> Result<(Vec<Json>, bool)> {
-        let names = session.env().naming(&mut columns.iter().map(|it| &it.ty))?;
+        let names = session
+            .env()
+            .naming(&mut columns.iter().map(|column| &column.ty))?;
         let (mut batch, mut more): (Vec<Row>, _) = match stream {
             RowStream::Ready(rows) => (rows, None),
             RowStream::Flowing(more) => (Vec::new(), Some(more)),
@@ -109,12 +112,12 @@ impl QueryResults {
                     return Ok((rows, true));
                 }
                 let io = session.env().io_for(&[]);
-                let bytes = printed_bytes(row.iter().zip(columns.iter().map(|it| &it.ty)));
+                let bytes = printed_bytes(row.iter().zip(columns.iter().map(|column| &column.ty)));
                 watchdog::check_response(self.bytes, bytes)?;
                 let texts: Vec<_> = offload_if_large(session.control().user_key(), bytes, || {
                     let values = row.iter().zip(columns);
                     values
-                        .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))
+                        .map(|(value, column)| shown(value, &column.ty, io, names.as_deref()))
                         .collect()
                 })?;
                 self.bytes += (texts.len() + 1) * VALUE_BYTES;
@@ -149,7 +152,7 @@ impl QueryResults {
     }
 
     pub(super) fn notices(&mut self, notices: Vec<Notice>) {
-        let shown = |it: Notice| json!({"severity": it.severity, "message": it.message, "detail": it.detail, "hint": it.hint});
+        let shown = |notice: Notice| json!({"severity": notice.severity, "message": notice.message, "detail": notice.detail, "hint": notice.hint});
         self.notices.extend(notices.into_iter().map(shown));
     }
 
@@ -169,14 +172,14 @@ impl QueryResults {
     }
 
     pub(super) fn into_response(self) -> Response {
-        let error = self.error.as_ref().map(Error::report).map(|it| {
+        let error = self.error.as_ref().map(Error::report).map(|report| {
             json!({
-                "code": it.state.as_str(),
-                "message": it.message,
-                "detail": it.detail,
-                "hint": it.hint,
-                "context": it.context,
-                "position": it.position,
+                "code": report.state.as_str(),
+                "message": report.message,
+                "detail": report.detail,
+                "hint": report.hint,
+                "context": report.context,
+                "position": report.position,
             })
         });
         let mut body = json!({"error": error, "rolled_back": self.is_rolled_back});

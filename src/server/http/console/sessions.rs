@@ -58,16 +58,17 @@ pub(super) async fn begin(http: Http, parts: Parts, body: Body) -> Result<Respon
 
 /// Signs out by deleting the cookie with the signature.
 pub(super) async fn end(parts: Parts) -> Response {
-    let removal = ticket(&parts.headers).map(|it| [(SET_COOKIE, cookie(&parts, &it, "", 0))]);
+    let removal =
+        ticket(&parts.headers).map(|ticket| [(SET_COOKIE, cookie(&parts, &ticket, "", 0))]);
     (removal, ok(&json!({}))).into_response()
 }
 
 fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
     // Only the browser knows whether a proxy serves the page over TLS.
-    let origin = parts.headers.get(ORIGIN).map(|it| it.as_bytes());
+    let origin = parts.headers.get(ORIGIN).map(|header| header.as_bytes());
     let client = parts.extensions.get::<ClientInfo>();
     let is_secure = client.is_some_and(|client| client.is_encrypted)
-        || origin.is_some_and(|it| it.starts_with(b"https:"));
+        || origin.is_some_and(|origin| origin.starts_with(b"https:"));
     let secure = if is_secure { "; Secure" } else { "" };
     let name = ticket.cookie_name();
     format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
@@ -87,10 +88,10 @@ pub(super) async fn describe(http: Http, KnownUser(user): KnownUser) -> Response
             .report
             .closure
             .iter()
-            .flat_map(|it| &it.replicas);
+            .flat_map(|closure| &closure.replicas);
         let replicas: Vec<_> = match states.get(&cluster.id) {
             Some(state) => state.replicas.keys().collect(),
-            None => closed.map(|it| &it.id).collect(),
+            None => closed.map(|replica| &replica.id).collect(),
         };
         json!({
             "id": cluster.id.to_string(),
@@ -104,7 +105,7 @@ pub(super) async fn describe(http: Http, KnownUser(user): KnownUser) -> Response
     let visible = catalog
         .clusters
         .values()
-        .filter(|it| it.is_visible_to(&user));
+        .filter(|cluster| cluster.is_visible_to(&user));
     ok(&json!({
         "user": user.name,
         "is_admin": account::is_admin(&user),

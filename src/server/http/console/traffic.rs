@@ -51,7 +51,7 @@ pub(super) async fn load_of_all_nodes(
             loads.retain(|(id, _)| {
                 catalog
                     .cluster(*id)
-                    .is_some_and(|it| it.is_visible_to(&user))
+                    .is_some_and(|cluster| cluster.is_visible_to(&user))
             });
         }
         json!(samples)
@@ -82,7 +82,7 @@ async fn gather(
             .timeout(ANSWER_MAX.get(), ask(http, node, path));
         Some((node.to_string(), read(&asking.await.ok()??)?))
     };
-    let others = Vec::from_iter(catalog.nodes.keys().copied().filter(|it| *it != this));
+    let others = Vec::from_iter(catalog.nodes.keys().copied().filter(|node| *node != this));
     let answers = join_all(others.into_iter().map(answer_of)).await;
     let mut all: Map<String, Json> = answers.into_iter().flatten().collect();
     all.insert(this.to_string(), own);

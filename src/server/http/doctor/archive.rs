@@ -18,7 +18,7 @@ const OTHER_CLUSTER_ADVICE: &str = "If that cluster still runs, stop this node, 
 
 pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
     const SLOW: &str = "Check the network to the store. pyql.jobs shows the progress.";
-    let archiving = || reporting_nodes(checkup).filter_map(|(_, it)| it.archive.as_ref());
+    let archiving = || reporting_nodes(checkup).filter_map(|(_, vitals)| vitals.archive.as_ref());
     let is_archived = archiving().next().is_some();
     let findings = reporting_nodes(checkup).filter_map(|(id, vitals)| {
         if let Some(mismatch) = &vitals.archive_mismatch {
@@ -40,7 +40,9 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
         }
     });
     let mut findings = Vec::from_iter(findings);
-    if let Some(other) = reporting_nodes(checkup).find_map(|(_, it)| it.archive_other_cluster) {
+    if let Some(other) =
+        reporting_nodes(checkup).find_map(|(_, vitals)| vitals.archive_other_cluster)
+    {
         let text = format!(
             "this may be a second cluster by mistake: its store already had the archive of cluster {other}"
         );
@@ -56,6 +58,8 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
             "not configured; --archive enables point-in-time recovery",
         );
     }
-    let lag = archiving().map(|it| it.lag_seconds).fold(0.0, f64::max);
+    let lag = archiving()
+        .map(|archive| archive.lag_seconds)
+        .fold(0.0, f64::max);
     or_ok(findings, format!("at most {lag:.0} s behind"))
 }

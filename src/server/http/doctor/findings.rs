@@ -94,7 +94,10 @@ pub(super) fn or_ok(mut findings: Vec<Finding>, fine: impl Into<String>) -> Vec<
 pub(super) fn merged(check: &str, findings: Vec<Finding>) -> Vec<Finding> {
     let mut merged: Vec<Finding> = Vec::new();
     for finding in findings {
-        let Some(first) = merged.iter_mut().find(|it| it.kind() == finding.kind()) else {
+        let Some(first) = merged
+            .iter_mut()
+            .find(|other| other.kind() == finding.kind())
+        else {
             merged.push(Finding {
                 check: check.to_owned(),
                 ..finding
@@ -159,9 +162,14 @@ pub fn report(findings: &[Finding], url: &str, user: &str) -> String {
         let mut details = finding.similar.clone();
         details.extend(paragraph("Impact:", &finding.impact));
         details.extend(paragraph("Next step:", &finding.advice));
-        details.extend(finding.commands.iter().map(|it| format!("  {it} {login}")));
+        details.extend(
+            finding
+                .commands
+                .iter()
+                .map(|command| format!("  {command} {login}")),
+        );
         let first = format!("{severity:9}{:14}{}", finding.check, finding.text);
-        let details = details.iter().map(|it| format!("{:23}{it}", ""));
+        let details = details.iter().map(|detail| format!("{:23}{detail}", ""));
         for line in std::iter::once(first).chain(details) {
             // Names and reasons must not control the terminal.
             report.push_str(&line.replace(char::is_control, " "));

@@ -30,7 +30,7 @@ const RENEWAL_DAYS: i64 = 30;
 /// The nodes that have reported their vitals.
 pub(super) fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
     let nodes = checkup.nodes.iter();
-    nodes.filter_map(|it| Some((it.id, it.vitals.as_ref()?)))
+    nodes.filter_map(|node| Some((node.id, node.vitals.as_ref()?)))
 }
 
 fn name_of(agent: &ExaminedAgent) -> String {
@@ -56,11 +56,11 @@ fn skew(name: &str, other: &str, ahead: i64) -> Finding {
 /// The clocks that differ from the most other clocks are taken to be wrong.
 pub(super) fn clocks(checkup: &Checkup) -> Vec<Finding> {
     let nodes = checkup.nodes.iter();
-    let nodes = nodes.filter_map(|it| Some((format!("node {}", it.id), it.clock?)));
+    let nodes = nodes.filter_map(|node| Some((format!("node {}", node.id), node.clock?)));
     let agents = checkup
         .agents
         .iter()
-        .filter_map(|it| Some((name_of(it), it.clock?)));
+        .filter_map(|agent| Some((name_of(agent), agent.clock?)));
     let clocks: Vec<_> = nodes.chain(agents).collect();
     // How far a clock is certainly ahead of each other one, or behind it.
     let differences = |[least, most]: [i64; 2]| {
@@ -68,12 +68,12 @@ pub(super) fn clocks(checkup: &Checkup) -> Vec<Finding> {
             let ahead = least.saturating_sub(other[1]).max(0);
             (name, ahead + most.saturating_sub(other[0]).min(0))
         });
-        all.filter(|(_, it)| it.unsigned_abs() > SKEW_MAX as u64)
+        all.filter(|(_, skew)| skew.unsigned_abs() > SKEW_MAX as u64)
             .collect::<Vec<_>>()
     };
     let all: Vec<_> = clocks
         .iter()
-        .map(|(name, it)| (name, differences(*it)))
+        .map(|(name, clock)| (name, differences(*clock)))
         .collect();
     let most = all.iter().map(|(_, others)| others.len()).max();
     let wrong = all.iter().filter(|(_, others)| Some(others.len()) == most);
@@ -95,7 +95,8 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
         Some((format!("node {}", node.id), vitals.disk, full_at))
     });
     let agents = checkup.agents.iter();
-    let agents = agents.filter_map(|it| Some((name_of(it), it.machine.as_ref()?.disk, None)));
+    let agents =
+        agents.filter_map(|agent| Some((name_of(agent), agent.machine.as_ref()?.disk, None)));
     let all: Vec<_> = nodes.chain(agents).collect();
     let findings = all.iter().filter_map(|(name, disk, full_at)| {
         if let Some(address) = full_at {
@@ -117,7 +118,7 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
         .iter()
         .filter_map(|(_, disk, _)| Some((*disk)?[0]))
         .min();
-    let fine = least.map(|it| format!("at least {} free", bytes(it)));
+    let fine = least.map(|least| format!("at least {} free", bytes(least)));
     or_ok(
         findings.collect(),
         fine.unwrap_or("of unknown size".to_owned()),
@@ -125,7 +126,7 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
 }
 
 pub(super) fn memory(checkup: &Checkup) -> Vec<Finding> {
-    let all = || reporting_nodes(checkup).filter_map(|(id, it)| Some((id, it.memory?)));
+    let all = || reporting_nodes(checkup).filter_map(|(id, vitals)| Some((id, vitals.memory?)));
     let short = all().filter(|(_, [used, limit])| *used > limit / 100 * MEMORY_PERCENT_MAX);
     let findings = short.map(|(id, [used, limit])| {
         let text = format!(
@@ -140,8 +141,8 @@ pub(super) fn memory(checkup: &Checkup) -> Vec<Finding> {
         )
     });
     let most = all().map(|(_, [used, _])| used).max();
-    let fine = most.map_or("of unknown size".to_owned(), |it| {
-        format!("at most {} used", bytes(it))
+    let fine = most.map_or("of unknown size".to_owned(), |most| {
+        format!("at most {} used", bytes(most))
     });
     or_ok(findings.collect(), fine)
 }
@@ -189,8 +190,9 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and send the node SIGHUP.";
     const IMPACT: &str = "Clients that verify certificates cannot connect after the expiry.";
     let left = || {
-        reporting_nodes(checkup)
-            .filter_map(|(id, it)| Some((id, it.certificate_ends?.saturating_sub(checkup.time))))
+        reporting_nodes(checkup).filter_map(|(id, vitals)| {
+            Some((id, vitals.certificate_ends?.saturating_sub(checkup.time)))
+        })
     };
     let findings = left().filter_map(|(id, left)| {
         let name = format!("the certificate of node {id}");

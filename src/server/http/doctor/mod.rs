@@ -50,8 +50,9 @@ impl Diagnosis {
     /// Adds a warning if the nodes agree on the time and the client does not. The arguments are the
     /// client's times of the request and of the answer, in microseconds since 1970.
     pub fn check_client_clock(&mut self, sent: i64, received: i64) {
-        let offset = [sent, received].map(|it| it.saturating_sub(self.time));
-        let has_passed = |it: &&mut Finding| it.check == "clocks" && it.severity == Severity::Ok;
+        let offset = [sent, received].map(|time| time.saturating_sub(self.time));
+        let has_passed =
+            |finding: &&mut Finding| finding.check == "clocks" && finding.severity == Severity::Ok;
         if let Some(passed) = self.findings.iter_mut().find(has_passed)
             && let Some(warning) = machines::client_clock(offset)
         {
@@ -95,7 +96,7 @@ pub(crate) async fn examine(
     let (checkup, status) = futures::future::join(checkup::collect(http), status).await;
     let status = status
         .transpose()?
-        .map(|it| serde_json::from_str::<StatusReport>(&it));
+        .map(|text| serde_json::from_str::<StatusReport>(&text));
     let status = status
         .transpose()
         .map_err(|error| Failure::read(&Error::internal(error.to_string())))?;
@@ -137,6 +138,6 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
         );
         all.extend(merged("replicas", vec![unchecked]));
     }
-    all.sort_by_key(|it| std::cmp::Reverse(it.severity));
+    all.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     all
 }

@@ -9,7 +9,7 @@ use crate::checkup::{Checkup, ExaminedNode};
 
 /// Whether some node reports that it leads the system group or follows its leader.
 pub(super) fn has_leader(checkup: &Checkup) -> bool {
-    reporting_nodes(checkup).any(|(_, it)| it.in_quorum)
+    reporting_nodes(checkup).any(|(_, vitals)| vitals.in_quorum)
 }
 
 pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
@@ -22,8 +22,11 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
             "An election takes seconds. If this lasts, read the logs of the nodes.",
         ));
     }
-    let answering = checkup.nodes.iter().filter(|it| it.answers);
-    findings.extend(answering.filter_map(|it| Some(node(it, has_leader)?.explaining(&it.address))));
+    let answering = checkup.nodes.iter().filter(|node| node.answers);
+    findings
+        .extend(answering.filter_map(|examined| {
+            Some(node(examined, has_leader)?.explaining(&examined.address))
+        }));
     let (count, tolerated) = (
         checkup.nodes.len(),
         counted(tolerated_losses(checkup), "node"),
@@ -36,8 +39,11 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
 
 /// All unreachable nodes share a finding, because the impact depends on their combination.
 fn unreachable_nodes(checkup: &Checkup) -> Option<Finding> {
-    let down = Vec::from_iter(checkup.nodes.iter().filter(|it| !it.answers));
-    let names = Vec::from_iter(down.iter().map(|it| format!("{} ({})", it.id, it.address)));
+    let down = Vec::from_iter(checkup.nodes.iter().filter(|node| !node.answers));
+    let names = Vec::from_iter(
+        down.iter()
+            .map(|node| format!("{} ({})", node.id, node.address)),
+    );
     let (text, subject) = match names.split_last()? {
         (only, []) => (format!("node {only} is unreachable"), "the node"),
         (last, others) => (
@@ -46,10 +52,10 @@ fn unreachable_nodes(checkup: &Checkup) -> Option<Finding> {
         ),
     };
     let start = format!("Start {subject}, or check the network to its --peer port.");
-    let voters = checkup.nodes.iter().filter(|it| it.is_voter);
+    let voters = checkup.nodes.iter().filter(|node| node.is_voter);
     let (all, answering) = (
         voters.clone().count(),
-        voters.filter(|it| it.answers).count(),
+        voters.filter(|voter| voter.answers).count(),
     );
     let needed = majority_of(all);
     let recover = format!(
@@ -70,14 +76,16 @@ fn unreachable_nodes(checkup: &Checkup) -> Option<Finding> {
         let advice = format!(
             "{start} Its replicas then catch up automatically. Remove a node only if it is lost for good:"
         );
-        let removals = down.iter().map(|it| format!("pyql nodes remove {}", it.id));
+        let removals = down
+            .iter()
+            .map(|node| format!("pyql nodes remove {}", node.id));
         Finding::problem(text, &impact(checkup), &advice).with_commands(removals)
     } else {
         Finding::problem(text, &impact(checkup), &recover)
     };
     Some(
         down.iter()
-            .fold(finding, |finding, it| finding.explaining(&it.address)),
+            .fold(finding, |finding, node| finding.explaining(&node.address)),
     )
 }
 

@@ -80,7 +80,8 @@ pub(super) fn agents(checkup: &Checkup) -> Vec<Finding> {
     let findings = checkup.agents.iter().filter_map(|agent| {
         let (address, failure) = (&agent.address, agent.failure.as_ref()?);
         let (database, id) = &agent.replica;
-        let removal = argument(database).map(|it| format!("pyql replicas remove {it} {id}"));
+        let removal =
+            argument(database).map(|database| format!("pyql replicas remove {database} {id}"));
         let finding = Finding::warning(
             format!("the agent of database {database} at {address} is unavailable ({failure})"),
             "Replication to or from the external replica has stopped.",
@@ -104,9 +105,14 @@ pub(super) fn replicas(
     let is_explained = |replica: &ReplicaReport| {
         causes
             .iter()
-            .any(|it| it.explains.contains(&replica.address))
+            .any(|cause| cause.explains.contains(&replica.address))
     };
-    let is_source = |endpoint: &str| status.source.iter().any(|it| it.endpoint == endpoint);
+    let is_source = |endpoint: &str| {
+        status
+            .source
+            .iter()
+            .any(|source| source.endpoint == endpoint)
+    };
     let mut groups = BTreeMap::<_, Vec<&ReplicaReport>>::new();
     for replica in &status.replicas {
         match replica.trouble() {
@@ -121,13 +127,15 @@ pub(super) fn replicas(
         }
     }
     let mut findings = Vec::from_iter(groups.into_iter().map(|((trouble, address), replicas)| {
-        let node = checkup.nodes.iter().find(|it| it.address == *address);
-        let place = node.map_or(format!("at {address}"), |it| format!("on node {}", it.id));
+        let node = checkup.nodes.iter().find(|node| node.address == *address);
+        let place = node.map_or(format!("at {address}"), |node| {
+            format!("on node {}", node.id)
+        });
         replica_group(trouble, &place, &replicas)
     }));
     for source in &status.source {
         let mut replicas = status.replicas.iter();
-        let replica = replicas.find(|it| it.endpoint == source.endpoint);
+        let replica = replicas.find(|replica| replica.endpoint == source.endpoint);
         if replica.and_then(ReplicaReport::trouble) == Some(Trouble::Quarantined) {
             findings.push(quarantined_source(source));
             continue;
@@ -141,7 +149,11 @@ pub(super) fn replicas(
             ));
         }
     }
-    if status.replicas.iter().any(|it| it.trouble().is_some()) {
+    if status
+        .replicas
+        .iter()
+        .any(|replica| replica.trouble().is_some())
+    {
         return findings;
     }
     let count = status.replicas.len();
@@ -149,7 +161,7 @@ pub(super) fn replicas(
 }
 
 fn quarantined_source(source: &SourceReport) -> Finding {
-    let reason = source.error.as_ref().map(|it| format!(": {it}"));
+    let reason = source.error.as_ref().map(|error| format!(": {error}"));
     let (database, reason) = (&source.cluster, reason.unwrap_or_default());
     Finding::problem(
         format!("the source of database {database} is quarantined{reason}"),
@@ -160,12 +172,16 @@ fn quarantined_source(source: &SourceReport) -> Finding {
 }
 
 fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> Finding {
-    let databases = databases(BTreeSet::from_iter(replicas.iter().map(|it| &it.cluster)));
-    let reason = replicas.iter().find_map(|it| it.reason.as_ref());
-    let is_shared = replicas.iter().all(|it| it.reason.as_ref() == reason);
+    let databases = databases(BTreeSet::from_iter(
+        replicas.iter().map(|replica| &replica.cluster),
+    ));
+    let reason = replicas.iter().find_map(|replica| replica.reason.as_ref());
+    let is_shared = replicas
+        .iter()
+        .all(|replica| replica.reason.as_ref() == reason);
     let separator = if is_shared { ":" } else { "; one reason:" };
     let reason = reason
-        .map(|it| format!("{separator} {it}"))
+        .map(|reason| format!("{separator} {reason}"))
         .unwrap_or_default();
     let says = |state: &str| match replicas {
         [_] => format!("the replica of {databases} {place} is {state}{reason}"),
@@ -196,9 +212,9 @@ fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> 
         Trouble::Behind => {
             let left = replicas
                 .iter()
-                .filter_map(|it| it.seconds_left)
+                .filter_map(|replica| replica.seconds_left)
                 .reduce(f64::max);
-            let state = left.map(|it| format!("catching up, about {it:.0} s left"));
+            let state = left.map(|seconds| format!("catching up, about {seconds:.0} s left"));
             Finding::warning(
                 says(state.as_deref().unwrap_or("not in sync")),
                 "Fewer replicas serve reads and hold the latest writes.",
@@ -211,9 +227,9 @@ fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> 
 
 /// Finds nothing while every database has its voters and the balancer runs.
 pub(super) fn placement(checkup: &Checkup) -> Vec<Finding> {
-    let shortfalls = checkup.shortfalls.iter().map(|it| {
+    let shortfalls = checkup.shortfalls.iter().map(|shortfall| {
         Finding::warning(
-            format!("database {} has {} of {} voters", it.cluster, it.voters, it.wanted),
+            format!("database {} has {} of {} voters", shortfall.cluster, shortfall.voters, shortfall.wanted),
             "The database survives fewer node failures than its placement asks for.",
             "Give more nodes the database's labels, or change its placement. See docs/guides/placement.md.",
         )
@@ -230,9 +246,14 @@ pub(super) fn placement(checkup: &Checkup) -> Vec<Finding> {
 }
 
 pub(super) fn transactions(status: &StatusReport) -> Vec<Finding> {
-    let findings = status.transactions.iter().filter_map(|it| {
-        let seconds = it.seconds.filter(|it| *it > TRANSACTION_SECONDS_MAX)?;
-        let (database, state) = (it.cluster.as_deref().unwrap_or("pyql"), &it.state);
+    let findings = status.transactions.iter().filter_map(|transaction| {
+        let seconds = transaction
+            .seconds
+            .filter(|seconds| *seconds > TRANSACTION_SECONDS_MAX)?;
+        let (database, state) = (
+            transaction.cluster.as_deref().unwrap_or("pyql"),
+            &transaction.state,
+        );
         let finding = Finding::warning(
             format!(
                 "a transaction in database {database} has been open for {seconds:.0} s ({state})"
@@ -242,7 +263,8 @@ pub(super) fn transactions(status: &StatusReport) -> Vec<Finding> {
         );
         Some(
             finding.with_commands(
-                it.pid
+                transaction
+                    .pid
                     .map(|pid| format!("pyql sql 'SELECT pg_terminate_backend({pid})'")),
             ),
         )

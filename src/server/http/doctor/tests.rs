@@ -43,13 +43,14 @@ fn findings(checkup: &Checkup, state: &str) -> Vec<Finding> {
     }));
     let status = serde_json::from_value(json!({"replicas": replicas, "transactions": []})).unwrap();
     let mut findings = diagnose(checkup, Some(&status));
-    findings.retain(|it| it.severity != Severity::Ok);
+    findings.retain(|finding| finding.severity != Severity::Ok);
     findings
 }
 
 fn found(checkup: &Checkup, state: &str) -> String {
     let all = findings(checkup, state).into_iter();
-    Vec::from_iter(all.map(|it| format!("{:?}: {}", it.severity, it.text))).join("\n")
+    Vec::from_iter(all.map(|finding| format!("{:?}: {}", finding.severity, finding.text)))
+        .join("\n")
 }
 
 #[test]
@@ -60,31 +61,31 @@ fn each_fault_has_one_finding() {
         assert!(is_expected, "{found}, not {expected}");
     };
     check(
-        |it, _| it.answers = false,
+        |node, _| node.answers = false,
         "Problem: node 3 (n3:8080) is unreachable",
     );
     check(
-        |_, it| it.ready = false,
+        |_, vitals| vitals.ready = false,
         "Warning: node 3 (n3:8080) is not ready",
     );
     check(
-        |it, _| it.clock = Some([-9 * SECOND, -5 * SECOND]),
+        |node, _| node.clock = Some([-9 * SECOND, -5 * SECOND]),
         "Warning: the clock of node 3 is 5.0 s behind node 1",
     );
     check(
-        |_, it| it.disk = Some([5 << 30, 100 << 30]),
+        |_, vitals| vitals.disk = Some([5 << 30, 100 << 30]),
         "Warning: the disk of node 3 has 5.0 GiB of 100.0 GiB free",
     );
     check(
-        |_, it| it.disk = Some([500 << 20, 1 << 30]),
+        |_, vitals| vitals.disk = Some([500 << 20, 1 << 30]),
         "Warning: the disk of node 3 has 500 MiB",
     );
     check(
-        |_, it| it.memory = Some([1000 << 20, 1 << 30]),
+        |_, vitals| vitals.memory = Some([1000 << 20, 1 << 30]),
         "Warning: node 3 uses 1000 MiB of its 1.0 GiB",
     );
     check(
-        |_, it| it.refuses_writes = true,
+        |_, vitals| vitals.refuses_writes = true,
         "Problem: the disk of node 3",
     );
     check(
@@ -92,11 +93,11 @@ fn each_fault_has_one_finding() {
         "Warning: 0.0.1 (format ",
     );
     check(
-        |_, it| it.certificate_ends = Some(-1),
+        |_, vitals| vitals.certificate_ends = Some(-1),
         "Problem: the certificate of node 3 has expired",
     );
     check(
-        |_, it| it.certificate_ends = Some(29 * DAY),
+        |_, vitals| vitals.certificate_ends = Some(29 * DAY),
         "Warning: the certificate of node 3 expires in 29 days",
     );
 }
@@ -134,7 +135,7 @@ Warning: the agent at b:1 has version 0.0.1, unlike the nodes";
 
 #[test]
 fn slow_answers_are_not_taken_for_wrong_clocks() {
-    let slow = group(|it, _| it.clock = Some([0, 3 * SECOND]));
+    let slow = group(|node, _| node.clock = Some([0, 3 * SECOND]));
     assert_eq!(found(&slow, "in_sync"), "");
     assert!(client_clock([-4 * SECOND, 0]).is_none());
     let expected = "the clock of this machine is 6.0 s ahead of the cluster";
@@ -151,8 +152,8 @@ fn quarantined_source_has_one_finding() {
     let status = json!({"replicas": [replica], "source": [source], "transactions": []});
     let status = serde_json::from_value(status).unwrap();
     let mut findings = diagnose(&group(|_, _| {}), Some(&status));
-    findings.retain(|it| it.severity != Severity::Ok);
-    let texts = Vec::from_iter(findings.iter().map(|it| it.text.as_str()));
+    findings.retain(|finding| finding.severity != Severity::Ok);
+    let texts = Vec::from_iter(findings.iter().map(|finding| finding.text.as_str()));
     assert_eq!(
         texts,
         ["the source of database app is quarantined: rows differ"]
@@ -161,7 +162,7 @@ fn quarantined_source_has_one_finding() {
 
 #[test]
 fn dead_node_explains_its_replicas() {
-    let mut checkup = group(|it, _| it.answers = false);
+    let mut checkup = group(|node, _| node.answers = false);
     checkup.degraded = (0..100).map(|id| format!("d{id:02}")).collect();
     let [finding] = findings(&checkup, "out_of_sync").try_into().unwrap();
     assert!(
@@ -195,7 +196,7 @@ fn replicas_of_a_node_share_a_finding() {
         found(&healthy, "lost"),
         format!("Problem: {subject} are lost")
     );
-    let full = group(|_, it| it.refuses_writes = true);
+    let full = group(|_, vitals| vitals.refuses_writes = true);
     assert_eq!(
         found(&full, "out_of_sync"),
         "Problem: the disk of node 3 is too full for writes"

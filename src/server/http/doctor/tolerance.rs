@@ -8,15 +8,19 @@ use crate::tolerance::DatabaseTolerance;
 
 /// The number of nodes that may fail without stopping the system group or any database.
 pub(crate) fn tolerated_losses(checkup: &Checkup) -> usize {
-    let databases = checkup.tolerance.weakest.iter().map(|it| it.losses());
+    let databases = checkup
+        .tolerance
+        .weakest
+        .iter()
+        .map(|database| database.losses());
     databases.fold(system_losses(checkup), usize::min)
 }
 
 fn system_losses(checkup: &Checkup) -> usize {
-    let voters = checkup.nodes.iter().filter(|it| it.is_voter);
+    let voters = checkup.nodes.iter().filter(|node| node.is_voter);
     let needed = majority_of(voters.clone().count());
     voters
-        .filter(|it| it.answers)
+        .filter(|voter| voter.answers)
         .count()
         .saturating_sub(needed)
 }
@@ -28,7 +32,7 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
     if !checkup
         .nodes
         .iter()
-        .all(|it| it.vitals.as_ref().is_some_and(|it| it.ready))
+        .all(|node| node.vitals.as_ref().is_some_and(|vitals| vitals.ready))
     {
         return Vec::new();
     }
@@ -37,13 +41,13 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
         .tolerance
         .weakest
         .iter()
-        .filter(|it| it.losses() < possible);
-    let mut findings = Vec::from_iter(weaker.map(|it| database(it, possible)));
+        .filter(|database| database.losses() < possible);
+    let mut findings = Vec::from_iter(weaker.map(|tolerance| database(tolerance, possible)));
     let count: usize = checkup
         .tolerance
         .counts
         .range(..possible)
-        .map(|it| it.1)
+        .map(|entry| entry.1)
         .sum();
     if count > findings.len() {
         let possible = counted(possible, "node");
@@ -57,7 +61,7 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
 fn database(database: &DatabaseTolerance, possible: usize) -> Finding {
     let DatabaseTolerance { name, voters, .. } = database;
     let losses = database.losses();
-    let nodes = Vec::from_iter(database.working.iter().map(|it| it.to_string()));
+    let nodes = Vec::from_iter(database.working.iter().map(|node| node.to_string()));
     let cause = match database.copies {
         Some(copies) if losses < database.spare_voters() => format!("replicas in sync: {copies}"),
         _ if nodes.len() < *voters => format!("{} of its {voters} voters work", nodes.len()),
@@ -102,7 +106,7 @@ fn advice(database: &DatabaseTolerance, possible: usize) -> (&'static str, Optio
             "Wait until the failed members are replaced. pyql.members lists them.",
             None,
         )
-    } else if database.labelled_nodes.is_some_and(|it| it < needed) {
+    } else if database.labelled_nodes.is_some_and(|count| count < needed) {
         (
             "Give more nodes the database's labels, or let the database use any node:",
             place(" --labels"),

@@ -53,7 +53,7 @@ pub(super) fn traffic_lines(page: &str) -> Vec<String> {
         "pyql_sql_errors_total",
         "pyql_http_errors_total",
     ];
-    let is_wanted = |line: &&str| names.iter().any(|it| line.starts_with(it));
+    let is_wanted = |line: &&str| names.iter().any(|name| line.starts_with(name));
     page.lines().filter(is_wanted).map(str::to_owned).collect()
 }
 
@@ -182,7 +182,7 @@ fn node(page: &mut MetricsPage, services: &GroupServices, quorum: &Quorum) {
         logs.all()
             .iter()
             .chain([&logs.system])
-            .map(|it| kept(it))
+            .map(|log| kept(log))
             .sum::<u64>(),
     );
     page.gauge(
@@ -214,16 +214,17 @@ fn replicas(page: &mut MetricsPage, services: &GroupServices) {
     let closed: Vec<_> = catalog
         .clusters
         .values()
-        .filter(|it| {
-            !open.contains_key(&it.id) && it.group.assignment.on(services.node()).is_some()
+        .filter(|cluster| {
+            !open.contains_key(&cluster.id)
+                && cluster.group.assignment.on(services.node()).is_some()
         })
-        .filter_map(|it| it.group.closure())
-        .flat_map(|it| it.current_replicas(|node| neighbours.is_missing(node)))
+        .filter_map(|cluster| cluster.group.closure())
+        .flat_map(|closure| closure.current_replicas(|node| neighbours.is_missing(node)))
         .collect();
     let replicas = open
         .values()
         .flatten()
-        .flat_map(|it| it.replicas.values())
+        .flat_map(|state| state.replicas.values())
         .chain(&closed);
     let states = replicas.clone().map(|replica| {
         let labels = [
@@ -279,7 +280,7 @@ fn damage(page: &mut MetricsPage, services: &GroupServices) {
     page.counter(
         "invariant_violations",
         help,
-        violations.map_or(0, |it| it.count),
+        violations.map_or(0, |violations| violations.count),
     );
     let help = "Whether another cluster expects one of its nodes at this address";
     page.gauge(
@@ -300,16 +301,22 @@ fn lag(page: &mut MetricsPage, services: &GroupServices) {
         nodes,
     );
     let leading = services.node_services.all_leading();
-    let managers = Vec::from_iter(leading.iter().filter_map(|it| it.manager().ok()));
+    let managers = Vec::from_iter(
+        leading
+            .iter()
+            .filter_map(|services| services.manager().ok()),
+    );
     members(page, logs, managers.len());
-    let replicas = Vec::from_iter(managers.iter().flat_map(|it| it.replicas()));
+    let replicas = Vec::from_iter(managers.iter().flat_map(|manager| manager.replicas()));
     let lags = replicas
         .iter()
         .filter_map(|replica| Some((label("replica", replica.id?), replica.behind)));
     let help = "Log entries that a replica has yet to apply, by replica (leader only)";
     page.gauges("replica_lag_entries", help, lags);
     sources(page, &replicas);
-    let leases = replicas.iter().filter(|it| it.lease_seconds.is_some());
+    let leases = replicas
+        .iter()
+        .filter(|replica| replica.lease_seconds.is_some());
     page.gauge(
         "leases",
         "Replicas that hold a lease to serve strong reads (leader only)",
@@ -317,7 +324,7 @@ fn lag(page: &mut MetricsPage, services: &GroupServices) {
     );
     let stalled = managers
         .iter()
-        .filter(|it| it.cluster.replicas.health.is_stalled());
+        .filter(|manager| manager.cluster.replicas.health.is_stalled());
     page.gauge(
         "clusters_stalled",
         "Databases whose last in-sync replica is failing (leader only)",
@@ -329,10 +336,10 @@ fn lag(page: &mut MetricsPage, services: &GroupServices) {
 fn sources(page: &mut MetricsPage, replicas: &[ReplicaView]) {
     let sources = replicas
         .iter()
-        .filter_map(|it| Some((label("replica", it.id?), it.source.as_deref()?)));
+        .filter_map(|replica| Some((label("replica", replica.id?), replica.source.as_deref()?)));
     let phases = sources
         .clone()
-        .map(|(replica, it)| ([replica, label("phase", &it.phase)].concat(), 1));
+        .map(|(replica, source)| ([replica, label("phase", &source.phase)].concat(), 1));
     page.gauges(
         "source_phase",
         "Always 1, by replica and the current phase of that source (leader only)",
@@ -344,33 +351,33 @@ fn sources(page: &mut MetricsPage, replicas: &[ReplicaView]) {
             help,
             sources
                 .clone()
-                .filter_map(|(replica, it)| Some((replica, value(it)?))),
+                .filter_map(|(replica, source)| Some((replica, value(source)?))),
         );
     };
     gauges(
         "source_lag_seconds",
         "How far a database is behind its source, by replica (leader only)",
-        |it| it.lag_seconds,
+        |source| source.lag_seconds,
     );
     gauges(
         "source_retained_bytes",
         "Size of the log that a source retains for pyql, by replica (leader only)",
-        |it| Some(it.retained_bytes? as f64),
+        |source| Some(source.retained_bytes? as f64),
     );
     gauges(
         "source_imported_rows",
         "Rows that the last import has copied, by replica (leader only)",
-        |it| Some(it.rows?[0] as f64),
+        |source| Some(source.rows?[0] as f64),
     );
     gauges(
         "source_estimated_rows",
         "Estimated total rows of the last import, by replica (leader only)",
-        |it| Some(it.rows?[1] as f64),
+        |source| Some(source.rows?[1] as f64),
     );
     gauges(
         "source_failing",
         "Whether the last operation on a source failed, by replica (leader only)",
-        |it| Some(u8::from(it.error.is_some()).into()),
+        |source| Some(u8::from(source.error.is_some()).into()),
     );
 }
 
@@ -387,7 +394,7 @@ fn activity(page: &mut MetricsPage, services: &GroupServices) {
     page.gauges("sessions", help, states);
     let open =
         pyql_manager::monitoring::open_transactions(&services.group.parts.all_led(), &sessions);
-    let ages = open.iter().filter_map(|it| it.seconds);
+    let ages = open.iter().filter_map(|transaction| transaction.seconds);
     page.gauge(
         "transactions_open",
         "Open transactions (leader only)",
@@ -398,7 +405,9 @@ fn activity(page: &mut MetricsPage, services: &GroupServices) {
         "Age of the oldest open transaction (leader only)",
         ages.fold(0.0, f64::max),
     );
-    let waits = open.iter().filter_map(|it| it.waiting_seconds);
+    let waits = open
+        .iter()
+        .filter_map(|transaction| transaction.waiting_seconds);
     page.gauge(
         "lock_waits",
         "Sessions that are waiting for a lock (leader only)",
@@ -417,10 +426,10 @@ fn members(page: &mut MetricsPage, logs: &Logs, led: usize) {
     let own = catalog
         .clusters
         .values()
-        .filter(|it| catalog.member_on(it, logs.node.id()).is_some());
+        .filter(|cluster| catalog.member_on(cluster, logs.node.id()).is_some());
     let help = "Databases with a member on this node";
     page.gauge("clusters", help, own.clone().count());
-    let open = own.filter(|it| logs.get(it.id).is_some());
+    let open = own.filter(|cluster| logs.get(cluster.id).is_some());
     page.gauge(
         "clusters_open",
         "Databases on this node that are not hibernating",
@@ -434,11 +443,11 @@ fn members(page: &mut MetricsPage, logs: &Logs, led: usize) {
             None if logs
                 .node
                 .damage_summary(cluster.id)
-                .is_some_and(|it| it.is_stopped) =>
+                .is_some_and(|damage| damage.is_stopped) =>
             {
                 true
             }
-            None => !assignment.has_majority(|it| !logs.node.neighbours.is_missing(it)),
+            None => !assignment.has_majority(|node| !logs.node.neighbours.is_missing(node)),
         }
     });
     let help = "Databases for which this node cannot reach a majority of the voters";

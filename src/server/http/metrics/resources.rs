@@ -10,7 +10,7 @@ use crate::vitals::ArchiveVitals;
 
 /// Adds a gauge without labels, which has no value if that is not known.
 fn optional(page: &mut MetricsPage, name: &str, help: &str, value: Option<f64>) {
-    page.gauges(name, help, value.map(|it| (Labels::new(), it)));
+    page.gauges(name, help, value.map(|value| (Labels::new(), value)));
 }
 
 pub(super) fn machine(page: &mut MetricsPage, services: &GroupServices) {
@@ -19,12 +19,12 @@ pub(super) fn machine(page: &mut MetricsPage, services: &GroupServices) {
         (
             "disk_free_bytes",
             "Free space on the disk of the data directory",
-            disk.map(|it| it[0]),
+            disk.map(|disk| disk[0]),
         ),
         (
             "disk_size_bytes",
             "Size of the disk of the data directory",
-            disk.map(|it| it[1]),
+            disk.map(|disk| disk[1]),
         ),
         (
             "memory_resident_bytes",
@@ -47,7 +47,7 @@ pub(super) fn machine(page: &mut MetricsPage, services: &GroupServices) {
             Some(machine_bytes()),
         ),
     ] {
-        page.gauges(name, help, bytes.map(|it| (Labels::new(), it)));
+        page.gauges(name, help, bytes.map(|bytes| (Labels::new(), bytes)));
     }
     let Version { release, format } = Version::current();
     let labels = [label("version", release), label("format", format)].concat();
@@ -64,14 +64,14 @@ pub(super) fn sizes(page: &mut MetricsPage, services: &GroupServices) {
     let own = catalog
         .clusters
         .values()
-        .filter(|it| it.group.report.leader == Some(services.node()));
-    let sizes = own.map(|it| {
-        let led = services.group.parts.led(it.id);
-        let measured = led.filter(|it| it.sequencer.storage.is_measured());
-        let bytes = measured.map(|it| it.sequencer.storage.measured().file_bytes);
+        .filter(|cluster| cluster.group.report.leader == Some(services.node()));
+    let sizes = own.map(|entry| {
+        let led = services.group.parts.led(entry.id);
+        let measured = led.filter(|cluster| cluster.sequencer.storage.is_measured());
+        let bytes = measured.map(|cluster| cluster.sequencer.storage.measured().file_bytes);
         (
-            label("cluster_id", it.id),
-            bytes.unwrap_or(it.group.report.storage_bytes),
+            label("cluster_id", entry.id),
+            bytes.unwrap_or(entry.group.report.storage_bytes),
         )
     });
     page.gauges(
@@ -101,21 +101,21 @@ pub(super) fn archive(page: &mut MetricsPage, services: &GroupServices) {
     gauge(
         "archive_lag_seconds",
         "How long changes have been waiting to be archived (leader only)",
-        |it| it.lag_seconds,
+        |archive| archive.lag_seconds,
     );
     gauge(
         "backup_age_seconds",
         "Longest time since a backup, among databases that have changed (leader only)",
-        |it| it.backup_age_seconds,
+        |archive| archive.backup_age_seconds,
     );
     gauge(
         "backup_overdue_seconds",
         "How long a scheduled backup has been overdue (leader only)",
-        |it| it.backup_overdue_seconds,
+        |archive| archive.backup_overdue_seconds,
     );
     gauge(
         "archive_failing",
         "Whether the last attempt to use the archive has failed",
-        |it| u8::from(it.failure.is_some()).into(),
+        |archive| u8::from(archive.failure.is_some()).into(),
     );
 }

@@ -229,20 +229,20 @@ pub(super) async fn other_job_rows(services: &GroupServices) -> Vec<Row> {
         .catalog()
         .nodes
         .get(&services.node())
-        .map_or(Value::Null, |it| text(&it.name));
+        .map_or(Value::Null, |node| text(&node.name));
     let gathered = services.gather().await;
     let details = gathered
         .clusters
         .values()
-        .filter_map(|it| it.details.as_ref());
+        .filter_map(|cluster| cluster.details.as_ref());
     let jobs = details
-        .flat_map(|it| &it.jobs)
+        .flat_map(|details| &details.jobs)
         .chain(&gathered.system.jobs)
         .cloned();
     let rows = jobs.filter(|job| job.replica.is_none()).map(|job| {
-        let name = job
-            .subject
-            .map_or(job.kind.to_string(), |it| format!("{}_{it}", job.kind));
+        let name = job.subject.map_or(job.kind.to_string(), |subject| {
+            format!("{}_{subject}", job.kind)
+        });
         let recurs = ["compare", "compact_log"].contains(&&*job.kind);
         vec![
             text(&name),

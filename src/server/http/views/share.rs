@@ -54,7 +54,11 @@ pub(crate) async fn write(
         let offered = offer_name(http, &admin, cluster).await;
         offered.map_err(|error| Failure::request(&error))?;
     }
-    let nodes: Vec<String> = catalog.nodes.values().map(|it| it.name.clone()).collect();
+    let nodes: Vec<String> = catalog
+        .nodes
+        .values()
+        .map(|node| node.name.clone())
+        .collect();
     Ok(ok(&acknowledged(&nodes, "OK")))
 }
 
@@ -76,11 +80,11 @@ fn mentions(filter: &Json, column: &str) -> bool {
     let is_column = |text: &str| {
         text.rsplit('.')
             .next()
-            .is_some_and(|it| it.eq_ignore_ascii_case(column))
+            .is_some_and(|name| name.eq_ignore_ascii_case(column))
     };
     match filter {
         Json::Object(members) => members.iter().any(|(name, _)| is_column(name)),
-        Json::List(items) => items.iter().any(|it| mentions(it, column)),
+        Json::List(items) => items.iter().any(|item| mentions(item, column)),
         other => other.as_text().is_some_and(is_column),
     }
 }

@@ -92,7 +92,10 @@ fn catalog(last: ReplicaState) -> (Catalog, States) {
         joined: Default::default(),
     };
     let state = ClusterState {
-        replicas: replicas.into_iter().map(|it| (it.id, it)).collect(),
+        replicas: replicas
+            .into_iter()
+            .map(|replica| (replica.id, replica))
+            .collect(),
         ..ClusterState::empty(company.id, Index(1))
     };
     catalog.clusters.insert(company.id, Arc::new(company));

@@ -128,7 +128,11 @@ impl CopyParser {
 
     /// Whether the buffered bytes may take long to parse even if they are few.
     pub(super) fn may_take_long(&self) -> bool {
-        self.waiting() > 0 && self.columns.iter().any(|it| it.ty.is_costly_to_read())
+        self.waiting() > 0
+            && self
+                .columns
+                .iter()
+                .any(|column| column.ty.is_costly_to_read())
     }
 
     /// Whether there are enough bytes for a batch. If a long row is incomplete,

@@ -172,7 +172,10 @@ impl Connection {
         let mut count = 0;
         loop {
             while let Some(row) = source.ready() {
-                let bytes = printed_bytes(row.iter().zip(query.columns.iter().map(|it| &it.ty)));
+                let bytes = printed_bytes(
+                    row.iter()
+                        .zip(query.columns.iter().map(|column| &column.ty)),
+                );
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
                 offload_if_large(&user, bytes, || {

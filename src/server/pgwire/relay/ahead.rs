@@ -52,7 +52,7 @@ mod tests {
             responses: Some("rows, tag".into()),
             end: b", ready".into(),
         };
-        parts.iter().for_each(|it| held.note_answer(it));
+        parts.iter().for_each(|part| held.note_answer(part));
         held.into_rest()
     }
 

@@ -258,7 +258,9 @@ impl Conversation {
         if is_for_client {
             let bytes = &bytes[part.range.clone()];
             self.journal.note_answer(part.tag, bytes);
-            self.ahead.iter_mut().for_each(|it| it.note_answer(bytes));
+            self.ahead
+                .iter_mut()
+                .for_each(|ahead| ahead.note_answer(bytes));
         }
 
         // The state changes only with a complete message.
@@ -301,8 +303,8 @@ impl Conversation {
 
     /// Applies a [`SessionUpdate`] from the leader. `None` stands for one that cannot be decoded.
     fn learn(&mut self, mut news: Option<SessionUpdate>) {
-        self.progress = news.as_mut().and_then(|it| it.progress.take());
-        self.notified_upto = news.as_ref().and_then(|it| it.notified_upto);
+        self.progress = news.as_mut().and_then(|news| news.progress.take());
+        self.notified_upto = news.as_ref().and_then(|news| news.notified_upto);
         if self.notified_upto.is_some() && self.progress.is_none() {
             self.journal.begin_answer();
         }

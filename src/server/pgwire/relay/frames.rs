@@ -38,7 +38,7 @@ impl FrameScanner {
 
     /// Returns the message, or its part, with which the stream continues at `start`.
     pub(super) fn next(&mut self, bytes: &[u8], start: usize) -> Option<MessagePart> {
-        let mut at = Some(start).filter(|it| *it < bytes.len())?;
+        let mut at = Some(start).filter(|start| *start < bytes.len())?;
         if self.known < HEADER_BYTES {
             let count = (bytes.len() - at).min(HEADER_BYTES - self.known);
             self.header[self.known..self.known + count].copy_from_slice(&bytes[at..at + count]);

@@ -83,7 +83,7 @@ async fn answer_all(reads: &mut LocalReads, wire: &mut Wire) -> Result<(), Stop>
         if request.length > 0 {
             let outcome = GuestOutcome {
                 changes: Box::pin(answer(reads, &mut conversation, wire, request)).await?,
-                idle_limit: reads.idle_limit().map(|it| it.0),
+                idle_limit: reads.idle_limit().map(|limit| limit.0),
             };
             try_message(&mut wire.out, OUTCOME, |out| msgpack::append(&outcome, out))
                 .map_err(malformed)?;

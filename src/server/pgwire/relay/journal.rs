@@ -123,7 +123,7 @@ impl ResumeJournal {
         let bytes = self.requests.len() + self.begun.len() + self.statement_bytes;
         self.memory
             .as_mut()
-            .is_none_or(|it| it.resize(bytes).is_ok())
+            .is_none_or(|memory| memory.resize(bytes).is_ok())
     }
 
     /// Notes a part of a message for the client.
@@ -149,7 +149,7 @@ impl ResumeJournal {
         self.is_incomplete |= progress.is_none() || self.statement_bytes > STATEMENT_BYTES_MAX;
         self.answered = progress
             .as_ref()
-            .map_or(self.sent, |it| it.answered.min(self.sent));
+            .map_or(self.sent, |progress| progress.answered.min(self.sent));
         let unanswered = (self.sent - self.answered) as usize;
         if self.lacks_rows || unanswered == 0 && self.requests.len() > IDLE_BYTES_MAX {
             self.drop_requests();
@@ -164,13 +164,14 @@ impl ResumeJournal {
         self.is_free = !progress.is_bound;
         self.modes = progress.modes;
         for (name, statement) in progress.statements {
-            let bytes = |it: &StatementDescription| name.len() + it.sql.len();
+            let bytes = |statement: &StatementDescription| name.len() + statement.sql.len();
             self.statement_bytes -= self.statements.remove(&name).as_ref().map_or(0, bytes);
             self.statement_bytes += statement.as_ref().map_or(0, bytes);
             if self.changed.len() < CHANGED_MAX {
                 self.changed.push(name.clone());
             }
-            self.statements.extend(statement.map(|it| (name, it)));
+            self.statements
+                .extend(statement.map(|statement| (name, statement)));
         }
     }
 

@@ -150,7 +150,9 @@ impl LocalSession {
                 attempt.is_last = rest.is_empty() || LAST_MESSAGES.contains(&rest);
             }
             // A query that has run may accept an old schema.
-            let has_queried = connection.attempt.is_some_and(|it| it.queries > 0);
+            let has_queried = connection
+                .attempt
+                .is_some_and(|attempt| attempt.queries > 0);
             has_planned |= matches!(frame.tag, b'P' | b'D');
             match frame.tag {
                 b'Q' => {
@@ -201,7 +203,7 @@ impl LocalSession {
             if own.is_some() {
                 return Ok(());
             }
-            let found = at_leader().filter(|it| may_be_local(&it.sql));
+            let found = at_leader().filter(|statement| may_be_local(&statement.sql));
             return self
                 .connection
                 .restore(name, found.ok_or_else(needs_leader)?.clone());
@@ -237,9 +239,9 @@ impl LocalSession {
             return;
         }
         let portals = connection.portals.iter();
-        let portals = portals.filter(|(_, it)| !matches!(it.state, PortalState::Spent));
+        let portals = portals.filter(|(_, portal)| !matches!(portal.state, PortalState::Spent));
         let block = connection.session.block();
-        let portals = portals.map(|(name, it)| (name.to_owned(), block.depth_of(it.mark)));
+        let portals = portals.map(|(name, portal)| (name.to_owned(), block.depth_of(portal.mark)));
         self.portals.extend(portals);
     }
 
@@ -269,7 +271,7 @@ impl LocalSession {
                 .connection
                 .statements
                 .get(&name)
-                .map(|it| it.described());
+                .map(|statement| statement.described());
             (name, described)
         };
         let statements = std::mem::take(&mut self.unshared)
@@ -303,10 +305,10 @@ impl LocalSession {
             let own = self.connection.statements.get(&name).cloned();
             self.connection.forget_statement(&name);
             if !(name.is_empty() && replaces_unnamed) {
-                statements.push((name, own.map(|it| it.described())));
+                statements.push((name, own.map(|statement| statement.described())));
             }
         }
-        self.moved = self.block.as_ref().map(|it| it.guard.clone());
+        self.moved = self.block.as_ref().map(|block| block.guard.clone());
         let forwarded = ForwardedState {
             defined: std::mem::take(&mut self.defined),
             block: self.block.take(),
@@ -320,7 +322,7 @@ impl LocalSession {
 /// Counts the queries of a request before it is answered, after which the client may look at the
 /// metrics.
 fn count_queries(connection: &Connection) {
-    for _ in 0..connection.attempt.map_or(0, |it| it.queries) {
+    for _ in 0..connection.attempt.map_or(0, |attempt| attempt.queries) {
         connection.session.failover().count_follower_read();
     }
 }
@@ -329,14 +331,17 @@ fn count_queries(connection: &Connection) {
 /// request at no cost to later ones.
 fn is_final(connection: &Connection, error: &Error) -> bool {
     let is_own = OWN_ERRORS.contains(&&error.state().class())
-        && connection.attempt.is_some_and(|it| it.is_current)
+        && connection.attempt.is_some_and(|attempt| attempt.is_current)
         && connection.session.status() != TransactionStatus::Idle;
     is_own || error.state() == SqlState::QUERY_CANCELED
 }
 
 /// Whether a portal with unsent rows would outlast the request. It could not move to the leader.
 fn keeps_rows(connection: &Connection) -> bool {
-    let has_rows = |it: &Portal| matches!(&it.state, PortalState::Rows { source, .. } if !source.is_exhausted());
+    let has_rows = |portal: &Portal| matches!(&portal.state, PortalState::Rows { source, .. } if !source.is_exhausted());
     connection.session.status() != TransactionStatus::Idle
-        && connection.portals.iter().any(|(_, it)| has_rows(it))
+        && connection
+            .portals
+            .iter()
+            .any(|(_, portal)| has_rows(portal))
 }

@@ -130,7 +130,7 @@ impl MemberReads {
         let Some(used) = self.statements_of(request, conversation) else {
             return Ok(false);
         };
-        let Some(node) = self.choose(runs).filter(|it| *it != leader) else {
+        let Some(node) = self.choose(runs).filter(|node| *node != leader) else {
             return Ok(false);
         };
         let sent = client.sent();
@@ -170,7 +170,7 @@ impl MemberReads {
             .unshared
             .values()
             .flatten()
-            .map(|it| it.sql.len())
+            .map(|statement| statement.sql.len())
             .sum();
         let is_full =
             self.unshared.len() + self.defined.len() >= UNSHARED_MAX || bytes >= UNSHARED_BYTES_MAX;
@@ -180,7 +180,7 @@ impl MemberReads {
         let mut seen = BTreeSet::new();
         let mut used = Vec::new();
         for (tag, body) in messages(request) {
-            let Some(name) = statement_name(tag, body).filter(|it| seen.insert(*it)) else {
+            let Some(name) = statement_name(tag, body).filter(|name| seen.insert(*name)) else {
                 continue;
             };
             let name = std::str::from_utf8(name).ok()?;
@@ -295,7 +295,7 @@ impl MemberReads {
             }
             self.links
                 .values_mut()
-                .for_each(|it| it.knows_state = false);
+                .for_each(|link| link.knows_state = false);
             self.defined.push(name);
         }
         let portals = changes.portals;
@@ -330,7 +330,7 @@ impl MemberReads {
             ..ForwardedState::default()
         };
         for (name, statement) in std::mem::take(&mut self.unshared) {
-            self.links.values_mut().for_each(|it| it.outdate(&name));
+            self.links.values_mut().for_each(|link| link.outdate(&name));
             if !(name.is_empty() && replaces_unnamed) {
                 forwarded.statements.push((name, statement));
             }
@@ -444,13 +444,15 @@ impl Link {
                 }
                 () = &mut lost => return Ok(None),
             }
-            let for_client = messages(&self.received).take_while(|it| it.0 != OUTCOME);
-            let bytes: usize = for_client.map(|it| HEADER_BYTES + it.1.len()).sum();
+            let for_client = messages(&self.received).take_while(|message| message.0 != OUTCOME);
+            let bytes: usize = for_client
+                .map(|message| HEADER_BYTES + message.1.len())
+                .sum();
             client.out.extend_from_slice(&self.received[..bytes]);
             self.received.advance(bytes);
             let outcome = messages(&self.received)
                 .next()
-                .map(|it| msgpack::decode(it.1).ok());
+                .map(|message| msgpack::decode(message.1).ok());
             if let Some(outcome) = outcome {
                 self.received.clear();
                 wire::shrink(&mut self.received);

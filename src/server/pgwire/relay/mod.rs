@@ -214,7 +214,7 @@ impl Relay {
         let user = catalog.quota_user(connection.session.user());
         let mut relay = Relay::new(
             server,
-            conversation.state.as_ref().map(|it| it.cluster),
+            conversation.state.as_ref().map(|state| state.cluster),
             connection.wire,
             socket,
             ClientSlot::Session {
@@ -402,7 +402,7 @@ impl Relay {
             || !conversation.may_have_committed()
             || unsent
                 .as_ref()
-                .is_some_and(|it| self.reads.is_last_plain(it));
+                .is_some_and(|unsent| self.reads.is_last_plain(unsent));
         let accepted = if only_answers { COMMITTED } else { RESUMES };
         let mut error = match (found, unsent) {
             (Ok((answer, leader)), Some(unsent)) if answer == accepted => {

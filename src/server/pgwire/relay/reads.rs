@@ -107,7 +107,7 @@ impl LocalReads {
         }
         let is_needed = self.is_in_block() || self.finder.following().is_none();
         self.members
-            .take_if(|it| !is_needed && !it.is_ahead_of_leader());
+            .take_if(|members| !is_needed && !members.is_ahead_of_leader());
         is_needed
     }
 
@@ -144,7 +144,7 @@ impl LocalReads {
         std::mem::swap(&mut connection.wire, wire);
         let is_read = connection
             .attempt
-            .is_some_and(|it| it.is_read && it.is_last)
+            .is_some_and(|attempt| attempt.is_read && attempt.is_last)
             && connection.is_last_of_query != Some(false);
         if is_read && matches!(answered, Ok(false)) {
             self.passed_on = Some(request);
@@ -160,7 +160,10 @@ impl LocalReads {
     /// Whether the client is in a transaction block of which the leader does not know.
     pub(super) fn is_in_block(&self) -> bool {
         self.local.as_ref().is_some_and(LocalSession::is_in_block)
-            || self.members.as_ref().is_some_and(|it| it.is_in_block())
+            || self
+                .members
+                .as_ref()
+                .is_some_and(|members| members.is_in_block())
     }
 
     /// Returns for how long the client may be idle in a block on this node, if there is a limit,
@@ -169,7 +172,7 @@ impl LocalReads {
         if let Some(members) = &self.members {
             return members.idle_limit();
         }
-        let local = self.local.as_ref().filter(|it| it.is_in_block())?;
+        let local = self.local.as_ref().filter(|local| local.is_in_block())?;
         let env = local.connection.session.env();
         env.idle_limit().map(|limit| (limit, env.idle_error(limit)))
     }
@@ -201,7 +204,7 @@ impl LocalReads {
             || self
                 .members
                 .as_ref()
-                .is_some_and(|it| it.is_ahead_of_leader())
+                .is_some_and(|members| members.is_ahead_of_leader())
         {
             return;
         }
@@ -213,16 +216,18 @@ impl LocalReads {
         // The node's member may have been removed or replaced.
         self.local.take_if(|local| {
             let current = self.finder.following();
-            current.is_none_or(|it| !Arc::ptr_eq(&it, &local.connection.services))
+            current.is_none_or(|services| !Arc::ptr_eq(&services, &local.connection.services))
         });
         let Some(local) = &mut self.local else { return };
         local.moved = None;
         let connection = &mut local.connection;
         let state = conversation.state.as_ref();
-        let follows = !has_new_state || state.is_some_and(|it| connection.session.adopt(it));
+        let follows = !has_new_state || state.is_some_and(|state| connection.session.adopt(state));
         match changed {
             _ if !follows => self.local = None,
-            Some(names) => names.iter().for_each(|it| connection.forget_statement(it)),
+            Some(names) => names
+                .iter()
+                .for_each(|name| connection.forget_statement(name)),
             None => {
                 connection.statements.clear();
                 connection.session.planner().unlist_statement(None);
@@ -236,7 +241,7 @@ impl LocalReads {
         let Some(forwarded) = self
             .local
             .as_mut()
-            .and_then(|it| it.take_forwarded_state(replaces_unnamed))
+            .and_then(|local| local.take_forwarded_state(replaces_unnamed))
             .or_else(|| {
                 self.members
                     .as_mut()?
@@ -245,7 +250,8 @@ impl LocalReads {
         else {
             return Ok(None);
         };
-        let body = msgpack::encode(&forwarded).map_err(|it| Error::internal(it.to_string()))?;
+        let body =
+            msgpack::encode(&forwarded).map_err(|error| Error::internal(error.to_string()))?;
         let mut message = Vec::new();
         put_message(&mut message, FORWARDED_STATE, |out| {
             out.extend_from_slice(&body)

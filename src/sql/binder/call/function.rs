@@ -203,12 +203,12 @@ impl Binder<'_> {
         if !is_literal && registry::named(&call.name.last()?.text).next().is_some() {
             return None;
         }
-        let path: Vec<String> = call.name.iter().map(|it| it.text.clone()).collect();
+        let path: Vec<String> = call.name.iter().map(|name| name.text.clone()).collect();
         self.defined_type(&path, location)
             .ok()?
-            .filter(|it| !it.is_composite())
-            .filter(|it| {
-                it.is_of_extension() || registry::named(&it.catalog_name()).next().is_none()
+            .filter(|ty| !ty.is_composite())
+            .filter(|ty| {
+                ty.is_of_extension() || registry::named(&ty.catalog_name()).next().is_none()
             })?;
         Some(TypeName {
             location,
@@ -242,7 +242,7 @@ impl Binder<'_> {
                     .schema
                     .extensions
                     .values()
-                    .any(|it| it.namespace.name() == schema.text) =>
+                    .any(|extension| extension.namespace.name() == schema.text) =>
             {
                 Ok(call.registered_name().to_owned())
             }
@@ -271,7 +271,9 @@ impl Binder<'_> {
             resolve::function(name, &types)
         } else {
             let qualifiers = call.name.split_last().map_or(&[][..], |(_, rest)| rest);
-            resolve::function_among(name, &types, &|it| self.finds_function(qualifiers, it))
+            resolve::function_among(name, &types, &|function| {
+                self.finds_function(qualifiers, function)
+            })
         };
         let resolved = resolved.map_err(|error| error.with_position(self.position(location)))?;
         if resolved.function.visibility == Visibility::Internal {

@@ -38,11 +38,11 @@ impl Binder<'_> {
         arguments: &[Expression],
         result: &Type,
     ) -> Option<Expression> {
-        let is_plain = |it: &Expression| {
-            (is_evaluable(it) || self.is_for_server() && is_plain_aggregate(it))
-                && !visit::is_volatile(it)
-                && !it.ty.is_record()
-                && !visit::any(it, &mut Expression::is_session_call)
+        let is_plain = |expression: &Expression| {
+            (is_evaluable(expression) || self.is_for_server() && is_plain_aggregate(expression))
+                && !visit::is_volatile(expression)
+                && !expression.ty.is_record()
+                && !visit::any(expression, &mut Expression::is_session_call)
         };
         let options = &routine.options;
         let is_key = self.is_in_computed_key();
@@ -62,13 +62,13 @@ impl Binder<'_> {
         };
         let types: Vec<Type> = arguments
             .iter()
-            .map(|it| it.ty.without_modifier())
+            .map(|argument| argument.ty.without_modifier())
             .collect();
         let collation = self.input_collation(routine, arguments).ok()?;
         let (names, inputs): (Vec<_>, Vec<_>) = parameter_names(routine, &types, collation)
             .into_iter()
             .unzip();
-        let types: Vec<_> = names.iter().map(|it| Some(it.ty.clone())).collect();
+        let types: Vec<_> = names.iter().map(|name| Some(name.ty.clone())).collect();
         let own = with_own_path(routine, self.binding.context);
         let context = own.as_deref().unwrap_or(self.binding.context);
         let mut binder = Binder::new(
@@ -113,7 +113,7 @@ impl Binder<'_> {
 
     /// Whether replicas compute the expression, as a key or the condition of an index.
     fn is_in_computed_key(&self) -> bool {
-        let clause = self.scopes.last().map(|it| it.clause);
+        let clause = self.scopes.last().map(|scope| scope.clause);
         self.is_computed_key
             && (self.inlined > 0 || matches!(clause, Some(Clause::Index | Clause::Predicate)))
     }
@@ -135,7 +135,7 @@ impl Binder<'_> {
                 .binding
                 .schema
                 .type_with(routine.result)
-                .filter(|it| it.is_domain() || !is_checked)
+                .filter(|ty| ty.is_domain() || !is_checked)
             {
                 Some(declared) => self.guarded(body, &declared).ok()?,
                 None => body,
@@ -172,7 +172,7 @@ fn with_own_path(routine: &Routine, outer: &Context) -> Option<Box<Context>> {
         .options
         .settings
         .iter()
-        .find(|it| it.0 == "search_path")?;
+        .find(|setting| setting.0 == "search_path")?;
     let mut context = Box::new(outer.over(&outer.schema));
     Arc::make_mut(&mut context.settings)
         .search_path
@@ -219,9 +219,9 @@ fn unless_null(arguments: &[Expression], body: Expression) -> Expression {
             Expression::constant(Value::Null, body.ty.clone()),
         )
     };
-    let may_be_null = arguments
-        .iter()
-        .filter(|it| !matches!(&it.kind, ExpressionKind::Constant(value) if !value.is_null()));
+    let may_be_null = arguments.iter().filter(
+        |argument| !matches!(&argument.kind, ExpressionKind::Constant(value) if !value.is_null()),
+    );
     let branches: Vec<_> = may_be_null.map(is_null).collect();
     if branches.is_empty() {
         return body;

@@ -47,7 +47,10 @@ impl Binder<'_> {
             arguments.extend(self.json_defaults(form, defaults, &ty, location)?);
             return json_function(form, arguments, ty);
         }
-        let values = call.arguments.iter().map(|it| self.json_argument(it));
+        let values = call
+            .arguments
+            .iter()
+            .map(|argument| self.json_argument(argument));
         let mut values = values.collect::<Result<Vec<_>>>()?;
         let usual = match (form.kind, &values[..]) {
             (K::Object | K::Array, _) => constructed_type(&values),
@@ -100,7 +103,7 @@ impl Binder<'_> {
         call: &'c Call,
         json: &JsonClauses,
     ) -> Result<(Vec<Expression>, &'c [Expr])> {
-        let name = |it: &String| Expression::constant(Value::text(it.as_str()), Type::Text);
+        let name = |name: &String| Expression::constant(Value::text(name.as_str()), Type::Text);
         let mut bound = Vec::from_iter(json.names.iter().map(name));
         let (given, rest) = call.arguments.split_at(2 + json.names.len());
         bound.push(self.json_cast(&given[0], &Type::Jsonb)?);
@@ -172,8 +175,8 @@ impl Binder<'_> {
             None => self.aggregate((&name, None), call, location)?,
         };
         let usual = constructed_type(match &value.kind {
-            ExpressionKind::Aggregate(it) => &it.arguments,
-            ExpressionKind::Window(it) => &it.arguments,
+            ExpressionKind::Aggregate(aggregate) => &aggregate.arguments,
+            ExpressionKind::Window(window) => &window.arguments,
             _ => std::slice::from_ref(&value),
         });
         if let ExpressionKind::Scalar(query) = &mut value.kind {
@@ -252,7 +255,7 @@ impl Binder<'_> {
         let mut record = vec![number(form.packed()), number(fields.len() as i64)];
         for name in &json.names {
             pyql_base::limits::spend(fields.len())?;
-            if fields.iter().any(|it| it.0 == *name) {
+            if fields.iter().any(|field| field.0 == *name) {
                 let message = format!("duplicate JSON_TABLE column or path name: {name}");
                 return Err(self.error(SqlState::DUPLICATE_ALIAS, location, message));
             }
@@ -288,7 +291,7 @@ fn holds_json(ty: &Type) -> bool {
 
 /// The result type of a constructor without RETURNING.
 fn constructed_type(values: &[Expression]) -> Type {
-    if values.iter().any(|it| it.ty == Type::Jsonb) {
+    if values.iter().any(|value| value.ty == Type::Jsonb) {
         Type::Jsonb
     } else {
         Type::Json

@@ -46,10 +46,11 @@ fn parameters_of(function: &str) -> Option<Vec<(&'static str, Option<&'static st
     let of_json = plain.replacen("jsonb_", "json_", 1);
     let (_, listed) = PARAMETERS
         .iter()
-        .find(|it| it.0 == plain || it.0 == of_json)?;
-    let parameter = |it: &'static str| {
-        it.split_once('=')
-            .map_or((it, None), |(name, value)| (name, Some(value)))
+        .find(|entry| entry.0 == plain || entry.0 == of_json)?;
+    let parameter = |declaration: &'static str| {
+        declaration
+            .split_once('=')
+            .map_or((declaration, None), |(name, value)| (name, Some(value)))
     };
     Some(listed.split(' ').map(parameter).collect())
 }

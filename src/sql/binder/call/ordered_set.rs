@@ -107,7 +107,7 @@ impl Binder<'_> {
             if direct == 0
                 && self
                     .nondeterministic(key)?
-                    .is_some_and(|it| it.requires_keys())
+                    .is_some_and(|collator| collator.requires_keys())
             {
                 return Err(unsupported_for(name));
             }

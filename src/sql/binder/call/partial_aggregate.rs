@@ -47,8 +47,8 @@ pub(crate) fn split(whole: &Expression) -> Option<Split> {
 
 fn average(aggregate: &Aggregate) -> Option<Split> {
     let parameters = &aggregate.function.arguments;
-    let adds = registry::named("sum").find(|it| it.arguments == *parameters)?;
-    let counts = registry::named("count").find(|it| it.arguments.len() == 1)?;
+    let adds = registry::named("sum").find(|function| function.arguments == *parameters)?;
+    let counts = registry::named("count").find(|function| function.arguments.len() == 1)?;
     let [added, counted] = [adds, counts].map(|function| {
         let Returns::Of(ty) = &function.0.result else {
             return None;
@@ -64,7 +64,7 @@ fn average(aggregate: &Aggregate) -> Option<Split> {
     let counted = counted?;
     // If the count is zero, the sum is NULL.
     let kind = ExpressionKind::Call {
-        function: registry::operators("/").find(|it| takes(*it, &NUMERIC))?,
+        function: registry::operators("/").find(|operator| takes(*operator, &NUMERIC))?,
         arguments: vec![sum(&added)?, sum(&counted)?],
     };
     Some(Split {
@@ -75,13 +75,13 @@ fn average(aggregate: &Aggregate) -> Option<Split> {
 
 /// The sum of bigints or numerics.
 fn sum(part: &Expression) -> Option<Expression> {
-    let function = registry::named("sum").find(|it| takes(*it, &part.ty))?;
+    let function = registry::named("sum").find(|function| takes(*function, &part.ty))?;
     Some(call(function, part, NUMERIC))
 }
 
 fn takes(function: FunctionRef, ty: &Type) -> bool {
     let mut parameters = function.arguments.iter();
-    parameters.all(|it| matches!(it, Parameter::Of(own) if own.same_base(ty)))
+    parameters.all(|parameter| matches!(parameter, Parameter::Of(own) if own.same_base(ty)))
 }
 
 fn call(function: FunctionRef, argument: &Expression, ty: Type) -> Expression {

@@ -31,7 +31,7 @@ impl Binder<'_> {
         // pgJDBC gives this type to the arguments of outputs.
         if self.variables.is_none() {
             for ty in self.parameters.iter_mut() {
-                ty.take_if(|it| *it == Type::Void);
+                ty.take_if(|ty| *ty == Type::Void);
             }
         }
         self.only_plain(call, &crate::dotted(&call.name), location)?;
@@ -81,8 +81,8 @@ impl Binder<'_> {
         let values = self.complete(fit, chosen, arguments, &argument_locations(call))?;
         for (at, (parameter, value)) in routine.parameters.iter().zip(values).enumerate() {
             if parameter.mode.is_output() {
-                let argument = fit.inputs.iter().position(|it| *it == at);
-                targets.push(argument.and_then(|it| variables[it]));
+                let argument = fit.inputs.iter().position(|input| *input == at);
+                targets.push(argument.and_then(|position| variables[position]));
                 outputs.push(OutputColumn {
                     name: output_name(parameter, outputs.len() + 1),
                     ty: value.ty.without_modifier(),
@@ -189,7 +189,9 @@ fn assign(
             None => at,
             Some(named) => {
                 let name = &call.names[named].text;
-                parameters.iter().position(|it| it.name == name)?
+                parameters
+                    .iter()
+                    .position(|parameter| parameter.name == name)?
             }
         };
         let fits = can_coerce(
@@ -202,6 +204,7 @@ fn assign(
         }
     }
     let mut pairs = assigned.iter().zip(parameters);
-    let is_complete = pairs.all(|(argument, it)| argument.is_some() || it.default.is_some());
+    let is_complete =
+        pairs.all(|(argument, parameter)| argument.is_some() || parameter.default.is_some());
     is_complete.then_some(assigned)
 }

@@ -45,17 +45,18 @@ impl<'a> Binder<'a> {
         if let Some(id) = stored_id(&name.text) {
             let found = schema.routines.get(&id);
             let actor = &self.binding.context.actor;
-            let found = found.filter(|it| self.stored || actor.may_use(schema, it.namespace));
+            let found =
+                found.filter(|routine| self.stored || actor.may_use(schema, routine.namespace));
             return Ok(Vec::from_iter(found));
         }
         let mut searched = self.searched(qualifiers)?;
-        searched.retain(|it| *it != Namespace::Temporary || !qualifiers.is_empty());
+        searched.retain(|namespace| *namespace != Namespace::Temporary || !qualifiers.is_empty());
         Ok(schema.routines_named(&searched, &name.text))
     }
 
     /// The name of a function in FROM and of its column.
     pub(crate) fn routine_label(&self, call: &Call) -> String {
-        let name = call.name.last().map_or("", |it| &it.text);
+        let name = call.name.last().map_or("", |name| &name.text);
         self.binding.schema.function_name(name).to_owned()
     }
 
@@ -68,7 +69,7 @@ impl<'a> Binder<'a> {
             .outputs();
         let only = outputs
             .next()
-            .filter(|it| !it.name.is_empty() && outputs.next().is_none())?;
+            .filter(|output| !output.name.is_empty() && outputs.next().is_none())?;
         Some(only.name.clone())
     }
 
@@ -79,13 +80,20 @@ impl<'a> Binder<'a> {
         location: Location,
     ) -> Result<Option<Expression>> {
         let routines = self.routines(&call.name)?;
-        if !routines.is_empty() && call.arguments.iter().any(|it| self.is_placeholder(it)) {
+        if !routines.is_empty()
+            && call
+                .arguments
+                .iter()
+                .any(|argument| self.is_placeholder(argument))
+        {
             let mut call = call.clone();
-            call.arguments.retain(|it| !self.is_placeholder(it));
+            call.arguments
+                .retain(|argument| !self.is_placeholder(argument));
             call.names.truncate(call.arguments.len());
             return self.routine_call(&call, location);
         }
-        let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
+        let is_possible =
+            |routine: &&Arc<Routine>| call.over.is_none() || routine.aggregate.is_some();
         let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
         if routines.is_empty() {
             return Ok(None);
@@ -95,9 +103,14 @@ impl<'a> Binder<'a> {
         };
         let schema = &**self.binding.schema;
         let is_built_in =
-            registry::named(&name.text).any(|it| self.finds_function(qualifiers, &it));
+            registry::named(&name.text).any(|function| self.finds_function(qualifiers, &function));
         // Stored texts name a routine by its id.
-        if is_built_in && (self.stored || routines.iter().all(|it| Fit::of(it, call).is_none())) {
+        if is_built_in
+            && (self.stored
+                || routines
+                    .iter()
+                    .all(|routine| Fit::of(routine, call).is_none()))
+        {
             return Ok(None);
         }
         let arguments = self.expressions(&call.arguments)?;
@@ -156,22 +169,30 @@ impl<'a> Binder<'a> {
         let Some((name, qualifiers)) = call.name.split_last() else {
             return Ok(None);
         };
-        let mut fits: Vec<_> = routines.iter().filter_map(|it| Fit::of(it, call)).collect();
-        // A routine hides a variadic one that would take the same arguments.
-        let plain = fits.iter().filter(|it| !it.is_spread);
-        let plain: Vec<_> = plain.map(|it| it.parameters(self.binding.schema)).collect();
-        fits.retain(|it| !it.is_spread || !plain.contains(&it.parameters(self.binding.schema)));
-        let built_in: Vec<_> = registry::named(&name.text)
-            .filter(|it| self.finds_function(qualifiers, it))
+        let mut fits: Vec<_> = routines
+            .iter()
+            .filter_map(|routine| Fit::of(routine, call))
             .collect();
-        let types: Vec<Type> = arguments.iter().map(|it| it.ty.clone()).collect();
+        // A routine hides a variadic one that would take the same arguments.
+        let plain = fits.iter().filter(|fit| !fit.is_spread);
+        let plain: Vec<_> = plain
+            .map(|fit| fit.parameters(self.binding.schema))
+            .collect();
+        fits.retain(|fit| !fit.is_spread || !plain.contains(&fit.parameters(self.binding.schema)));
+        let built_in: Vec<_> = registry::named(&name.text)
+            .filter(|function| self.finds_function(qualifiers, function))
+            .collect();
+        let types: Vec<Type> = arguments
+            .iter()
+            .map(|argument| argument.ty.clone())
+            .collect();
         let candidates = fits
             .iter()
             .enumerate()
-            .filter_map(|(at, it)| Some((at, it.parameters(self.binding.schema)?)));
+            .filter_map(|(at, fit)| Some((at, fit.parameters(self.binding.schema)?)));
         let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
         let chosen = chosen.map_err(|error| error.with_position(self.position(location)))?;
-        Ok(chosen.map(|it| (fits.swap_remove(it.position), it)))
+        Ok(chosen.map(|chosen| (fits.swap_remove(chosen.position), chosen)))
     }
 
     /// The type of a routine's result, with the names and types of its outputs if it has several.
@@ -182,7 +203,8 @@ impl<'a> Binder<'a> {
             return type_of(routine.result);
         }
         let outputs = routine.outputs().zip(1..);
-        let fields = outputs.map(|(it, number)| Ok((output_name(it, number), type_of(it.ty)?)));
+        let fields =
+            outputs.map(|(output, number)| Ok((output_name(output, number), type_of(output.ty)?)));
         fields.collect::<Result<_>>().map(Type::Row)
     }
 
@@ -205,7 +227,7 @@ impl<'a> Binder<'a> {
         if !self
             .routines(&name)?
             .iter()
-            .any(|it| ty.is_some_and(|ty| it.signature().first() == Some(&ty)))
+            .any(|routine| ty.is_some_and(|ty| routine.signature().first() == Some(&ty)))
         {
             return Ok(None);
         }
@@ -294,8 +316,8 @@ impl<'a> Binder<'a> {
         let clause = self
             .scopes
             .last()
-            .map(|it| it.clause)
-            .filter(|it| !self.stored || matches!(it, Clause::Index | Clause::Predicate));
+            .map(|scope| scope.clause)
+            .filter(|clause| !self.stored || matches!(clause, Clause::Index | Clause::Predicate));
         let is_in_index = matches!(clause, Some(Clause::Index | Clause::Predicate));
         let is_key = is_in_index && self.is_computed_key;
         self.check_call(routine)?;
@@ -326,7 +348,7 @@ impl<'a> Binder<'a> {
             && effects.allows_inlining()
             && self
                 .inlined(routine, &arguments, &ty)
-                .is_some_and(|it| !visit::is_volatile(&it));
+                .is_some_and(|body| !visit::is_volatile(&body));
         let function = if has_stable_body {
             RoutineCall::Direct { is_volatile: false }.function()
         } else {
@@ -385,14 +407,14 @@ impl<'a> Fit<'a> {
         for name in &call.names {
             inputs.push(
                 all.iter()
-                    .position(|it| it.name == name.text)
+                    .position(|parameter| parameter.name == name.text)
                     .filter(|at| !inputs.contains(at))?,
             );
         }
         let is_complete = all
             .iter()
             .enumerate()
-            .all(|(at, it)| it.default.is_some() || inputs.contains(&at));
+            .all(|(at, parameter)| parameter.default.is_some() || inputs.contains(&at));
         (is_complete && inputs.iter().all(|at| *at < all.len())).then_some(Fit {
             routine,
             inputs,
@@ -402,7 +424,11 @@ impl<'a> Fit<'a> {
 
     /// The parameter for each argument.
     fn parameters(&self, schema: &Schema) -> Option<Vec<Parameter>> {
-        let types: Vec<u32> = self.routine.passed().map(|it| it.ty).collect();
+        let types: Vec<u32> = self
+            .routine
+            .passed()
+            .map(|parameter| parameter.ty)
+            .collect();
         let of_input = |at: &usize| {
             Some(match parameter(types[*at], schema)? {
                 whole if !self.is_spread || at + 1 < types.len() => whole,

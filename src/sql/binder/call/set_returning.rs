@@ -106,11 +106,15 @@ impl Binder<'_> {
         subject: impl Display,
         location: Location,
     ) -> Result<()> {
-        if self.scopes.last().is_none_or(|it| it.set_call.is_none()) {
+        if self
+            .scopes
+            .last()
+            .is_none_or(|scope| scope.set_call.is_none())
+        {
             return Ok(());
         }
         let mut operands = operands.into_iter();
-        let Some(first) = operands.find(|it| has_set_call(it)) else {
+        let Some(first) = operands.find(|operand| has_set_call(operand)) else {
             return Ok(());
         };
         // PostgreSQL finds the errors within the operands first.
@@ -133,7 +137,7 @@ impl Binder<'_> {
         if grouping
             .keys
             .iter()
-            .any(|it| has_set_call(it) && visit::is_volatile(it))
+            .any(|key| has_set_call(key) && visit::is_volatile(key))
         {
             relation = RelationId::added(AddedBy::GroupKeys, relation.0);
         }

@@ -31,18 +31,22 @@ impl Binder<'_> {
     pub fn plain_function(&self, path: &Path, types: &[Type]) -> Result<SupportFunction> {
         let schema = self.binding.schema;
         let mut routines = self.routines(path)?;
-        routines
-            .retain(|it| it.kind() == 'f' && !it.returns_set && it.inputs().count() == types.len());
+        routines.retain(|routine| {
+            routine.kind() == 'f' && !routine.returns_set && routine.inputs().count() == types.len()
+        });
         let (name, qualifiers) = path
             .split_last()
             .ok_or_else(|| Error::internal("an empty name"))?;
-        let is_visible = |it: &FunctionRef| it.is_scalar() && self.finds_function(qualifiers, it);
+        let is_visible = |function: &FunctionRef| {
+            function.is_scalar() && self.finds_function(qualifiers, function)
+        };
         let built_in: Vec<_> = registry::named(&name.text).filter(is_visible).collect();
-        let candidates = routines.iter().enumerate().filter_map(|(at, it)| {
+        let candidates = routines.iter().enumerate().filter_map(|(at, routine)| {
             Some((
                 at,
-                it.inputs()
-                    .map(|it| parameter(it.ty, schema))
+                routine
+                    .inputs()
+                    .map(|input| parameter(input.ty, schema))
                     .collect::<Option<_>>()?,
             ))
         });
@@ -67,7 +71,7 @@ impl Binder<'_> {
                 arguments: chosen
                     .arguments
                     .into_iter()
-                    .zip(routine.inputs().map(|it| is_pseudo(it.ty)))
+                    .zip(routine.inputs().map(|input| is_pseudo(input.ty)))
                     .collect(),
                 is_strict: routine.options.is_strict,
             });
@@ -91,7 +95,7 @@ impl Binder<'_> {
             callee: Callee::BuiltIn(function.sql_id.clone()),
             arguments: arguments
                 .into_iter()
-                .zip(parameters.map(|it| !matches!(it, Parameter::Of(_))))
+                .zip(parameters.map(|parameter| !matches!(parameter, Parameter::Of(_))))
                 .collect(),
             result: (result, !matches!(function.result, Returns::Of(_))),
             is_strict: function.strict,
@@ -139,8 +143,10 @@ impl Binder<'_> {
         let initial = routine
             .aggregate
             .as_ref()
-            .and_then(|it| it.initial.as_ref());
-        let initial = initial.map_or(Ok(Value::Null), |it| text::input(it, &state, self.io()))?;
+            .and_then(|aggregate| aggregate.initial.as_ref());
+        let initial = initial.map_or(Ok(Value::Null), |initial| {
+            text::input(initial, &state, self.io())
+        })?;
         let oid = Expression::constant(Value::Int(routine.id.0.into()), Type::Oid);
         let mut arguments = vec![oid, rows, Expression::constant(initial, state.clone())];
         let nulls = inputs.into_iter();
@@ -158,12 +164,13 @@ impl Binder<'_> {
             })
         };
         let aggregate = routine.aggregate.as_ref();
-        let finish = aggregate.and_then(|it| in_session(it.finish.as_ref()?, self.binding.schema));
+        let finish = aggregate
+            .and_then(|aggregate| in_session(aggregate.finish.as_ref()?, self.binding.schema));
         let Some(finish) = finish else {
             return computed("pyql_aggregate", result);
         };
         let mut last = vec![computed("pyql_aggregate_state", state)?];
-        if aggregate.is_some_and(|it| it.has_extra) {
+        if aggregate.is_some_and(|aggregate| aggregate.has_extra) {
             last.extend(nulls);
         }
         self.called(finish, last, result, location)
@@ -183,7 +190,7 @@ fn in_session<'s>(callee: &Callee, schema: &'s Schema) -> Option<&'s Routine> {
 
 fn expect_alone_step(routine: &Routine, schema: &Schema) -> Result<()> {
     let aggregate = routine.aggregate.as_ref();
-    match aggregate.and_then(|it| in_session(&it.step, schema)) {
+    match aggregate.and_then(|aggregate| in_session(&aggregate.step, schema)) {
         Some(step) => Err(Error::unsupported(format!(
             "an aggregate with the function {}, which runs statements,",
             step.name

@@ -20,18 +20,18 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         self.only_plain(call, function.name, location)?;
         let clause = self.scopes.last().map(|scope| scope.clause);
-        if self.as_written || clause.is_some_and(|it| it.forbids_subqueries().is_some()) {
+        if self.as_written || clause.is_some_and(|clause| clause.forbids_subqueries().is_some()) {
             // A definition is stored as the text of its plan.
             return self.unsupported("VARIADIC at this place", location);
         }
-        let Some(array) = arguments.pop_if(|it| matches!(it.ty, Type::Array(_))) else {
+        let Some(array) = arguments.pop_if(|argument| matches!(argument.ty, Type::Array(_))) else {
             let location = call.arguments.last().map_or(location, start);
             let message = "VARIADIC argument must be an array";
             return Err(self.error(SqlState::DATATYPE_MISMATCH, location, message));
         };
         let types = arguments
             .iter()
-            .map(|it| &it.ty)
+            .map(|argument| &argument.ty)
             .chain([array.ty.element()]);
         let resolved = resolve::function(function.name, &types.cloned().collect::<Vec<_>>())
             .map_err(|error| error.with_position(self.position(location)))?;
@@ -39,7 +39,7 @@ impl Binder<'_> {
         let mut all = vec![Expression::constant(Value::text(function.name), Type::Text)];
         all.extend(self.call_arguments(&resolved.arguments, arguments, &locations)?);
         all.push(array);
-        let mut spread = self.unnoted(|it| it.builtin("pyql_spread", all, location))?;
+        let mut spread = self.unnoted(|binder| binder.builtin("pyql_spread", all, location))?;
         spread.ty = resolved.result;
         Ok(spread)
     }

@@ -76,7 +76,7 @@ impl Binder<'_> {
                 if let Some(collator) = self.collator_of(&Vec::from_iter(arguments.iter()))? {
                     arguments
                         .iter_mut()
-                        .for_each(|it| *it = collator.sort_key(it.clone()));
+                        .for_each(|argument| *argument = collator.sort_key(argument.clone()));
                     let own = arguments[0].ty.clone();
                     let ty = std::mem::replace(&mut value.ty, own);
                     return Ok(from_sort_key(value, &ty));
@@ -94,7 +94,9 @@ impl Binder<'_> {
             && self.collations.matter()
         {
             value.ty = Type::Record;
-            return fields.iter_mut().try_for_each(|it| self.order_by_key(it));
+            return fields
+                .iter_mut()
+                .try_for_each(|field| self.order_by_key(field));
         }
         if let Some(collator) = self.collator_of(&[value])? {
             *value = collator.key(value.clone());
@@ -106,7 +108,7 @@ impl Binder<'_> {
     pub(crate) fn nondeterministic(&self, value: &Expression) -> Result<Option<Comparer>> {
         Ok(self
             .collator_of(&[value])?
-            .filter(|it| !it.is_deterministic()))
+            .filter(|collator| !collator.is_deterministic()))
     }
 
     fn collated_call(&mut self, mut call: Expression) -> Result<Expression> {
@@ -146,12 +148,13 @@ impl Binder<'_> {
         if !is_comparison(*function) && search_kind(*function).is_none() {
             return Ok(());
         }
-        let Some(collator) = self.collator_of(&Vec::from_iter(operands.iter().map(|it| &**it)))?
+        let Some(collator) =
+            self.collator_of(&Vec::from_iter(operands.iter().map(|operand| &**operand)))?
         else {
             return Ok(());
         };
         // The empty text comes first in every order, so `CHECK (name > '')` needs no server.
-        let is_empty = |it: &Expression| matches!(&it.kind, ExpressionKind::Constant(Value::Text(text)) if text.is_empty());
+        let is_empty = |operand: &Expression| matches!(&operand.kind, ExpressionKind::Constant(Value::Text(text)) if text.is_empty());
         if self.stored
             && matches!(collator, Comparer::Server(..))
             && matches!(&operands[..], [_, right] if is_empty(right))
@@ -170,13 +173,16 @@ impl Binder<'_> {
         } else if needs_keys(*function, &collator)? {
             operands
                 .iter_mut()
-                .for_each(|it| **it = collator.key((**it).clone()));
+                .for_each(|operand| **operand = collator.key((**operand).clone()));
             *function = over_keys(*function, &operands[0].ty)?;
         } else if matches!(function.operator, Some("~~*" | "!~~*"))
             && let Comparer::Texts(collator) | Comparer::Server(collator, _) = collator
             && collator.locale.has_own_case()
         {
-            for text in operands.into_iter().filter(|it| it.ty.is_string()) {
+            for text in operands
+                .into_iter()
+                .filter(|operand| operand.ty.is_string())
+            {
                 *text = collated::with_locale(CollationCall::Lower, text.clone(), &collator);
             }
         }
@@ -206,25 +212,37 @@ impl Binder<'_> {
 
     fn collated_aggregate(&mut self, mut value: Expression) -> Result<Expression> {
         let (function, arguments, order_by) = match &mut value.kind {
-            ExpressionKind::Aggregate(it) => {
-                if it.distinct {
-                    self.collate_distinct(it.function, &mut it.arguments, &mut it.order_by)?;
+            ExpressionKind::Aggregate(aggregate) => {
+                if aggregate.distinct {
+                    self.collate_distinct(
+                        aggregate.function,
+                        &mut aggregate.arguments,
+                        &mut aggregate.order_by,
+                    )?;
                 }
-                (&mut it.function, &mut it.arguments, &mut it.order_by)
+                (
+                    &mut aggregate.function,
+                    &mut aggregate.arguments,
+                    &mut aggregate.order_by,
+                )
             }
-            ExpressionKind::Window(it) => {
-                for part in &mut it.partition_by {
+            ExpressionKind::Window(window) => {
+                for part in &mut window.partition_by {
                     if let Some(collator) = self.nondeterministic(part)? {
                         *part = collator.key(part.clone());
                     }
                 }
-                (&mut it.function, &mut it.arguments, &mut it.order_by)
+                (
+                    &mut window.function,
+                    &mut window.arguments,
+                    &mut window.order_by,
+                )
             }
             _ => return Ok(value),
         };
         order_by
             .iter_mut()
-            .try_for_each(|it| self.order_by_key(&mut it.0))?;
+            .try_for_each(|key| self.order_by_key(&mut key.0))?;
         if let (Some(Intrinsic::Min | Intrinsic::Max), [argument]) =
             (function.intrinsic, &mut arguments[..])
             && let Some(collator) = self.collator_of(&[argument])?
@@ -259,7 +277,11 @@ impl Binder<'_> {
             }
         }
         if is_collated && order_by.is_empty() {
-            order_by.extend(arguments.iter().map(|it| (it.clone(), false, false)));
+            order_by.extend(
+                arguments
+                    .iter()
+                    .map(|argument| (argument.clone(), false, false)),
+            );
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ impl Binder<'_> {
             K::Scalar(query) | K::ArrayQuery(query) => {
                 let column = query.columns.first();
                 return Ok(column
-                    .map(|it| it.collation.to_implicit())
+                    .map(|column| column.collation.to_implicit())
                     .unwrap_or_default());
             }
             K::Checked { operand, guard } => {
@@ -63,7 +63,7 @@ impl Binder<'_> {
                 });
             }
             K::Record(fields) => {
-                let fields = fields.iter().map(|it| self.derive(it));
+                let fields = fields.iter().map(|field| self.derive(field));
                 return Ok(Derivation::of_row(fields.collect::<Result<Vec<_>>>()?));
             }
             K::Call {
@@ -84,13 +84,18 @@ impl Binder<'_> {
                 branches,
                 otherwise,
                 ..
-            } => parts.extend(branches.iter().map(|it| &it.1).chain(otherwise.as_deref())),
+            } => parts.extend(
+                branches
+                    .iter()
+                    .map(|branch| &branch.1)
+                    .chain(otherwise.as_deref()),
+            ),
             K::Aggregate(aggregate) => parts.extend(&aggregate.arguments),
             K::Window(window) => parts.extend(&window.arguments),
             _ => visit::children(value, &mut |part| parts.push(part)),
         }
         // A text gets no collation from a row, nor a row from a text.
-        parts.retain(|it| it.ty.element().is_record() == value.ty.element().is_record());
+        parts.retain(|part| part.ty.element().is_record() == value.ty.element().is_record());
         self.common_derivation(parts)
     }
 
@@ -115,7 +120,7 @@ impl Binder<'_> {
         let mut parts = defined
             .iter()
             .flat_map(Type::parts)
-            .map(|it| self.type_derivation(it));
+            .map(|part| self.type_derivation(part));
         if element.is_domain() {
             parts.next().unwrap_or_default()
         } else if element.is_composite() {
@@ -134,7 +139,7 @@ impl Binder<'_> {
 
     pub(crate) fn note_result_collations(&mut self, routine: &Routine) {
         let schema = self.binding.schema;
-        for ty in routine.types().filter_map(|it| schema.type_with(it)) {
+        for ty in routine.types().filter_map(|oid| schema.type_with(oid)) {
             self.note_collations_of(&ty);
         }
     }
@@ -159,11 +164,15 @@ impl Binder<'_> {
 
     /// Whether the body of a routine has the collation that a call gets from these arguments.
     pub(crate) fn has_collation_of(&self, body: &Expression, arguments: &[Expression]) -> bool {
-        let texts = arguments.iter().filter(|it| is_collatable(&it.ty));
+        let texts = arguments
+            .iter()
+            .filter(|argument| is_collatable(&argument.ty));
         let wanted = self.common_derivation(texts).unwrap_or_default();
         wanted.is_default()
             || !is_collatable(&body.ty)
-            || self.derive(body).is_ok_and(|it| it == wanted)
+            || self
+                .derive(body)
+                .is_ok_and(|derivation| derivation == wanted)
     }
 
     /// The collation of a routine's result, if its declaration decides that and not its arguments.
@@ -175,14 +184,16 @@ impl Binder<'_> {
         let Some((routine, arguments)) = called else {
             return Ok(None);
         };
-        let declared = |oid| schema.type_with(oid).map(|it| self.type_derivation(&it));
-        let mut texts = arguments.iter().filter(|it| is_collatable(&it.ty));
+        let declared = |oid| schema.type_with(oid).map(|ty| self.type_derivation(&ty));
+        let mut texts = arguments
+            .iter()
+            .filter(|argument| is_collatable(&argument.ty));
         if routine.outputs().count() > 1 {
             // A polymorphic output has the collation of the arguments.
             let of_arguments = self.common_derivation(texts)?;
             let outputs = routine
                 .outputs()
-                .map(|it| declared(it.ty).unwrap_or_else(|| of_arguments.clone()));
+                .map(|output| declared(output.ty).unwrap_or_else(|| of_arguments.clone()));
             return Ok(Some(Derivation::of_row(outputs)));
         }
         let Some(derivation) = declared(routine.result) else {
@@ -196,19 +207,22 @@ impl Binder<'_> {
         let all = self.variables.as_deref()?;
         let variable = all.get(position)?;
         if variable.ty.element().is_record() {
-            let fields = all
-                .iter()
-                .filter(|it| it.path.split_last().is_some_and(|it| it.1 == variable.path));
+            let fields = all.iter().filter(|field| {
+                field
+                    .path
+                    .split_last()
+                    .is_some_and(|parts| parts.1 == variable.path)
+            });
             return Some(Derivation::of_row(
-                fields.map(|it| Derivation::implicit(it.collation)),
+                fields.map(|field| Derivation::implicit(field.collation)),
             ));
         }
         let (name, path) = variable.path.split_last()?;
         let row = all
             .iter()
-            .find(|it| it.path == path && it.ty.is_composite());
+            .find(|variable| variable.path == path && variable.ty.is_composite());
         let of_field = row.and_then(|row| {
-            let at = row.ty.fields()?.iter().position(|it| it.0 == *name)?;
+            let at = row.ty.fields()?.iter().position(|field| field.0 == *name)?;
             Some(self.type_derivation(&row.ty).field(at))
         });
         of_field.or(Some(Derivation::implicit(variable.collation)))

@@ -33,7 +33,7 @@ pub struct Collations {
 impl Collations {
     pub(crate) fn new(locale: Option<&Arc<Definition>>) -> Collations {
         Collations {
-            default: locale.and_then(|it| it.collator.clone()),
+            default: locale.and_then(|locale| locale.collator.clone()),
             columns: HashMap::new(),
             case_operand: Derivation::default(),
             has_others: false,

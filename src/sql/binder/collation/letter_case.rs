@@ -28,10 +28,12 @@ impl Binder<'_> {
         if collation == Collation::Default {
             let profile = self.binding.schema.native.profile();
             return self.collations.has_ascii_default
-                || profile.is_some_and(|it| it.knows_only_ascii()) && !self.is_in_definition();
+                || profile.is_some_and(|profile| profile.knows_only_ascii())
+                    && !self.is_in_definition();
         }
         let definition = self.binding.schema.collation_definition(collation);
-        definition.is_some_and(|it| matches!(it.ctype.as_deref(), Some("C" | "POSIX")))
+        definition
+            .is_some_and(|definition| matches!(definition.ctype.as_deref(), Some("C" | "POSIX")))
     }
 
     /// Rewrites the outermost operation of an expression, if it has such a collation.
@@ -57,7 +59,7 @@ impl Binder<'_> {
             return Ok(());
         }
         if !self.knows_only_ascii(
-            self.common_derivation(operands.iter().map(|it| &**it))?
+            self.common_derivation(operands.iter().map(|operand| &**operand))?
                 .collation,
         ) {
             return Ok(());
@@ -118,7 +120,7 @@ fn is_searchable_ilike(value: &Expression) -> bool {
 
 /// Whether a pattern may have a class, a word boundary or a character outside ASCII.
 fn may_name_letters(pattern: &Expression) -> bool {
-    let pattern = collated::as_clause(pattern).map_or(pattern, |it| it.0);
+    let pattern = collated::as_clause(pattern).map_or(pattern, |clause| clause.0);
     match &pattern.kind {
         ExpressionKind::Constant(Value::Text(text)) => {
             !text.is_ascii() || text.contains('\\') || text.contains("[:")

@@ -53,7 +53,7 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let bound = self.expression(operand)?;
         // An untyped operand gets its type from its use, in `coerce_under_clause`.
-        let ty = Some(&bound.ty).filter(|it| **it != Type::Unknown);
+        let ty = Some(&bound.ty).filter(|ty| **ty != Type::Unknown);
         let collation = self.collation_for(path, ty.unwrap_or(&Type::Text));
         let collation = collation.map_err(|error| error.with_position(self.position(location)))?;
         if let Some(notes) = &mut self.notes {
@@ -158,10 +158,13 @@ impl Binder<'_> {
     /// MySQL compares columns of two character sets by the collation of the larger one. That is not
     /// known here, so one with the weights of CLDR is preferred, and then the older one.
     fn preferred_of_mysql(&self, one: Derivation, other: Derivation) -> Option<Derivation> {
-        let rank = |it: &Derivation| {
-            let definition = self.binding.schema.collation_definition(it.collation)?;
+        let rank = |derivation: &Derivation| {
+            let definition = self
+                .binding
+                .schema
+                .collation_definition(derivation.collation)?;
             let rules = definition.collator?.locale.mysql_rules()?;
-            Some((rules.is_general, it.collation.oid()))
+            Some((rules.is_general, derivation.collation.oid()))
         };
         Some(if rank(&one)? < rank(&other)? {
             one
@@ -180,14 +183,16 @@ impl Binder<'_> {
         let schema = self.binding.schema;
         let domains = routine
             .inputs()
-            .filter_map(|it| schema.type_collation(&schema.type_with(it.ty)?));
-        let texts = arguments.iter().filter(|it| is_collatable(&it.ty));
+            .filter_map(|input| schema.type_collation(&schema.type_with(input.ty)?));
+        let texts = arguments
+            .iter()
+            .filter(|argument| is_collatable(&argument.ty));
         let derived = domains
             .map(Derivation::implicit)
-            .try_fold(self.common_derivation(texts)?, |all, it| {
-                self.combined(all, it)
+            .try_fold(self.common_derivation(texts)?, |all, derivation| {
+                self.combined(all, derivation)
             })?;
-        let collator = |it| self.binding.collator(it);
+        let collator = |collation| self.binding.collator(collation);
         let differs = routine.sql_body.is_none()
             && derived != Derivation::CONFLICT
             && (collator(derived.collation)? != collator(Collation::Default)?
@@ -202,8 +207,11 @@ impl Binder<'_> {
     /// The error 42P21 for two `explicit` or `implicit` collations.
     pub(crate) fn mismatch(&self, how: &str, one: &Derivation, other: &Derivation) -> Error {
         let schema = self.binding.schema;
-        let [one, other] =
-            [one, other].map(|it| schema.collation_path(it.collation).map_or("", |it| it.1));
+        let [one, other] = [one, other].map(|derivation| {
+            schema
+                .collation_path(derivation.collation)
+                .map_or("", |path| path.1)
+        });
         let message =
             format!("collation mismatch between {how} collations \"{one}\" and \"{other}\"");
         Error::new(SqlState::COLLATION_MISMATCH, message)
@@ -245,10 +253,12 @@ impl Binder<'_> {
     pub(crate) fn is_in_definition(&self) -> bool {
         self.as_written
             || self.collations.is_inlined_in_definition
-            || self
-                .scopes
-                .iter()
-                .any(|it| matches!(it.clause, Clause::Check | Clause::Index | Clause::Predicate))
+            || self.scopes.iter().any(|scope| {
+                matches!(
+                    scope.clause,
+                    Clause::Check | Clause::Index | Clause::Predicate
+                )
+            })
     }
 
     /// How the strings in a value are sorted if it is jsonb: always by the default collation.
@@ -266,8 +276,8 @@ impl Binder<'_> {
                 self.collator(&self.common_derivation(values.iter().copied())?, &first.ty)
             }
             // The order of strings cannot matter beside a number.
-            Some(first) if !values.iter().any(|it| {
-                matches!(&it.kind, ExpressionKind::Constant(Value::Jsonb(json)) if !json.contains('"'))
+            Some(first) if !values.iter().any(|value| {
+                matches!(&value.kind, ExpressionKind::Constant(Value::Jsonb(json)) if !json.contains('"'))
             }) => self.json_collator(&first.ty),
             _ => Ok(None),
         }

@@ -47,16 +47,16 @@ impl Binder<'_> {
             }
         }
         if let Distinct::On(keys) = &mut select.distinct {
-            keys.iter_mut().try_for_each(|it| self.order_by_key(it))?;
-            keys.iter_mut().for_each(|it| self.collations.settle(it));
+            keys.iter_mut().try_for_each(|key| self.order_by_key(key))?;
+            keys.iter_mut().for_each(|key| self.collations.settle(key));
         }
-        let collators = grouping.keys.iter().map(|it| self.nondeterministic(it));
+        let collators = grouping.keys.iter().map(|key| self.nondeterministic(key));
         let mut collators = collators.collect::<Result<GroupCollators>>()?;
         if grouping.sets.len() > 1 {
             do_without(&collators, "grouping sets")?;
             collators.clear();
         }
-        let sorted = order_by.iter_mut().filter_map(|it| match &mut it.by {
+        let sorted = order_by.iter_mut().filter_map(|key| match &mut key.by {
             SortBy::Expression(by) => Some(by),
             SortBy::Column(_) => None,
         });
@@ -80,8 +80,11 @@ impl Binder<'_> {
         };
         let mut collators = Vec::new();
         for (at, column) in query.columns.iter().enumerate() {
-            let is_used =
-                compares_rows || query.order_by.iter().any(|it| it.by == SortBy::Column(at));
+            let is_used = compares_rows
+                || query
+                    .order_by
+                    .iter()
+                    .any(|key| key.by == SortBy::Column(at));
             collators.push(if is_used {
                 self.collator(&column.collation, &column.ty)?
                     .or(self.json_collator(&column.ty)?)
@@ -89,15 +92,18 @@ impl Binder<'_> {
                 None
             });
         }
-        let mut merges =
-            compares_rows && collators.iter().flatten().any(|it| !it.is_deterministic());
+        let mut merges = compares_rows
+            && collators
+                .iter()
+                .flatten()
+                .any(|collator| !collator.is_deterministic());
         if merges
             && matches!(query.body, Body::SetOperation { operator, .. } if operator != SetOperator::Union)
         {
             do_without(&collators, "INTERSECT and EXCEPT")?;
             merges = false;
         }
-        let is_collated = |it: &SortKey| matches!(it.by, SortBy::Column(at) if collators.get(at).is_some_and(Option::is_some));
+        let is_collated = |key: &SortKey| matches!(key.by, SortBy::Column(at) if collators.get(at).is_some_and(Option::is_some));
         if !merges && !query.order_by.iter().any(is_collated) {
             return Ok(());
         }
@@ -161,7 +167,8 @@ impl Binder<'_> {
         query.with = std::mem::take(&mut inner.with);
         query.columns.clone_from(&inner.columns);
         let columns = query.columns.iter().enumerate();
-        let projection = columns.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+        let projection =
+            columns.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
         let from = From::Subquery {
             relation,
             query: Box::new(inner),
@@ -201,7 +208,7 @@ pub(crate) fn collate_groups(select: &mut Select, collators: &GroupCollators) {
 
 /// Whether the sort keys are output columns that must not be computed a second time.
 fn is_sorted_outside(select: &Select, order_by: &[SortKey]) -> bool {
-    let columns = order_by.iter().map(|it| match it.by {
+    let columns = order_by.iter().map(|key| match key.by {
         SortBy::Column(at) => select.projection.get(at),
         SortBy::Expression(_) => None,
     });

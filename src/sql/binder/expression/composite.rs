@@ -108,7 +108,7 @@ impl Binder<'_> {
         }
         self.note_star(
             crate::names::output::start(operand),
-            all.iter().map(|(name, it)| (name, it)),
+            all.iter().map(|(name, field)| (name, field)),
         );
         Ok(all)
     }
@@ -116,7 +116,7 @@ impl Binder<'_> {
     /// The oid of a value's domain, or of the row type of the table whose whole row it is.
     pub(crate) fn declared_oid(&self, written: &Expr, value: &Expression) -> Option<u32> {
         let Some(path) = self.whole_row(written).ok().flatten() else {
-            return self.domain_of(value).map(|it| it.oid());
+            return self.domain_of(value).map(|domain| domain.oid());
         };
         self.qualified_item(path, path)
             .ok()?
@@ -175,9 +175,11 @@ impl Binder<'_> {
         written_at: Location,
     ) -> Result<Expression> {
         if let (Some(notes), Type::Defined(of)) = (&mut self.notes, &record.ty) {
-            notes
-                .attributes
-                .extend(of.attributes().nth(position).map(|it| (of.oid, it.0)));
+            notes.attributes.extend(
+                of.attributes()
+                    .nth(position)
+                    .map(|attribute| (of.oid, attribute.0)),
+            );
         }
         if let ExpressionKind::Record(mut items) = record.kind {
             return Ok(items.swap_remove(position));
@@ -206,9 +208,9 @@ impl Binder<'_> {
         // The row of a table has the table's type, whatever aliases its columns have.
         let names: Vec<&String> = match item.table.as_deref() {
             Some(table) if table.visible().count() == columns.len() => {
-                table.visible().map(|(_, it)| &it.name).collect()
+                table.visible().map(|(_, column)| &column.name).collect()
             }
-            _ => columns.iter().map(|it| &it.name).collect(),
+            _ => columns.iter().map(|column| &column.name).collect(),
         };
         let fields = names.into_iter().zip(&columns);
         let fields = fields.map(|(name, column)| (name.clone(), column.expression.ty.clone()));
@@ -349,12 +351,14 @@ impl Binder<'_> {
         arguments: &[Expression],
         locations: &[Location],
     ) -> Result<()> {
-        let compares =
-            function.operator.is_some_and(|it| it != "||") || function.is(Intrinsic::ArraySearch);
+        let compares = function.operator.is_some_and(|operator| operator != "||")
+            || function.is(Intrinsic::ArraySearch);
         if compares
             && function.extension.is_none()
-            && let (Some(Type::Array(element)), Some(location)) =
-                (arguments.first().map(|it| &it.ty), locations.first())
+            && let (Some(Type::Array(element)), Some(location)) = (
+                arguments.first().map(|argument| &argument.ty),
+                locations.first(),
+            )
         {
             return self
                 .groupable(element, *location)

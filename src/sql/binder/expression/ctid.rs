@@ -28,7 +28,10 @@ impl Binder<'_> {
         relation: RelationId,
         name: &Name,
     ) -> Result<ItemColumn> {
-        let is_returned = self.scopes.iter().any(|it| it.clause == Clause::Returning);
+        let is_returned = self
+            .scopes
+            .iter()
+            .any(|scope| scope.clause == Clause::Returning);
         let positions = table.key_positions().into_iter();
         let key = positions.map(|at| Some(item.columns.get(at)?.expression.clone()));
         let key = key.collect::<Option<Vec<_>>>().unwrap_or_default();
@@ -108,7 +111,7 @@ impl Binder<'_> {
         *function = resolve::operator(symbol, &[Type::Int8, Type::Int8])?.function;
         operands
             .into_iter()
-            .try_for_each(|it| self.convert_to_keys(it))
+            .try_for_each(|operand| self.convert_to_keys(operand))
     }
 
     /// A range of the addresses that clients can see must fail for the other rows, and not skip them.
@@ -154,7 +157,7 @@ fn is_address(value: &Expression) -> bool {
 
 /// The text of a key, where the row is `there`. Unlike records and uuids, texts have `min` and `max`.
 fn key_text(key: Vec<Expression>, there: Expression) -> Result<Expression> {
-    let fields = key.iter().map(|it| (String::new(), it.ty.clone()));
+    let fields = key.iter().map(|column| (String::new(), column.ty.clone()));
     let row = Expression {
         ty: row_type(fields.collect())?,
         kind: ExpressionKind::Record(key),

@@ -114,7 +114,7 @@ impl Binder<'_> {
         if to.kind() == Some(Kind::Regconfig) {
             return self
                 .search_configuration(text, location)
-                .map(|it| Some(Expression::constant(it, to.clone())));
+                .map(|value| Some(Expression::constant(value, to.clone())));
         }
         if !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace) {
             return self.defined_objects(text, to, location);
@@ -126,7 +126,7 @@ impl Binder<'_> {
             (Err(_), Type::Regtype) => {
                 let name = parse::parse_type(text)
                     .map_err(|e| e.with_position(self.position(location)))?;
-                let declared = self.declared_type(&name).map(|it| it.oid());
+                let declared = self.declared_type(&name).map(|ty| ty.oid());
                 declared.or_else(|error| names::pseudo_type_oid(text).ok_or(error))?
             }
             (Err(_), _) => names::schema_oid(text, self.binding.context)

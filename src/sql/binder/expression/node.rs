@@ -19,7 +19,7 @@ impl Binder<'_> {
         let beside = self
             .notes
             .as_mut()
-            .map(|it| std::mem::take(&mut it.operands));
+            .map(|notes| std::mem::take(&mut notes.operands));
         let mut bound = self.nested(|binder| binder.expression_here(expr));
         if let Ok(value) = &bound {
             self.note_collations_of(&value.ty);
@@ -371,7 +371,7 @@ impl Binder<'_> {
         };
         let compared = operand
             .as_ref()
-            .map(|it| self.case_operand(it))
+            .map(|operand| self.case_operand(operand))
             .transpose()?;
         let mut conditions = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
@@ -445,7 +445,7 @@ impl Binder<'_> {
         )?;
         if let Some(left) = compared
             .as_binary_call()
-            .and_then(|it| collated::as_key(it.1))
+            .and_then(|call| collated::as_key(call.1))
             .cloned()
         {
             return self.null_if_equal(compared, &left);
@@ -499,9 +499,9 @@ impl Binder<'_> {
         };
         let (items, ty) = match element.or_else(|| as_element(self.common_domain(&bound))) {
             Some(element) => {
-                let has_arrays = bound.iter().any(|it| match &it.ty {
-                    Type::Array(_) if as_element(self.domain_of(it)).is_some() => false,
-                    Type::Array(_) if it.ty.same_base(element.by_itself()) => false,
+                let has_arrays = bound.iter().any(|expression| match &expression.ty {
+                    Type::Array(_) if as_element(self.domain_of(expression)).is_some() => false,
+                    Type::Array(_) if expression.ty.same_base(element.by_itself()) => false,
                     Type::Array(inner) => inner.is_domain() || !element.is_domain(),
                     _ => false,
                 });

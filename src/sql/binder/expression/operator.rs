@@ -301,7 +301,9 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         let operands = [operand, low, high];
-        let are_rows = operands.iter().all(|it| matches!(it.node, Node::Row(_)));
+        let are_rows = operands
+            .iter()
+            .all(|operand| matches!(operand.node, Node::Row(_)));
         let bind = |binder: &mut Self, expr: &Expr| match &expr.node {
             // Their literals and parameters get their types from the comparisons.
             Node::Row(items) if are_rows => Ok(Expression {
@@ -346,12 +348,18 @@ impl Binder<'_> {
         }
         let value = self.expression(operand)?;
         let items = self.expressions(list)?;
-        let items = Vec::from_iter(items.into_iter().zip(list.iter().map(|it| it.location)));
+        let items = Vec::from_iter(
+            items
+                .into_iter()
+                .zip(list.iter().map(|element| element.location)),
+        );
         let is_alike = |item: &Expression| {
             compares_alike(&value.ty, &item.ty)
-                && self.derivation(item).is_ok_and(|it| it.is_default())
+                && self
+                    .derivation(item)
+                    .is_ok_and(|derivation| derivation.is_default())
         };
-        if items.iter().all(|it| is_alike(&it.0)) {
+        if items.iter().all(|item| is_alike(&item.0)) {
             return self.in_values(value, items, negated, location);
         }
         // PostgreSQL finds a common type only for two or more items without columns of this query.
@@ -367,7 +375,7 @@ impl Binder<'_> {
             return self.in_each(&value, items, negated, location);
         }
         let (columns, values): (Vec<_>, Vec<_>) =
-            items.into_iter().partition(|it| has_column(&it.0));
+            items.into_iter().partition(|item| has_column(&item.0));
         if columns.is_empty() {
             return self.in_values(value, values, negated, location);
         }
@@ -392,7 +400,7 @@ impl Binder<'_> {
         // The operator compares oids, but the literals are names. As in PostgreSQL, a single item
         // is an operand of `=`.
         if common.is_reg() && items.len() > 1 {
-            for (item, at) in items.iter_mut().filter(|it| it.0.ty == Type::Unknown) {
+            for (item, at) in items.iter_mut().filter(|item| item.0.ty == Type::Unknown) {
                 *item = self.coerce(item.clone(), &common, Strength::Implicit, *at)?;
             }
         }

@@ -105,7 +105,7 @@ impl Binder<'_> {
             );
         }
         (0..count)
-            .map(|at| self.nested(|it| Ok(it.column_of_query(query.clone(), at))))
+            .map(|at| self.nested(|binder| Ok(binder.column_of_query(query.clone(), at))))
             .collect()
     }
 

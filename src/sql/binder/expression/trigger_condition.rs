@@ -43,8 +43,8 @@ impl Binder<'_> {
 
 /// The text to be stored. `None` if the condition has a whole row, whose columns may change.
 pub fn canonical(condition: &Expression, table: &Table, schema: &Schema) -> Option<String> {
-    let has_row = visit::any(condition, &mut |it| {
-        matches!(it.kind, ExpressionKind::Record(_))
+    let has_row = visit::any(condition, &mut |part| {
+        matches!(part.kind, ExpressionKind::Record(_))
     });
     (!has_row).then(|| deparse::over_rows(condition, schema, table, &ROWS))
 }

@@ -12,8 +12,8 @@ pub fn is_declared_immutable(expression: &Expression, schema: &Schema) -> bool {
     is_immutable_but(expression, |call| {
         let routine = call
             .called_routine()
-            .and_then(|it| schema.routine_with(it.0));
-        routine.is_some_and(|it| it.is_immutable())
+            .and_then(|called| schema.routine_with(called.0));
+        routine.is_some_and(|routine| routine.is_immutable())
     })
 }
 
@@ -30,7 +30,9 @@ pub fn is_same_everywhere(expression: &Expression) -> bool {
         };
         let is_plain = |ty: &Type| ty.is_string() || ty.is_integer() || *ty == Type::Unknown;
         function.is_immutable_for_plain_types
-            && arguments.iter().all(|it| is_plain(it.ty.element()))
+            && arguments
+                .iter()
+                .all(|argument| is_plain(argument.ty.element()))
     })
 }
 

@@ -81,7 +81,9 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         match self.routine_call(call, location)? {
             Some(called) if called.ty == Type::Record => {
-                let fields = columns.iter().map(|it| (it.name.clone(), it.ty.clone()));
+                let fields = columns
+                    .iter()
+                    .map(|column| (column.name.clone(), column.ty.clone()));
                 return Ok(Expression {
                     ty: self.row_type(fields.collect(), location)?,
                     ..called
@@ -94,7 +96,9 @@ impl Binder<'_> {
         let mut arguments = self.expressions(&call.arguments)?;
         let mut name = name.to_string();
         // Without a row to take values from, these are the same functions.
-        let is_untyped_null = |it: &Expression| it.ty == Type::Record && it.is_null_constant();
+        let is_untyped_null = |expression: &Expression| {
+            expression.ty == Type::Record && expression.is_null_constant()
+        };
         if name.contains("_populate_") && arguments.first().is_some_and(is_untyped_null) {
             arguments.remove(0);
             name = name.replace("_populate_", "_to_");

@@ -165,7 +165,8 @@ impl Binder<'_> {
         let visible_name = alias.map(|alias| alias.name.text.as_str());
         let Some((from, mut item)) = self.table_or_view(path, only, relation, visible_name)? else {
             let (query, own) = self.sequence_row(path)?;
-            return self.unnoted(|it| it.bind_subquery(&query, alias.or(Some(&own)), false));
+            return self
+                .unnoted(|binder| binder.bind_subquery(&query, alias.or(Some(&own)), false));
         };
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
@@ -252,7 +253,8 @@ impl Binder<'_> {
             && !ordinality
             && let Some((query, own)) = super::system_function::query_for(call)?
         {
-            return self.unnoted(|it| it.bind_subquery(&query, alias.or(Some(&own)), false));
+            return self
+                .unnoted(|binder| binder.bind_subquery(&query, alias.or(Some(&own)), false));
         }
         if let Some(alias) = alias.filter(|alias| !alias.types.is_empty()) {
             let (from, item) = self.bind_defined(call, alias, ordinality, lateral)?;
@@ -506,7 +508,7 @@ impl Binder<'_> {
                 JoinKind::Full => (
                     Expression {
                         kind: ExpressionKind::Coalesce(
-                            [l, r].map(|it| self.padded_to(&ty, it)).into(),
+                            [l, r].map(|side| self.padded_to(&ty, side)).into(),
                         ),
                         ty,
                     },
@@ -518,7 +520,9 @@ impl Binder<'_> {
                 name: name.text.clone(),
                 expression,
                 origin,
-                domain: left.domain.filter(|it| right.domain.as_ref() == Some(it)),
+                domain: left
+                    .domain
+                    .filter(|domain| right.domain.as_ref() == Some(domain)),
                 collation: Default::default(),
                 hidden: false,
             });
@@ -631,7 +635,7 @@ pub(crate) fn row_columns(
     alias: Option<&Alias>,
 ) -> Vec<OutputColumn> {
     let mut columns = if call.is_spread() {
-        call.ty.fields().map(|it| &**it)
+        call.ty.fields().map(|fields| &**fields)
     } else {
         None
     };

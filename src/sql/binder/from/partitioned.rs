@@ -19,7 +19,7 @@ impl Binder<'_> {
             let below = schema.table_tree(table.id).split_off(1);
             let known: BTreeSet<_> = self.tables.iter().copied().collect();
             self.tables
-                .extend(below.iter().filter(|it| !known.contains(it)));
+                .extend(below.iter().filter(|partition| !known.contains(partition)));
             self.partitions.insert(table.id, below);
         }
         Arc::new(if has_inheritors {

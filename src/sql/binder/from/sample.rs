@@ -53,7 +53,9 @@ impl Binder<'_> {
             kind: JoinKind::Inner,
             left: Box::new(source(chosen, row, false)),
             right: Box::new(from),
-            on: Some(self.unnoted(|it| it.builtin("pyql_is_sampled", arguments, location))?),
+            on: Some(
+                self.unnoted(|binder| binder.builtin("pyql_is_sampled", arguments, location))?,
+            ),
         })
     }
 
@@ -95,6 +97,6 @@ impl Binder<'_> {
             return Err(self.error(SqlState::DATATYPE_MISMATCH, expr.location, message));
         }
         // The definition of a view does not show this cast.
-        self.unnoted(|it| it.coerce(value, ty, Strength::Assignment, expr.location))
+        self.unnoted(|binder| binder.coerce(value, ty, Strength::Assignment, expr.location))
     }
 }

@@ -28,7 +28,8 @@ pub(crate) fn query_for(call: &Expr) -> Result<Option<(Query, Alias)>> {
         [name] => name,
         _ => return Ok(None),
     };
-    let Some((_, columns, relation)) = LISTINGS.iter().find(|it| it.0 == name.text) else {
+    let Some((_, columns, relation)) = LISTINGS.iter().find(|listing| listing.0 == name.text)
+    else {
         return Ok(None);
     };
     let alias = Alias {

@@ -33,7 +33,7 @@ impl<'a> Binder<'a> {
             .and_then(|(namespace, name)| schema.view_named(namespace, name));
         let named = heading.map(|heading| heading.id.0);
         self.checked.code.borrow_mut().extend(named);
-        Ok(heading.and_then(|it| Some((&**schema.views.get(&it.id)?, it))))
+        Ok(heading.and_then(|heading| Some((&**schema.views.get(&heading.id)?, heading))))
     }
 
     /// Binds a table or a view of either kind in FROM.
@@ -48,7 +48,7 @@ impl<'a> Binder<'a> {
             Some(_) if only || self.notes.is_some() => (self.unchecked_table(path)?, None),
             Some(_) => (
                 self.unchecked_table(path)
-                    .map(|it| self.with_partitions(it))?,
+                    .map(|table| self.with_partitions(table))?,
                 None,
             ),
             None => match self.find_view(path)? {
@@ -68,7 +68,7 @@ impl<'a> Binder<'a> {
                 .schema
                 .views
                 .get(&table.id)
-                .is_some_and(|it| !it.is_populated())
+                .is_some_and(|view| !view.is_populated())
         {
             let message = format!(
                 "materialized view \"{}\" has not been populated",
@@ -96,7 +96,11 @@ impl<'a> Binder<'a> {
         alias: &str,
     ) -> Result<(From, Vec<Type>)> {
         let mut query = Box::new(self.view_query(view)?);
-        let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
+        let types: Vec<Type> = query
+            .columns
+            .iter()
+            .map(|column| column.ty.clone())
+            .collect();
         let is_guarded = view.has_option("security_barrier");
         *self.checked.is_guarded.get_mut() |= is_guarded;
         let is_barrier = is_guarded && !barrier::seal_computed(&mut query);
@@ -150,11 +154,11 @@ impl<'a> Binder<'a> {
         let schema = self.binding.schema;
         let found = self
             .find_table(path)?
-            .or(self.find_view(path)?.map(|it| it.1));
-        match found.filter(|it| schema.views.contains_key(&it.id)) {
-            Some(it) => Err(Error::new(
+            .or(self.find_view(path)?.map(|view| view.1));
+        match found.filter(|table| schema.views.contains_key(&table.id)) {
+            Some(view) => Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
-                message(schema.kind_of(it.id.0), &it.name),
+                message(schema.kind_of(view.id.0), &view.name),
             )),
             None => Ok(()),
         }
@@ -171,7 +175,7 @@ impl<'a> Binder<'a> {
         self.view_query(view)?;
         let mut inner = self.checked.opened[earlier..].iter();
         inner
-            .try_for_each(|it| self.need(&it.1, wanted))
+            .try_for_each(|entry| self.need(&entry.1, wanted))
             .map(|()| true)
     }
 
@@ -210,7 +214,7 @@ impl<'a> Binder<'a> {
             notes.stars.insert(
                 location,
                 columns
-                    .map(|(name, it)| (name.clone(), it.clone()))
+                    .map(|(name, expression)| (name.clone(), expression.clone()))
                     .collect(),
             );
         }
@@ -245,13 +249,13 @@ impl<'a> Binder<'a> {
         });
         let mut is_lateral = false;
         if let (From::Function { call, .. }, Some(scope)) = (from, self.scopes.last()) {
-            visit::columns(call, &mut |it, _| {
-                is_lateral |= scope.relations.contains(&it)
+            visit::columns(call, &mut |relation, _| {
+                is_lateral |= scope.relations.contains(&relation)
             });
         }
         let noted = NotedItem {
             relation: *relation,
-            oid: found.map(|it| it.oid),
+            oid: found.map(|relation| relation.oid),
             table: item.table.clone(),
             alias: item.alias.clone(),
             columns: item

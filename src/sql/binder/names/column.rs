@@ -325,7 +325,9 @@ impl Binder<'_> {
         }
         self.note_star(
             location,
-            columns.iter().map(|it| (&it.name, &it.expression)),
+            columns
+                .iter()
+                .map(|column| (&column.name, &column.expression)),
         );
         Ok(columns)
     }

@@ -11,7 +11,10 @@ use crate::Binder;
 impl Binder<'_> {
     /// Whether a name with these qualifiers finds an object of this extension, or of none.
     pub fn finds(&self, qualifiers: &[Name], extension: Option<&str>) -> bool {
-        let is_searched = |it| self.searched(qualifiers).is_ok_and(|all| all.contains(&it));
+        let is_searched = |namespace| {
+            self.searched(qualifiers)
+                .is_ok_and(|all| all.contains(&namespace))
+        };
         self.stored
             || (qualifiers.is_empty() && extension.is_none())
             || self
@@ -32,8 +35,13 @@ impl Binder<'_> {
 
     /// Resolves an operator among those that exist, whatever the search path is.
     pub(crate) fn visible_operator(&self, symbol: &str, types: &[Type]) -> Result<Resolved> {
-        resolve::operator_among(symbol, types, &|it| {
-            self.stored || self.binding.schema.namespace_of(it.extension).is_some()
+        resolve::operator_among(symbol, types, &|operator| {
+            self.stored
+                || self
+                    .binding
+                    .schema
+                    .namespace_of(operator.extension)
+                    .is_some()
         })
     }
 }

@@ -133,7 +133,7 @@ impl Notes {
             && matches!(&expr.node, Node::Cast { ty, .. } if ty.path.last() == Some(&guard.declared.element().catalog_name()))
         {
             self.domains
-                .extend(guard.declared.as_domain().map(|it| (key(expr), it)));
+                .extend(guard.declared.as_domain().map(|domain| (key(expr), domain)));
         }
         if let Node::Row(items) = &expr.node {
             let fields = items.iter().flat_map(|item| {
@@ -171,7 +171,7 @@ impl Notes {
             .operands
             .range(location..)
             .chain(self.operands.range(..location));
-        let location = *all.find(|(_, (_, it))| it == operand)?.0;
+        let location = *all.find(|(_, (_, noted))| noted == operand)?.0;
         self.operands.remove(&location).map(|(key, _)| key)
     }
 
@@ -213,20 +213,20 @@ impl Notes {
     /// The users' relations that a query without `*` names, with the used columns.
     pub fn uses(&self) -> BTreeMap<u32, BTreeSet<ColumnId>> {
         let named = self.constants.values().filter_map(named_relation);
-        let oids = self.items.values().filter_map(|it| it.oid).chain(named);
+        let oids = self.items.values().filter_map(|item| item.oid).chain(named);
         let mut uses: BTreeMap<_, _> = oids.map(|oid| (oid, BTreeSet::new())).collect();
         let tables = self
             .items
             .values()
-            .filter_map(|it| Some((it.relation, it.table.as_ref()?)));
+            .filter_map(|item| Some((item.relation, item.table.as_ref()?)));
         let tables: HashMap<_, _> = tables.collect();
         for used in self.used_columns() {
             visit::columns(used, &mut |relation, at| {
                 if let Some(table) = tables.get(&relation) {
-                    let column = table.columns.get(at).filter(|it| !it.hidden);
+                    let column = table.columns.get(at).filter(|column| !column.hidden);
                     uses.entry(table.id.0)
                         .or_default()
-                        .extend(column.map(|it| it.id));
+                        .extend(column.map(|column| column.id));
                 }
             });
         }
@@ -262,8 +262,8 @@ impl Notes {
         let items = self
             .items
             .values()
-            .filter(|it| self.determined.borrow().contains(&it.relation));
-        let keys = items.filter_map(|it| match it.table.as_ref()?.key {
+            .filter(|item| self.determined.borrow().contains(&item.relation));
+        let keys = items.filter_map(|entry| match entry.table.as_ref()?.key {
             PrimaryKey::Declared { id, .. } => Some(id),
             _ => None,
         });
@@ -287,13 +287,13 @@ impl Notes {
         let named = self
             .constants
             .values()
-            .filter_map(|it| named_type(it, schema));
-        oids.chain(named.map(|it| it.element().oid()))
+            .filter_map(|constant| named_type(constant, schema));
+        oids.chain(named.map(|ty| ty.element().oid()))
             .filter(|oid| {
                 *oid >= FIRST_USER_OID
                     || schema
                         .type_with(*oid)
-                        .is_some_and(|it| it.is_of_extension())
+                        .is_some_and(|ty| ty.is_of_extension())
             })
             .collect()
     }

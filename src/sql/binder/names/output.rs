@@ -62,7 +62,7 @@ fn find(expr: &Expr) -> Option<(String, bool)> {
         Node::Field {
             field: Some(field), ..
         } => good(&field.text),
-        _ if expr.json_kind().is_some_and(|it| it.is_test()) => None,
+        _ if expr.json_kind().is_some_and(|kind| kind.is_test()) => None,
         Node::Call(call) => call.name.last().and_then(|name| good(&name.text)),
         Node::Grouping(_) => good("grouping"),
         Node::Special { name, .. } => good(name),

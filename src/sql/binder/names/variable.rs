@@ -39,7 +39,10 @@ pub fn plan_in_script(
     ) {
         return plan(parsed, binding, &[], ddl);
     }
-    let types: Vec<_> = variables.iter().map(|it| Some(it.ty.clone())).collect();
+    let types: Vec<_> = variables
+        .iter()
+        .map(|variable| Some(variable.ty.clone()))
+        .collect();
     let mut binder = Binder::new(binding, &parsed.text, &types);
     binder.ddl = ddl;
     binder.declare(variables.clone());
@@ -53,13 +56,13 @@ impl Binder<'_> {
     pub(crate) fn declare(&mut self, variables: Arc<[VisibleVariable]>) {
         if variables
             .iter()
-            .any(|it| it.collation != Collation::Default)
+            .any(|variable| variable.collation != Collation::Default)
         {
             self.collations.note_other();
         }
         variables
             .iter()
-            .for_each(|it| self.note_collations_of(&it.ty));
+            .for_each(|variable| self.note_collations_of(&variable.ty));
         self.variables = Some(variables);
     }
 
@@ -87,7 +90,7 @@ impl Binder<'_> {
             return column;
         };
         let conflict = *conflict;
-        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let names: Vec<&str> = path.iter().map(|name| name.text.as_str()).collect();
         let is_missing = |state| {
             matches!(
                 state,
@@ -106,7 +109,7 @@ impl Binder<'_> {
                 let [record, field] = names[..] else {
                     return Err(error);
                 };
-                Err(match self.variable(&[record]).map(|it| it.ty) {
+                Err(match self.variable(&[record]).map(|variable| variable.ty) {
                     Some(Type::Record) => pyql_parser::script::not_assigned(record),
                     Some(ty) if ty.is_record() => pyql_parser::script::no_field(record, field),
                     _ => error,
@@ -118,7 +121,7 @@ impl Binder<'_> {
 
     /// The fields that `record.*` stands for, if a variable has this name and no table.
     pub(crate) fn variable_fields(&self, path: &Path) -> Option<Vec<ItemColumn>> {
-        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let names: Vec<&str> = path.iter().map(|name| name.text.as_str()).collect();
         let record = self.variable(&names)?;
         if self.qualified_item(path, path).is_ok() {
             return None;
@@ -142,8 +145,8 @@ impl Binder<'_> {
         rows: &'r [Vec<Expr>],
     ) -> Result<Cow<'r, [Vec<Expr>]>> {
         let is_star =
-            |it: &Expr| matches!(it.node, Node::Star(_) | Node::Field { field: None, .. });
-        let Some(star) = rows.iter().flatten().find(|it| is_star(it)) else {
+            |expr: &Expr| matches!(expr.node, Node::Star(_) | Node::Field { field: None, .. });
+        let Some(star) = rows.iter().flatten().find(|expr| is_star(expr)) else {
             return Ok(Cow::Borrowed(rows));
         };
         if self.notes.is_some() {
@@ -151,7 +154,7 @@ impl Binder<'_> {
         }
         let mut expanded = Vec::with_capacity(rows.len());
         for row in rows {
-            let items = row.iter().map(|it| self.expanded_item(it));
+            let items = row.iter().map(|expr| self.expanded_item(expr));
             expanded.push(items.collect::<Result<Vec<_>>>()?.concat());
         }
         Ok(Cow::Owned(expanded))
@@ -164,12 +167,12 @@ impl Binder<'_> {
                 self.scopes.push(Scope::default());
                 let columns = self.star(path, location);
                 self.scopes.pop();
-                let names = columns?.into_iter().map(|it| Name {
-                    text: it.name,
+                let names = columns?.into_iter().map(|column| Name {
+                    text: column.name,
                     location,
                 });
                 names
-                    .map(|it| Node::Column([path.clone(), vec![it]].concat()))
+                    .map(|name| Node::Column([path.clone(), vec![name]].concat()))
                     .collect()
             }
             Node::Field {
@@ -267,7 +270,7 @@ pub fn parameter_names(
             ]);
         }
         for path in paths {
-            let fields = ty.fields().into_iter().flat_map(|it| it.iter());
+            let fields = ty.fields().into_iter().flat_map(|field| field.iter());
             let fields =
                 fields.map(|(name, ty)| ([&path[..], std::slice::from_ref(name)].concat(), ty));
             for (path, ty) in fields.chain([(path.clone(), ty)]) {

@@ -36,7 +36,7 @@ impl Binder<'_> {
                 let named = with
                     .into_iter()
                     .zip(entries)
-                    .filter(|(_, it)| it.references > 0);
+                    .filter(|(_, entry)| entry.references > 0);
                 bound.with.splice(0..0, named.map(|(common, _)| common));
                 Ok(bound)
             });
@@ -303,7 +303,7 @@ impl Binder<'_> {
             column.origin = None;
             column
                 .domain
-                .take_if(|it| other.domain.as_ref() != Some(it));
+                .take_if(|domain| other.domain.as_ref() != Some(domain));
         }
         self.scopes.push(Scope::default());
         let order_by = self.order_by_columns(&query.order_by, &columns);
@@ -440,7 +440,7 @@ impl Binder<'_> {
         bound
             .iter_mut()
             .flatten()
-            .for_each(|it| self.collations.settle(it));
+            .for_each(|value| self.collations.settle(value));
         let order_by = self.order_by_columns(&query.order_by, &columns)?;
         let (limit, offset) = self.limits(query)?;
         if let Some(lock) = query.locks.first() {

@@ -162,7 +162,7 @@ impl GroupingScope<'_> {
                 relation, query, ..
             } => {
                 let table = self.checked.table_behind(query);
-                if table.is_some_and(|it| self.has_key(*relation, it)) {
+                if table.is_some_and(|table| self.has_key(*relation, table)) {
                     self.determined.push(*relation);
                 }
             }

@@ -374,7 +374,7 @@ impl GroupingRewrite<'_> {
         let is_plain = |key: &Expression| {
             let mut columns = Vec::new();
             collect(key, &self.own, &mut columns);
-            let has_subquery = visit::any(key, &mut |it| visit::subquery(it).is_some());
+            let has_subquery = visit::any(key, &mut |part| visit::subquery(part).is_some());
             !columns.is_empty() && !has_subquery && !visit::is_volatile(key)
         };
         let has_all_keys = |set: &Vec<usize>| set.len() == keys.len();
@@ -390,7 +390,9 @@ impl GroupingRewrite<'_> {
                 continue;
             }
             let mut is_own = true;
-            visit::columns(subexpression, &mut |it, _| is_own &= self.own.contains(&it));
+            visit::columns(subexpression, &mut |relation, _| {
+                is_own &= self.own.contains(&relation)
+            });
             let split = split(subexpression)?;
             if !is_own {
                 return None;

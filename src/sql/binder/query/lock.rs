@@ -43,7 +43,8 @@ impl Binder<'_> {
                     ));
                 };
                 let mut items = from.iter_mut();
-                let Some((item, nullable)) = items.find_map(|it| named(it, &alias.text, false))
+                let Some((item, nullable)) =
+                    items.find_map(|source| named(source, &alias.text, false))
                 else {
                     let relation = &alias.text;
                     let message = format!(

@@ -147,7 +147,7 @@ impl Binder<'_> {
         let mut collations = vec![Derivation::default(); fields.len()];
         let mut columns = Vec::new();
         for Name { text, .. } in names {
-            let Some(at) = all.iter().position(|it| it.name == *text) else {
+            let Some(at) = all.iter().position(|column| column.name == *text) else {
                 let message = format!("{clause} column \"{text}\" not in WITH query column list");
                 return self.misused(location, message);
             };
@@ -171,7 +171,7 @@ impl Binder<'_> {
     fn marks(&mut self, cycle: &Cycle) -> Result<[Expression; 2]> {
         let [closing, other] = &cycle.values;
         let values = [self.expression(closing)?, self.expression(other)?];
-        let ty = coerce::common_type(&values.clone().map(|it| it.ty), "CYCLE")
+        let ty = coerce::common_type(&values.clone().map(|value| value.ty), "CYCLE")
             .map_err(|error| error.with_position(self.position(other.location)))?;
         self.groupable(&ty, closing.location)?;
         let [first, second] = values;
@@ -184,18 +184,20 @@ impl Binder<'_> {
     fn check_added_names(&self, common: &CommonTable, all: &[OutputColumn]) -> Result<()> {
         let search = common.search.iter();
         let mut added: Vec<_> = search
-            .map(|it| ("search sequence", &it.sequence.text, it.location))
+            .map(|search| ("search sequence", &search.sequence.text, search.location))
             .collect();
         if let Some(cycle) = &common.cycle {
             added.push(("cycle mark", &cycle.mark.text, cycle.location));
             added.push(("cycle path", &cycle.path.text, cycle.location));
         }
         for (at, (role, name, location)) in added.iter().enumerate() {
-            if all.iter().any(|it| it.name == **name) {
+            if all.iter().any(|column| column.name == **name) {
                 let used = "already used in WITH query column list";
                 return self.misused(*location, format!("{role} column name \"{name}\" {used}"));
             }
-            if let Some((first, _, location)) = added[..at].iter().find(|it| it.1 == *name) {
+            if let Some((first, _, location)) =
+                added[..at].iter().find(|earlier| earlier.1 == *name)
+            {
                 let message = format!("{first} column name and {role} column name are the same");
                 return self.misused(*location, message);
             }
@@ -216,15 +218,19 @@ impl Binder<'_> {
         if tracking.trails.is_empty() {
             return Ok(());
         }
-        let types: Vec<Type> = left.columns.iter().map(|it| it.ty.clone()).collect();
+        let types: Vec<Type> = left
+            .columns
+            .iter()
+            .map(|column| column.ty.clone())
+            .collect();
         let locations = vec![Location(0); types.len()];
-        self.unnoted(|it| it.wrap(left, &types, Strength::Implicit, &locations))?;
+        self.unnoted(|binder| binder.wrap(left, &types, Strength::Implicit, &locations))?;
         let (Body::Select(first), Body::Select(next)) = (&mut left.body, &mut right.body) else {
             let message =
                 "with a SEARCH or CYCLE clause, the right side of the UNION must be a SELECT";
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         };
-        let Some(earlier) = next.from.iter().find_map(|it| reference(it, id)) else {
+        let Some(earlier) = next.from.iter().find_map(|source| reference(source, id)) else {
             let message = format!(
                 "with a SEARCH or CYCLE clause, the recursive reference to WITH query \"{}\" must be at the top level of its right-hand SELECT",
                 tracking.name
@@ -237,7 +243,7 @@ impl Binder<'_> {
         }
         for trail in &tracking.trails {
             begin_trail(first, trail);
-            self.unnoted(|it| it.continue_trail(next, trail, earlier))?;
+            self.unnoted(|binder| binder.continue_trail(next, trail, earlier))?;
         }
         for columns in [&mut left.columns, &mut right.columns, &mut union.columns] {
             columns.extend(tracking.columns());

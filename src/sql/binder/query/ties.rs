@@ -33,7 +33,7 @@ impl Binder<'_> {
         let all = |relation, query: &Query| -> Vec<Expression> {
             let columns = query.columns.iter().enumerate();
             columns
-                .map(|(at, it)| Expression::column(relation, at, it.ty.clone()))
+                .map(|(at, column)| Expression::column(relation, at, column.ty.clone()))
                 .collect()
         };
         let mut projection = all(inner, &query);
@@ -144,13 +144,17 @@ fn check_ties(query: &Query, written: &syntax::Query) -> Result<()> {
     if query.order_by.is_empty() {
         return refused("WITH TIES cannot be specified without ORDER BY clause");
     }
-    if query.locks.iter().any(|it| it.wait == LockWait::SkipLocked) {
+    if query
+        .locks
+        .iter()
+        .any(|lock| lock.wait == LockWait::SkipLocked)
+    {
         return refused("SKIP LOCKED and WITH TIES options cannot be used together");
     }
     if written
         .limit
         .as_ref()
-        .is_some_and(|it| it.node == Node::Null)
+        .is_some_and(|limit| limit.node == Node::Null)
     {
         let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
         return Err(Error::new(SqlState::INVALID_ROW_COUNT_IN_LIMIT, message));

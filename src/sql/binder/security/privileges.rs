@@ -67,7 +67,7 @@ impl Binder<'_> {
     ) -> Result<()> {
         let schema = self.binding.schema;
         let mut columns = columns.into_iter();
-        if columns.all(|it| actor.on_column(schema, *id, it).0.contains(wanted)) {
+        if columns.all(|column| actor.on_column(schema, *id, column).0.contains(wanted)) {
             Ok(())
         } else {
             Err(denied(schema, id.0))
@@ -130,13 +130,15 @@ impl Binder<'_> {
         if barrier.is_some() || !self.is_unlimited(&opened) {
             self.checked.unsecured.extend(item.relation);
         }
-        let assignable = item
-            .columns
-            .iter()
-            .filter_map(|it| match it.expression.kind {
-                ExpressionKind::Column { column, .. } => Some((ColumnId(it.origin?.1), column)),
-                _ => None,
-            });
+        let assignable =
+            item.columns
+                .iter()
+                .filter_map(|item_column| match item_column.expression.kind {
+                    ExpressionKind::Column { column, .. } => {
+                        Some((ColumnId(item_column.origin?.1), column))
+                    }
+                    _ => None,
+                });
         WriteLevel {
             opened,
             columns: assignable.collect(),
@@ -154,18 +156,30 @@ impl Binder<'_> {
     ) -> Result<()> {
         for level in written.levels.iter().rev() {
             self.need(&level.opened, command)?;
-            let columns = level.columns.iter().filter(|it| assigned.contains(&it.1));
-            self.need_on(&level.opened, columns.map(|it| it.0), command)?;
+            let columns = level
+                .columns
+                .iter()
+                .filter(|column| assigned.contains(&column.1));
+            self.need_on(&level.opened, columns.map(|column| column.0), command)?;
         }
-        self.checked.unsecured.retain(|it| *it != written.relation);
+        self.checked
+            .unsecured
+            .retain(|relation| *relation != written.relation);
         Ok(())
     }
 
     /// Checks that a write may read these positions of the row.
     pub(crate) fn read_positions(&self, written: &Written, read: &[usize]) -> Result<()> {
         written.levels.iter().rev().try_for_each(|level| {
-            let columns = level.columns.iter().filter(|it| read.contains(&it.1));
-            self.need_on(&level.opened, columns.map(|it| it.0), Privileges::SELECT)
+            let columns = level
+                .columns
+                .iter()
+                .filter(|column| read.contains(&column.1));
+            self.need_on(
+                &level.opened,
+                columns.map(|column| column.0),
+                Privileges::SELECT,
+            )
         })
     }
 

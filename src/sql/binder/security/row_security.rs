@@ -42,7 +42,9 @@ impl<'a> Binder<'a> {
             );
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
-        self.checked.is_guarded.update(|it| it || applies);
+        self.checked
+            .is_guarded
+            .update(|is_guarded| is_guarded || applies);
         Ok(applies)
     }
 
@@ -77,7 +79,7 @@ impl<'a> Binder<'a> {
         let mut all = Vec::new();
         for command in commands {
             let conditions = self.policies((opened, table, inner), *command, false)?;
-            all.extend(conditions.into_iter().map(|it| it.1));
+            all.extend(conditions.into_iter().map(|condition| condition.1));
         }
         let rows = (from_table(table, inner), whole_row(table, inner));
         Ok(barrier::around(rows, all, relation, alias))
@@ -99,7 +101,10 @@ impl<'a> Binder<'a> {
         query: Option<&mut Query>,
     ) -> Result<bool> {
         let mut all = self.checked.opened.iter();
-        let Some(opened) = all.find(|it| it.0 == relation).map(|it| it.1.clone()) else {
+        let Some(opened) = all
+            .find(|entry| entry.0 == relation)
+            .map(|entry| entry.1.clone())
+        else {
             return Ok(false);
         };
         let schema = self.binding.schema;
@@ -113,7 +118,7 @@ impl<'a> Binder<'a> {
         let Some((table, query)) = self.binding.schema.table(opened.id).zip(query) else {
             return Ok(false);
         };
-        let inner = barrier::inside(query).map(|it| it.1);
+        let inner = barrier::inside(query).map(|inside| inside.1);
         let inner = inner.ok_or_else(|| Error::unsupported("locking rows at this place"))?;
         for (_, condition) in self.policies((&opened, table, inner), Privileges::UPDATE, false)? {
             barrier::add(query, condition);
@@ -133,7 +138,11 @@ impl<'a> Binder<'a> {
         }
         let table = &written.table;
         let opened = &written.levels[0].opened;
-        let ends: Vec<usize> = written.levels.iter().filter_map(|it| it.barrier).collect();
+        let ends: Vec<usize> = written
+            .levels
+            .iter()
+            .filter_map(|level| level.barrier)
+            .collect();
         let mut relations: Vec<_> = ends.iter().map(|_| self.relation()).collect();
         relations.push(written.relation);
         let view = self.binding.schema.views.get(&table.id);
@@ -149,7 +158,8 @@ impl<'a> Binder<'a> {
         let mut start = 0;
         for (end, pair) in ends.into_iter().zip(relations.windows(2)) {
             let conditions = written.conditions[start..end].iter();
-            let moved = conditions.map(|it| barrier::moved(&it.filter, written.relation, pair[0]));
+            let moved = conditions
+                .map(|condition| barrier::moved(&condition.filter, written.relation, pair[0]));
             let inside = (rows, whole_row(table, pair[0]));
             (rows, start) = (
                 barrier::around(inside, moved.collect(), pair[1], &table.name),
@@ -193,22 +203,24 @@ impl<'a> Binder<'a> {
     ) -> Result<Vec<ViewCheck>> {
         self.secure(written, Privileges::INSERT, assigned)?;
         let mut inserts = commands(Privileges::INSERT, written, returned(returning), &[]);
-        if self.scopes.iter().any(|it| it.merge_returns) {
+        if self.scopes.iter().any(|scope| scope.merge_returns) {
             inserts = vec![Privileges::INSERT, Privileges::SELECT];
         }
-        if let Some(keys) = conflict.and_then(|it| it.target.as_ref()) {
+        if let Some(keys) = conflict.and_then(|conflict| conflict.target.as_ref()) {
             // A conflict tells that a row has these values.
             let positions = keys
                 .iter()
-                .flat_map(|it| key_positions(&written.table, it.0));
+                .flat_map(|key| key_positions(&written.table, key.0));
             self.read_positions(written, &positions.collect::<Vec<_>>())?;
             inserts = vec![Privileges::INSERT, Privileges::SELECT];
         }
         let mut checks = self.policy_checks(written, CheckedRow::New, &inserts)?;
-        if let Some(update) = conflict.and_then(|it| it.update.as_ref()) {
-            let assigned: Vec<usize> = update.set.iter().map(|it| it.0).collect();
+        if let Some(update) = conflict.and_then(|conflict| conflict.update.as_ref()) {
+            let assigned: Vec<usize> = update.set.iter().map(|assignment| assignment.0).collect();
             self.secure(written, Privileges::UPDATE, &assigned)?;
-            self.checked.unsecured.retain(|it| *it != update.excluded);
+            self.checked
+                .unsecured
+                .retain(|relation| *relation != update.excluded);
             checks.extend(self.conflict_checks(written)?);
             for row in [CheckedRow::Conflicting, CheckedRow::Upserted] {
                 let commands = [Privileges::UPDATE, Privileges::SELECT];
@@ -230,8 +242,10 @@ impl<'a> Binder<'a> {
         let mut all = Vec::new();
         let outside = std::mem::replace(&mut self.checked.actor, opened.actor.clone());
         for policy in &self.binding.schema.privileges_of(table.id.0).policies {
-            let applies = policy.command.is_none_or(|it| it == command)
-                && policy.roles.iter().any(|it| opened.actor.acts_as(*it));
+            let applies = policy
+                .command
+                .is_none_or(|policy_command| policy_command == command)
+                && policy.roles.iter().any(|role| opened.actor.acts_as(*role));
             if !applies {
                 continue;
             }
@@ -265,9 +279,12 @@ impl<'a> Binder<'a> {
         let used = &mut self.checked.policies;
         let at = used
             .iter()
-            .position(|it| it.0 == policy.id)
+            .position(|entry| entry.0 == policy.id)
             .unwrap_or_else(|| {
-                self.text_bytes += policy.conditions().map(|it| it.query.size()).sum::<usize>();
+                self.text_bytes += policy
+                    .conditions()
+                    .map(|condition| condition.query.size())
+                    .sum::<usize>();
                 used.push((policy.id, false));
                 used.len() - 1
             });
@@ -287,7 +304,9 @@ impl<'a> Binder<'a> {
         let mut item = Item::table(table, relation, alias.map(|alias| alias.name.text.as_str()));
         self.rename_columns(&mut item, alias)?;
         // A policy may read columns that the user may not.
-        item.columns.iter_mut().for_each(|it| it.origin = None);
+        item.columns
+            .iter_mut()
+            .for_each(|column| column.origin = None);
         let bound = self.isolated(|binder| {
             binder.scopes.push(Scope {
                 items: vec![item],
@@ -309,8 +328,19 @@ impl<'a> Binder<'a> {
         };
         barrier::pass_conditions(query);
         // The policies of one owner must not see what those of another hide.
-        if is_whole && self.checked.barriers.iter().all(|it| it.1 == *owner) {
-            let barriers: Vec<_> = self.checked.barriers.iter().map(|it| it.0).collect();
+        if is_whole
+            && self
+                .checked
+                .barriers
+                .iter()
+                .all(|barrier| barrier.1 == *owner)
+        {
+            let barriers: Vec<_> = self
+                .checked
+                .barriers
+                .iter()
+                .map(|barrier| barrier.0)
+                .collect();
             barrier::remove_needless(query, &barriers);
         }
     }
@@ -318,19 +348,25 @@ impl<'a> Binder<'a> {
 
 /// The positions of the columns of a unique index or key.
 fn key_positions(table: &Table, key: ObjectId) -> Vec<usize> {
-    let Some(index) = table.indexes.iter().find(|it| it.id == key) else {
+    let Some(index) = table.indexes.iter().find(|index| index.id == key) else {
         return table.key_positions();
     };
     // An index with expressions may tell something about any column.
     let columns = index.plain_columns();
     let all = table.visible();
-    all.filter(|it| columns.as_ref().is_none_or(|ids| ids.contains(&it.1.id)))
-        .map(|it| it.0)
-        .collect()
+    all.filter(|column| {
+        columns
+            .as_ref()
+            .is_none_or(|ids| ids.contains(&column.1.id))
+    })
+    .map(|column| column.0)
+    .collect()
 }
 
 pub(crate) fn returned(returning: &Option<Returning>) -> impl Iterator<Item = &Expression> {
-    returning.iter().flat_map(|it| &it.expressions)
+    returning
+        .iter()
+        .flat_map(|returning| &returning.expressions)
 }
 
 /// The commands whose policies apply to a write: its own, and SELECT if these of its
@@ -342,10 +378,11 @@ pub(crate) fn commands<'e>(
     from: &'e [From],
 ) -> Vec<Privileges> {
     let mut reads = false;
-    let mut look = |it| visit::columns(it, &mut |of, _| reads |= of == written.relation);
+    let mut look =
+        |expression| visit::columns(expression, &mut |of, _| reads |= of == written.relation);
     expressions.into_iter().for_each(&mut look);
     from.iter()
-        .for_each(|it| visit::from_expressions(it, &mut look));
+        .for_each(|source| visit::from_expressions(source, &mut look));
     let select = reads.then_some(Privileges::SELECT);
     [command].into_iter().chain(select).collect()
 }

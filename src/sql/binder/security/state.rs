@@ -69,7 +69,7 @@ impl PrivilegeChecks {
         };
         self.barriers
             .iter()
-            .any(|it| it.0 == inner)
+            .any(|barrier| barrier.0 == inner)
             .then_some(&**table)
     }
 

@@ -43,9 +43,9 @@ impl Binder<'_> {
         let mut tables = self
             .scopes
             .iter()
-            .flat_map(|it| &it.items)
-            .flat_map(|it| &it.table);
-        if !has_domain(declared) || (self.stored && tables.any(|it| it.name.is_empty())) {
+            .flat_map(|scope| &scope.items)
+            .flat_map(|entry| &entry.table);
+        if !has_domain(declared) || (self.stored && tables.any(|table| table.name.is_empty())) {
             return Ok(value);
         }
         Ok(with_domain_checks(value, self.binding.guard(declared)?))
@@ -62,7 +62,7 @@ impl Binder<'_> {
         match &expr.node {
             Node::Row(items)
                 if to.is_composite()
-                    && !items.iter().any(|it| matches!(it.node, Node::Star(_))) =>
+                    && !items.iter().any(|item| matches!(item.node, Node::Star(_))) =>
             {
                 let mut bound = Vec::with_capacity(items.len());
                 for (position, item) in items.iter().enumerate() {
@@ -138,7 +138,10 @@ impl Binder<'_> {
         let mut values = values.into_iter();
         let domain = self.domain_of(values.next()?)?;
         values
-            .all(|it| self.domain_of(it).is_some_and(|it| it.same_base(&domain)))
+            .all(|value| {
+                self.domain_of(value)
+                    .is_some_and(|other| other.same_base(&domain))
+            })
             .then_some(domain)
     }
 
@@ -149,8 +152,8 @@ impl Binder<'_> {
             ExpressionKind::Subscript { array, .. } => {
                 let mut declared = self.domain_of(array);
                 // A domain over an array has the elements of that array.
-                while let Some(domain) = declared.take_if(|it| it.is_domain()) {
-                    declared = domain.parts().first().and_then(|it| it.as_domain());
+                while let Some(domain) = declared.take_if(|ty| ty.is_domain()) {
+                    declared = domain.parts().first().and_then(|part| part.as_domain());
                 }
                 declared.as_ref().unwrap_or(&array.ty).element().as_domain()
             }
@@ -171,7 +174,7 @@ impl Binder<'_> {
             } => self.common_domain(
                 branches
                     .iter()
-                    .map(|it| &it.1)
+                    .map(|branch| &branch.1)
                     .chain([otherwise.as_deref()?]),
             ),
             _ => None,

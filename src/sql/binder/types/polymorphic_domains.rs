@@ -53,7 +53,7 @@ impl Binder<'_> {
                 .filter(|(_, other, _)| other.is_compatible == role.is_compatible)
                 .map(|(_, other, value)| self.declared_element(value, *other));
             let element = elements.next()??;
-            if !elements.all(|other| other.is_some_and(|it| it.same_base(&element))) {
+            if !elements.all(|other| other.is_some_and(|other| other.same_base(&element))) {
                 return None;
             }
             if role.is_array {

@@ -129,7 +129,7 @@ impl Binder<'_> {
                     return Err(unknown());
                 }
                 let found = information_schema::domain(path);
-                return found.map(|it| it.0).ok_or_else(unknown);
+                return found.map(|domain| domain.0).ok_or_else(unknown);
             }
         };
         if let Some(element) = word.strip_prefix('_')

@@ -16,7 +16,9 @@ impl Binder<'_> {
                 .iter()
                 .map(|position| &table.columns[*position].name)
                 .collect(),
-            CopyDirection::Out { query } => query.columns.iter().map(|it| &it.name).collect(),
+            CopyDirection::Out { query } => {
+                query.columns.iter().map(|column| &column.name).collect()
+            }
         };
         for (force, names) in &copy.forced {
             let (option, direction) = match force {
@@ -38,7 +40,7 @@ impl Binder<'_> {
                     .extend((0..copied.len()).map(|position| (*force, position)));
             }
             for name in names.iter().flatten() {
-                let position = copied.iter().position(|it| **it == name.text);
+                let position = copied.iter().position(|column| **column == name.text);
                 let position = position.ok_or_else(|| self.not_copied(copy, option, &name.text))?;
                 planned.forced.insert((*force, position));
             }
@@ -57,7 +59,7 @@ impl Binder<'_> {
             return Error::new(SqlState::INVALID_COLUMN_REFERENCE, message);
         }
         let of = table
-            .map(|it| format!(" of relation \"{}\"", it.name))
+            .map(|table| format!(" of relation \"{}\"", table.name))
             .unwrap_or_default();
         Error::new(
             SqlState::UNDEFINED_COLUMN,

@@ -62,7 +62,10 @@ impl Binder<'_> {
         if *command == MaintenanceCommand::Reindex
             && let (Planned::Schema(mut rebuild), columns) =
                 self.define(&Statement::Maintenance(Box::new(statement.clone())))?
-            && rebuild.changes.iter().any(|it| it.table().is_some())
+            && rebuild
+                .changes
+                .iter()
+                .any(|change| change.table().is_some())
         {
             rebuild.is_concurrent = *concurrently;
             return Ok((Planned::Schema(rebuild), columns));
@@ -95,9 +98,9 @@ impl Binder<'_> {
             .schema
             .tables
             .keys()
-            .filter(|it| !it.is_temporary());
+            .filter(|id| !id.is_temporary());
         let analyzes = is_owner
-            || stored.any(|it| named.contains(it) || tables.is_empty() && self.maintains(it.0));
+            || stored.any(|id| named.contains(id) || tables.is_empty() && self.maintains(id.0));
         Ok((analyzes, skipped))
     }
 
@@ -135,7 +138,7 @@ impl Binder<'_> {
     fn check_reindexed(&self, path: &Path, concurrently: bool) -> Result<bool> {
         let Some((namespace, name)) = self.locate(path)? else {
             // Most indexes of PostgreSQL's catalogs do not exist here.
-            if path.last().is_some_and(|it| it.text.starts_with("pg_")) {
+            if path.last().is_some_and(|name| name.text.starts_with("pg_")) {
                 return check_of_catalog(concurrently).map(|()| false);
             }
             let message = format!("relation \"{}\" does not exist", dotted(path));
@@ -150,10 +153,13 @@ impl Binder<'_> {
             return check_of_catalog(concurrently).map(|()| false);
         }
         self.expect_maintainer(table.0, "index", name)?;
-        let mut indexes = schema.table(table).into_iter().flat_map(|it| &it.indexes);
+        let mut indexes = schema
+            .table(table)
+            .into_iter()
+            .flat_map(|table| &table.indexes);
         if concurrently
             && !table.is_temporary()
-            && indexes.any(|it| it.id == id && it.is_exclusion())
+            && indexes.any(|index| index.id == id && index.is_exclusion())
         {
             let message = "concurrent index creation for exclusion constraints is not supported";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -184,8 +190,8 @@ impl Binder<'_> {
         let found = table
             .relations()
             .skip(1)
-            .find(|it| it.name == name.as_str());
-        let Some(id) = found.map(|it| ObjectId(it.oid)) else {
+            .find(|relation| relation.name == name.as_str());
+        let Some(id) = found.map(|relation| ObjectId(relation.oid)) else {
             return undefined(format!(
                 "index \"{name}\" for table \"{of}\" does not exist"
             ));
@@ -195,7 +201,7 @@ impl Binder<'_> {
         } else if table
             .indexes
             .iter()
-            .any(|it| it.id == id && it.predicate.is_some())
+            .any(|index| index.id == id && index.predicate.is_some())
         {
             "partial"
         } else {
@@ -250,7 +256,7 @@ fn check_columns(table: &Table, columns: &[Name]) -> Result<()> {
     for (at, Name { text: name, .. }) in columns.iter().enumerate() {
         let (state, problem) = if table.column_named(name).is_none() {
             (SqlState::UNDEFINED_COLUMN, "does not exist")
-        } else if columns[..at].iter().any(|it| it.text == *name) {
+        } else if columns[..at].iter().any(|earlier| earlier.text == *name) {
             (SqlState::DUPLICATE_COLUMN, "appears more than once")
         } else {
             continue;

@@ -65,8 +65,8 @@ impl Binder<'_> {
         let mut tables: Vec<TableId> = Vec::with_capacity(paths.len());
         for (path, only) in paths {
             self.refuse_view(path, |_, name| format!("\"{name}\" is not a table"))?;
-            let table = self.unplaced(path, |it, path| {
-                it.written_table(path, Privileges::TRUNCATE)
+            let table = self.unplaced(path, |binder, path| {
+                binder.written_table(path, Privileges::TRUNCATE)
             })?;
             if *only && self.binding.schema.is_partitioned(table.id) {
                 let error = Error::new(
@@ -80,7 +80,7 @@ impl Binder<'_> {
             } else {
                 self.binding.schema.table_tree(table.id)
             };
-            all.retain(|it| !tables.contains(it));
+            all.retain(|id| !tables.contains(id));
             tables.extend(all);
             self.with_partitions(table);
         }
@@ -115,13 +115,18 @@ impl Binder<'_> {
 
     fn expect_own_sequences(&self, tables: &[TableId]) -> Result<()> {
         let schema = self.binding.schema;
-        let mut all = schema.sequences.values().filter(|it| !it.hidden);
-        let foreign = all.find(|it| {
-            it.owner.is_some_and(|it| tables.contains(&it.0))
-                && !self.checked.actor.owns(schema, it.id.0)
+        let mut all = schema
+            .sequences
+            .values()
+            .filter(|sequence| !sequence.hidden);
+        let foreign = all.find(|sequence| {
+            sequence
+                .owner
+                .is_some_and(|owner| tables.contains(&owner.0))
+                && !self.checked.actor.owns(schema, sequence.id.0)
         });
-        foreign.map_or(Ok(()), |it| {
-            let message = format!("must be owner of sequence {}", it.name);
+        foreign.map_or(Ok(()), |sequence| {
+            let message = format!("must be owner of sequence {}", sequence.name);
             Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
         })
     }
@@ -167,7 +172,8 @@ impl Binder<'_> {
         }
         for path in paths {
             if !self.use_view(path, wanted)? {
-                let table = self.unplaced(path, |it, path| it.written_table(path, wanted))?;
+                let table =
+                    self.unplaced(path, |binder, path| binder.written_table(path, wanted))?;
                 self.with_partitions(table);
             }
         }
@@ -317,7 +323,7 @@ impl Binder<'_> {
         let schema = self.binding.schema;
         if self
             .find_view(path)?
-            .is_some_and(|it| schema.has_instead_trigger(it.0.id, Event::Insert))
+            .is_some_and(|view| schema.has_instead_trigger(view.0.id, Event::Insert))
         {
             return Err(Error::unsupported("COPY into a view"));
         }
@@ -359,7 +365,7 @@ impl Binder<'_> {
         let Some(names) = names else {
             return Ok(table
                 .visible()
-                .map(|it| it.0)
+                .map(|column| column.0)
                 .filter(|at| !is_generated(at))
                 .collect());
         };
@@ -516,7 +522,7 @@ fn check_null_text(null: &str, delimiter: u8, quote: Option<u8>) -> Result<()> {
     }
     let message = if null.as_bytes().contains(&delimiter) {
         "COPY delimiter character must not appear in the NULL specification"
-    } else if quote.is_some_and(|it| null.as_bytes().contains(&it)) {
+    } else if quote.is_some_and(|quote| null.as_bytes().contains(&quote)) {
         "CSV quote character must not appear in the NULL specification"
     } else {
         return Ok(());

@@ -14,24 +14,26 @@ use crate::expression::node::boolean;
 /// `None` if it never does.
 pub(crate) fn implication(filter: &Expression, predicate: &Expression) -> Option<Expression> {
     let any = |ways: Vec<Expression>| (!ways.is_empty()).then(|| boolean(ExpressionKind::Or(ways)));
-    let all = |parts: Option<Vec<Expression>>| parts.map(|it| boolean(ExpressionKind::And(it)));
+    let all =
+        |parts: Option<Vec<Expression>>| parts.map(|parts| boolean(ExpressionKind::And(parts)));
     if let Some(condition) = equality(filter, predicate) {
         return Some(condition);
     }
     match (&filter.kind, &predicate.kind) {
         (_, ExpressionKind::And(parts)) => {
-            all(parts.iter().map(|it| implication(filter, it)).collect())
+            all(parts.iter().map(|part| implication(filter, part)).collect())
         }
         (ExpressionKind::And(parts), _) => any(parts
             .iter()
-            .filter_map(|it| implication(it, predicate))
+            .filter_map(|part| implication(part, predicate))
             .collect()),
-        (ExpressionKind::Or(parts), _) => {
-            all(parts.iter().map(|it| implication(it, predicate)).collect())
-        }
+        (ExpressionKind::Or(parts), _) => all(parts
+            .iter()
+            .map(|part| implication(part, predicate))
+            .collect()),
         (_, ExpressionKind::Or(parts)) => any(parts
             .iter()
-            .filter_map(|it| implication(filter, it))
+            .filter_map(|part| implication(filter, part))
             .collect()),
         _ => {
             let (one, given) = compared(filter);
@@ -66,8 +68,8 @@ fn equality(given: &Expression, wanted: &Expression) -> Option<Expression> {
     let is_alike =
         given.ty.same_base(&wanted.ty) || (given.ty.is_integer() && wanted.ty.is_integer());
     if !is_alike
-        || !visit::any(given, &mut |it| {
-            matches!(it.kind, ExpressionKind::Parameter(_))
+        || !visit::any(given, &mut |part| {
+            matches!(part.kind, ExpressionKind::Parameter(_))
         })
     {
         return None;
@@ -94,17 +96,17 @@ fn equality(given: &Expression, wanted: &Expression) -> Option<Expression> {
 fn taken_apart(expression: &Expression) -> (Expression, Vec<Expression>) {
     let mut rest = expression.clone();
     let mut operands = Vec::new();
-    walk::each_child(&mut rest, &mut |it| {
-        operands.push(std::mem::replace(it, truth(true)))
+    walk::each_child(&mut rest, &mut |child| {
+        operands.push(std::mem::replace(child, truth(true)))
     });
     (rest, operands)
 }
 
 /// Whether a value is the same for all rows.
 fn is_fixed(value: &Expression) -> bool {
-    let varies = visit::any(value, &mut |it| {
+    let varies = visit::any(value, &mut |part| {
         matches!(
-            it.kind,
+            part.kind,
             ExpressionKind::Column { .. } | ExpressionKind::CaseOperand
         )
     });

@@ -276,7 +276,7 @@ fn writing_with(statement: &Statement) -> Option<(&With, Statement)> {
         Statement::Insert(insert) => insert.with.as_ref(),
         Statement::Update(update) => update.with.as_ref(),
         Statement::Delete(delete) => delete.with.as_ref(),
-        Statement::Merge(merge) => merge.with.as_ref().filter(|it| !it.recursive),
+        Statement::Merge(merge) => merge.with.as_ref().filter(|with| !with.recursive),
         _ => None,
     };
     let with = with.filter(|with| writes(with))?;
@@ -356,27 +356,39 @@ fn add_with(statement: &mut Planned, tables: Vec<CommonTable>) {
         Planned::Compound(merge) => {
             let join = Arc::make_mut(&mut merge.steps[merge.main].plan);
             add_with(&mut join.statement, tables.clone());
-            let returning = merge.merge.iter_mut().flat_map(|it| &mut it.returning);
-            returning.map(|it| &mut it.query).collect()
+            let returning = merge
+                .merge
+                .iter_mut()
+                .flat_map(|merge| &mut merge.returning);
+            returning.map(|returning| &mut returning.query).collect()
         }
         Planned::Insert(insert) => {
             insert.with.splice(0..0, tables.iter().cloned());
             let update = insert.on_conflict.as_mut();
             let update = update.and_then(|conflict| conflict.update.as_mut());
-            let returning = insert.returning.as_mut().map(|it| &mut it.query);
+            let returning = insert
+                .returning
+                .as_mut()
+                .map(|returning| &mut returning.query);
             returning
                 .into_iter()
-                .chain(update.map(|it| &mut it.query))
+                .chain(update.map(|update| &mut update.query))
                 .collect()
         }
         Planned::Update(update) => {
             update.with.splice(0..0, tables.iter().cloned());
-            let returning = update.returning.as_mut().map(|it| &mut it.query);
+            let returning = update
+                .returning
+                .as_mut()
+                .map(|returning| &mut returning.query);
             returning.into_iter().collect()
         }
         Planned::Delete(delete) => {
             delete.with.splice(0..0, tables.iter().cloned());
-            let returning = delete.returning.as_mut().map(|it| &mut it.query);
+            let returning = delete
+                .returning
+                .as_mut()
+                .map(|returning| &mut returning.query);
             returning.into_iter().collect()
         }
         _ => return,

@@ -29,7 +29,7 @@ impl Binder<'_> {
         }
         self.uses_cursor = true;
         let variable = self.variable(&[&cursor.text]);
-        let name = match variable.filter(|it| it.ty.kind() == Some(Kind::Refcursor)) {
+        let name = match variable.filter(|variable| variable.ty.kind() == Some(Kind::Refcursor)) {
             Some(variable) => variable.kind,
             None => ExpressionKind::Constant(Value::cursor(&cursor.text)),
         };

@@ -51,8 +51,8 @@ impl Binder<'_> {
         let rows = insert
             .source
             .as_ref()
-            .and_then(|it| plain_values(it))
-            .map(|it| self.expanded_rows(it))
+            .and_then(|source| plain_values(source))
+            .map(|rows| self.expanded_rows(rows))
             .transpose()?;
         let first = rows.as_deref().and_then(<[_]>::first);
         let targets = match &insert.columns {
@@ -257,7 +257,7 @@ impl Binder<'_> {
                 self.wrap(&mut bound, &types, Strength::Assignment, &locations)?;
             }
         }
-        if insert.parts.iter().any(|it| !it.is_empty()) {
+        if insert.parts.iter().any(|part| !part.is_empty()) {
             self.unnoted(|binder| {
                 binder.assemble_parts(insert, table, &targets, &mut bound, &locations)
             })?;
@@ -318,7 +318,7 @@ impl Binder<'_> {
             location: conflict.location,
         };
         let mut proposed = self.written((path, false), Some(&alias), excluded, "insert into")?;
-        proposed.assign(set.iter().flat_map(|it| &it.columns))?;
+        proposed.assign(set.iter().flat_map(|assignment| &assignment.columns))?;
         self.items().push(proposed.item);
         self.note_relation(excluded);
         let set = self.assignments(&proposed.named, set)?;
@@ -399,7 +399,7 @@ impl Binder<'_> {
         }
         for index in table.indexes.iter().filter(|index| index.unique) {
             let condition = self.infers(index, table, &ids, &expressions, filter.as_ref())?;
-            found.extend(condition.map(|it| (index.id, it)));
+            found.extend(condition.map(|condition| (index.id, condition)));
         }
         // A dump creates routines before the indexes that their bodies need.
         if found.is_empty() && self.notes.is_none() {
@@ -434,7 +434,7 @@ impl Binder<'_> {
         }
         let covers = |all: &[Expression], some: &[Expression]| {
             some.iter()
-                .all(|one| all.iter().any(|it| mean_the_same(it, one)))
+                .all(|one| all.iter().any(|other| mean_the_same(other, one)))
         };
         let expressions_match = covers(expressions, &others) && covers(&others, expressions);
         if !same_set(&columns, ids) || !expressions_match {
@@ -444,7 +444,7 @@ impl Binder<'_> {
             None => Ok(Some(truth(true))),
             Some(text) => {
                 let predicate = self.table_text(text, table, relation)?;
-                Ok(filter.and_then(|it| implication(it, &predicate)))
+                Ok(filter.and_then(|filter| implication(filter, &predicate)))
             }
         }
     }

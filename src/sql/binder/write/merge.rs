@@ -73,7 +73,10 @@ impl Binder<'_> {
                 .columns
                 .extend(self.merge_returning(merge, &join, &with, &mut planned)?);
         }
-        let columns = planned.returning.as_ref().map(|it| it.columns.clone());
+        let columns = planned
+            .returning
+            .as_ref()
+            .map(|returning| returning.columns.clone());
         self.scopes.pop();
         self.commons.truncate(outside);
         actions.columns[0].kind = ExpressionKind::Case {
@@ -88,7 +91,9 @@ impl Binder<'_> {
         let statements = std::iter::once(Statement::Query(Box::new(query)));
         let steps = statements.chain(actions.statements);
         let compound = Compound {
-            steps: steps.map(|it| self.step_of(it, Vec::new(), None)).collect(),
+            steps: steps
+                .map(|statement| self.step_of(statement, Vec::new(), None))
+                .collect(),
             main: 0,
             merge: Some(planned),
         };
@@ -119,7 +124,7 @@ impl Binder<'_> {
             return Ok(Vec::new());
         };
         let mut others = columns_of_others(std::slice::from_ref(join), &returning.expressions);
-        others.retain(|it| it.1.0 != relation);
+        others.retain(|column| column.1.0 != relation);
         if !returning.expressions.iter().all(is_evaluable) {
             runs_twice(with)?;
             let all = [vec![(action, (relation, width))], others.clone()].concat();
@@ -132,15 +137,15 @@ impl Binder<'_> {
                 with,
             ));
         }
-        planned.returned = others.iter().map(|it| it.1).collect();
-        Ok(others.into_iter().map(|it| it.0).collect())
+        planned.returned = others.iter().map(|column| column.1).collect();
+        Ok(others.into_iter().map(|column| column.0).collect())
     }
 
     /// Binds `merge_action()`.
     pub(crate) fn merge_action_call(&self, location: Location) -> Result<Expression> {
         let mut scopes = self.scopes.iter().rev();
         scopes
-            .find_map(|it| it.merge_action.clone())
+            .find_map(|scope| scope.merge_action.clone())
             .ok_or_else(|| {
                 let message =
                     "MERGE_ACTION() can only be used in the RETURNING list of a MERGE command";
@@ -152,8 +157,8 @@ impl Binder<'_> {
     fn enter_merged(&mut self, merge: &Merge) -> Result<Written> {
         let schema = self.binding.schema;
         let view = self.find_view(&merge.table)?;
-        let found = self.find_table(&merge.table)?.or(view.map(|it| it.1));
-        if let Some(view) = found.filter(|it| schema.views.contains_key(&it.id)) {
+        let found = self.find_table(&merge.table)?.or(view.map(|view| view.1));
+        if let Some(view) = found.filter(|table| schema.views.contains_key(&table.id)) {
             let message = format!("cannot execute MERGE on relation \"{}\"", view.name);
             let kind = schema.kind_of(view.id.0);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
@@ -186,14 +191,14 @@ impl Binder<'_> {
         let mut source = source.ok_or_else(|| Error::internal("MERGE without a source"))?;
         self.show_merged(MergeMatch::Both);
         let mut sources = self.items().iter().skip(1);
-        if let Some(item) = sources.find(|it| clashes(it, &written.item)) {
+        if let Some(item) = sources.find(|source| clashes(source, &written.item)) {
             let message = format!("name \"{}\" specified more than once", item.alias);
             return Err(Error::new(SqlState::DUPLICATE_ALIAS, message)
                 .detail("The name is used both as MERGE target table and data source."));
         }
         self.enter_clause(Clause::On);
         let on = self.condition(&merge.on, "JOIN/ON")?;
-        let has = |sides| merge.clauses.iter().any(|it| it.sides == sides);
+        let has = |sides| merge.clauses.iter().any(|clause| clause.sides == sides);
         let kind = match (has(MergeMatch::SourceOnly), has(MergeMatch::TargetOnly)) {
             (false, false) => JoinKind::Inner,
             (true, false) => JoinKind::Left,
@@ -259,7 +264,7 @@ impl Binder<'_> {
         let has_marker = self
             .scopes
             .last()
-            .is_some_and(|it| it.nullable.contains(&marker));
+            .is_some_and(|scope| scope.nullable.contains(&marker));
         if has_marker && clause.sides != MergeMatch::SourceOnly {
             let source = boolean(ExpressionKind::IsNull {
                 operand: Box::new(Expression::column(marker, 0, Type::Bool)),
@@ -347,9 +352,18 @@ impl Binder<'_> {
 
 fn return_whole_row(action: &mut Statement) {
     let (expressions, returning) = match action {
-        Statement::Insert(it) => (whole_row(&it.table, it.relation), &mut it.returning),
-        Statement::Update(it) => (whole_row(&it.table, it.relation), &mut it.returning),
-        Statement::Delete(it) => (whole_row(&it.table, it.relation), &mut it.returning),
+        Statement::Insert(insert) => (
+            whole_row(&insert.table, insert.relation),
+            &mut insert.returning,
+        ),
+        Statement::Update(update) => (
+            whole_row(&update.table, update.relation),
+            &mut update.returning,
+        ),
+        Statement::Delete(delete) => (
+            whole_row(&delete.table, delete.relation),
+            &mut delete.returning,
+        ),
         _ => return,
     };
     *returning = Some(Returning {
@@ -397,7 +411,7 @@ fn values_of<'s>(
 
 fn check_clauses(merge: &Merge) -> Result<()> {
     let refused = |message| Err(Error::new(SqlState::SYNTAX_ERROR, message));
-    if merge.with.as_ref().is_some_and(|it| it.recursive) {
+    if merge.with.as_ref().is_some_and(|with| with.recursive) {
         return refused("WITH RECURSIVE is not supported for MERGE statement");
     }
     for sides in [
@@ -405,8 +419,12 @@ fn check_clauses(merge: &Merge) -> Result<()> {
         MergeMatch::SourceOnly,
         MergeMatch::TargetOnly,
     ] {
-        let clauses = merge.clauses.iter().filter(|it| it.sides == sides);
-        if clauses.rev().skip(1).any(|it| it.condition.is_none()) {
+        let clauses = merge.clauses.iter().filter(|clause| clause.sides == sides);
+        if clauses
+            .rev()
+            .skip(1)
+            .any(|clause| clause.condition.is_none())
+        {
             return refused("unreachable WHEN clause specified after unconditional WHEN clause");
         }
     }

@@ -32,11 +32,16 @@ impl Binder<'_> {
         list: &[Assignment],
         set: &mut Vec<(usize, Expression)>,
     ) -> Result<()> {
-        if list.iter().map(|it| it.part.len()).sum::<usize>() > STEPS_MAX {
+        if list
+            .iter()
+            .map(|assignment| assignment.part.len())
+            .sum::<usize>()
+            > STEPS_MAX
+        {
             return Err(crate::too_complex());
         }
         let whole = set.len();
-        for assignment in list.iter().filter(|it| !it.part.is_empty()) {
+        for assignment in list.iter().filter(|assignment| !assignment.part.is_empty()) {
             self.enter_clause(Clause::Set);
             let name = &assignment.columns[0];
             let at = self.written_column(table, name)?;
@@ -48,7 +53,7 @@ impl Binder<'_> {
                     return Err(Error::new(SqlState::SYNTAX_ERROR, message));
                 }
                 None => {
-                    let relation = self.scopes.last().and_then(|it| it.relations.first());
+                    let relation = self.scopes.last().and_then(|scope| scope.relations.first());
                     let relation =
                         relation.ok_or_else(|| Error::internal("SET without a table"))?;
                     Expression::column(*relation, at, table.columns[at].ty.clone())
@@ -77,7 +82,7 @@ impl Binder<'_> {
             .iter()
             .zip(&insert.parts)
             .filter(|(name, part)| part.is_empty() || in_parts.insert(name.text.clone()));
-        self.written_columns(table, &once.map(|it| it.0.clone()).collect::<Vec<_>>())?;
+        self.written_columns(table, &once.map(|pair| pair.0.clone()).collect::<Vec<_>>())?;
         names
             .iter()
             .map(|name| self.written_column(table, name))
@@ -94,7 +99,11 @@ impl Binder<'_> {
         query: &mut Query,
         locations: &[Location],
     ) -> Result<()> {
-        let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
+        let types: Vec<Type> = query
+            .columns
+            .iter()
+            .map(|column| column.ty.clone())
+            .collect();
         let relation = RelationId(self.next_relation);
         self.wrap(query, &types, Strength::Assignment, locations)?;
         let Body::Select(select) = &mut query.body else {
@@ -118,7 +127,7 @@ impl Binder<'_> {
             let location = locations[at];
             let first = targets
                 .iter()
-                .position(|it| *it == targets[at])
+                .position(|target| *target == targets[at])
                 .unwrap_or(at);
             let mut old = Expression::constant(Value::Null, ty.clone());
             if first < at {
@@ -175,10 +184,10 @@ impl Binder<'_> {
             let (steps, rest) = steps.split_at(
                 steps
                     .iter()
-                    .take_while(|it| !matches!(it, Step::Field(_)))
+                    .take_while(|step| !matches!(step, Step::Field(_)))
                     .count(),
             );
-            let is_slice = steps.iter().any(|it| matches!(it, Step::Slice(..)));
+            let is_slice = steps.iter().any(|step| matches!(step, Step::Slice(..)));
             let subscripts = self.bounds(steps, is_slice)?;
             let (function, to) = if is_slice {
                 ("pyql_set_slice", &ty)
@@ -258,7 +267,10 @@ impl Binder<'_> {
                 SqlState::DATATYPE_MISMATCH,
                 format!("its type {} is not a composite type", ty.without_modifier()),
             ),
-            Some(fields) => match fields.iter().position(|it| it.0 == field.text) {
+            Some(fields) => match fields
+                .iter()
+                .position(|candidate| candidate.0 == field.text)
+            {
                 Some(position) => return Ok((position, fields[position].1.clone())),
                 None => (
                     SqlState::UNDEFINED_COLUMN,
@@ -326,7 +338,7 @@ impl Binder<'_> {
                         bounds.push(
                             bound
                                 .as_ref()
-                                .map_or(Ok(number(OMITTED)), |it| self.subscript(it))?,
+                                .map_or(Ok(number(OMITTED)), |bound| self.subscript(bound))?,
                         );
                     }
                 }
@@ -343,13 +355,18 @@ pub fn part_type(ty: &Type, steps: &[Step]) -> Type {
     let (subscripts, rest) = steps.split_at(
         steps
             .iter()
-            .take_while(|it| !matches!(it, Step::Field(_)))
+            .take_while(|step| !matches!(step, Step::Field(_)))
             .count(),
     );
     let ty = match subscripts {
         [] => ty,
         _ if ty.is_hstore() => &Type::Text,
-        _ if subscripts.iter().any(|it| matches!(it, Step::Slice(..))) => ty,
+        _ if subscripts
+            .iter()
+            .any(|step| matches!(step, Step::Slice(..))) =>
+        {
+            ty
+        }
         _ => ty.element().by_itself(),
     };
     let [Step::Field(name), rest @ ..] = rest else {
@@ -357,8 +374,8 @@ pub fn part_type(ty: &Type, steps: &[Step]) -> Type {
     };
     let field = ty
         .fields()
-        .and_then(|all| all.iter().find(|it| it.0 == name.text));
-    field.map_or(Type::Text, |it| part_type(&it.1, rest))
+        .and_then(|all| all.iter().find(|field| field.0 == name.text));
+    field.map_or(Type::Text, |field| part_type(&field.1, rest))
 }
 
 fn number(number: i64) -> Expression {

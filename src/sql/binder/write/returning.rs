@@ -51,7 +51,7 @@ impl Binder<'_> {
     pub(crate) fn xmax(&self, relation: RelationId) -> Option<Expression> {
         self.scopes
             .iter()
-            .find(|it| it.relations.contains(&relation))?
+            .find(|scope| scope.relations.contains(&relation))?
             .xmax
             .clone()
     }
@@ -75,7 +75,7 @@ impl Binder<'_> {
         let mut others = columns_of_others(from, &returning.expressions);
         others.extend(
             self.xmax(relation)
-                .map(|it| (it, (relation, table.columns.len()))),
+                .map(|xmax| (xmax, (relation, table.columns.len()))),
         );
         let id = self.new_memory_table();
         let row = (relation, table);

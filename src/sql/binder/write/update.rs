@@ -34,7 +34,7 @@ impl Binder<'_> {
         written.leave_out_partitions(update.only);
         let table = written.table.clone();
         let relation = written.relation;
-        written.assign(update.set.iter().flat_map(|it| &it.columns))?;
+        written.assign(update.set.iter().flat_map(|assignment| &assignment.columns))?;
         let mut from = self.other_relations(&update.from)?;
         let set = self.assignments(&written.named, &update.set)?;
         from.append(&mut self.set_rows);
@@ -43,11 +43,11 @@ impl Binder<'_> {
             None => self.filter(update.filter.as_ref())?,
         };
         let mut returning = self.returning(&update.returning)?;
-        let assigned: Vec<usize> = set.iter().map(|it| it.0).collect();
+        let assigned: Vec<usize> = set.iter().map(|assignment| assignment.0).collect();
         self.secure(&written, Privileges::UPDATE, &assigned)?;
         let read = set
             .iter()
-            .map(|it| &it.1)
+            .map(|assignment| &assignment.1)
             .chain(&filter)
             .chain(returned(&returning));
         let commands = commands(Privileges::UPDATE, &written, read, &from);
@@ -123,7 +123,7 @@ impl Binder<'_> {
         verb: &'static str,
     ) -> Result<Written> {
         // An action of MERGE sees the same row of the table, and the source beside it.
-        let merged = self.scopes.last().and_then(|it| it.merged);
+        let merged = self.scopes.last().and_then(|scope| scope.merged);
         let relation = merged.unwrap_or_else(|| self.relation());
         let written = self.written(target, alias, relation, verb)?;
         let mut scope = Scope {
@@ -167,7 +167,7 @@ impl Binder<'_> {
         list: &[Assignment],
     ) -> Result<Vec<(usize, Expression)>> {
         let mut set: Vec<(usize, Expression)> = Vec::with_capacity(list.len());
-        for assignment in list.iter().filter(|it| it.part.is_empty()) {
+        for assignment in list.iter().filter(|assignment| assignment.part.is_empty()) {
             for (name, value) in self.assignment(table, assignment)? {
                 let at = self.written_column(table, name)?;
                 if set.iter().any(|(known, _)| *known == at) {

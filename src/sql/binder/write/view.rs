@@ -62,7 +62,7 @@ impl Binder<'_> {
         if self.notes.is_some() {
             return self.noted_target(path, alias, relation, verb);
         }
-        let alias = alias.map(|it| it.text.as_str());
+        let alias = alias.map(|alias| alias.text.as_str());
         let Some((view, heading)) = self.find_view(path)? else {
             let table = self.changeable_table(path)?;
             if verb == "merge into" && self.binding.schema.has_inheritors(table.id) {
@@ -107,7 +107,7 @@ impl Binder<'_> {
             let bind = |binder: &mut Self| {
                 let mut written = binder.written(
                     (path, *only),
-                    inner.as_ref().map(|it| &it.name),
+                    inner.as_ref().map(|inner| &inner.name),
                     relation,
                     verb,
                 )?;
@@ -117,7 +117,7 @@ impl Binder<'_> {
                 binder.put_over(&mut written, (view, heading), &select, item)?;
                 Ok(written)
             };
-            let mut written = self.inside_view(view, |it| it.isolated(bind))?;
+            let mut written = self.inside_view(view, |binder| binder.isolated(bind))?;
             let barrier = view
                 .has_option("security_barrier")
                 .then_some(written.conditions.len());
@@ -218,7 +218,10 @@ impl Binder<'_> {
         written.is_view = true;
         let named = Arc::make_mut(&mut written.named);
         named.name.clone_from(&heading.name);
-        named.columns.iter_mut().for_each(|it| it.hidden = true);
+        named
+            .columns
+            .iter_mut()
+            .for_each(|column| column.hidden = true);
         for ((column, own), value) in written
             .item
             .columns
@@ -247,7 +250,7 @@ impl Binder<'_> {
                 stored.default = own
                     .default
                     .clone()
-                    .or(below.map(|it| of_domain.unwrap_or(it)));
+                    .or(below.map(|default| of_domain.unwrap_or(default)));
             }
         }
         Ok(())
@@ -255,9 +258,18 @@ impl Binder<'_> {
 
     /// The conditions of WITH CHECK OPTION.
     pub(crate) fn view_checks(&mut self, written: &Written) -> Result<Vec<ViewCheck>> {
-        let checked = written.conditions.iter().filter(|it| it.is_checked);
+        let checked = written
+            .conditions
+            .iter()
+            .filter(|condition| condition.is_checked);
         checked
-            .map(|it| self.check_of(written, (CheckedRow::OfView, &it.view), it.filter.clone()))
+            .map(|condition| {
+                self.check_of(
+                    written,
+                    (CheckedRow::OfView, &condition.view),
+                    condition.filter.clone(),
+                )
+            })
             .collect()
     }
 
@@ -265,8 +277,10 @@ impl Binder<'_> {
     pub(crate) fn conflict_checks(&mut self, written: &Written) -> Result<Vec<ViewCheck>> {
         let row = CheckedRow::ConflictingInView;
         let all = written.conditions.iter();
-        all.map(|it| self.check_of(written, (row, &it.view), it.filter.clone()))
-            .collect()
+        all.map(|condition| {
+            self.check_of(written, (row, &condition.view), condition.filter.clone())
+        })
+        .collect()
     }
 
     pub(crate) fn check_of(
@@ -313,11 +327,11 @@ impl Written {
             return Ok(());
         }
         for name in names {
-            if let Some(column) = self.item.visible().find(|it| it.name == name.text) {
+            if let Some(column) = self.item.visible().find(|column| column.name == name.text) {
                 let at = position(column).ok_or_else(|| self.computed(column))?;
                 if assigned
                     .iter()
-                    .any(|(other, it)| *other == at && *it != name.text)
+                    .any(|(other, other_name)| *other == at && *other_name != name.text)
                 {
                     let column = &self.table.columns[at].name;
                     let message = format!("multiple assignments to same column \"{column}\"");
@@ -357,7 +371,7 @@ impl Written {
         let all = self
             .conditions
             .iter()
-            .map(|it| it.filter.clone())
+            .map(|condition| condition.filter.clone())
             .chain(filter);
         Some(boolean(ExpressionKind::And(all.collect())))
     }

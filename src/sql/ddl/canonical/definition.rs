@@ -40,7 +40,7 @@ impl DdlPlanner<'_> {
         table: Option<&Arc<Table>>,
     ) -> Result<StoredSql> {
         let noted = self.noted(expr.clone(), None, table, &value.ty);
-        let text = noted.and_then(|it| self.canonical_text(&it, table));
+        let text = noted.and_then(|noted| self.canonical_text(&noted, table));
         self.resolved_or(text, value, table)
     }
 
@@ -78,14 +78,18 @@ impl DdlPlanner<'_> {
         table: Option<&Arc<Table>>,
     ) -> Result<Option<String>> {
         // Replicas know the names of users' relations only.
-        let mut objects = written.notes.constants.values().filter(|it| it.ty.is_reg());
-        if objects.any(|it| named_relation(it).is_none_or(|oid| oid < FIRST_USER_OID)) {
+        let mut objects = written
+            .notes
+            .constants
+            .values()
+            .filter(|constant| constant.ty.is_reg());
+        if objects.any(|constant| named_relation(constant).is_none_or(|oid| oid < FIRST_USER_OID)) {
             return Ok(None);
         }
         let text = self.printed(written, table, Style::Plain)?;
         let plain = self.noted_text(&text, table, &written.bound.ty)?;
         let complete = self.printed(&plain, table, Style::Complete)?;
-        let is_same = |it: &Noted| mean_the_same(&it.bound, &written.bound);
+        let is_same = |noted: &Noted| mean_the_same(&noted.bound, &written.bound);
         Ok(match self.noted_text(&complete, table, &written.bound.ty) {
             Ok(noted) if is_same(&noted) => Some(complete),
             _ => is_same(&plain).then_some(text),
@@ -95,8 +99,8 @@ impl DdlPlanner<'_> {
     fn printed(&self, noted: &Noted, table: Option<&Arc<Table>>, style: Style) -> Result<String> {
         let columns = table
             .iter()
-            .flat_map(|it| &it.columns)
-            .map(|it| it.name.clone());
+            .flat_map(|table| &table.columns)
+            .map(|column| column.name.clone());
         let mut rewriter = Rewriter {
             notes: &noted.notes,
             binding: Binding {

@@ -61,7 +61,7 @@ impl<'a> Rewriter<'a> {
                     items.extend(
                         self.target(SelectItem { expr, alias: None })?
                             .into_iter()
-                            .map(|it| it.1),
+                            .map(|target| target.1),
                     );
                 }
                 return Ok(());
@@ -125,7 +125,11 @@ impl<'a> Rewriter<'a> {
 
     /// Returns an operand with a cast, unless it has the type anyway.
     fn written_cast(&mut self, operand: &mut Expr, ty: &Type) -> Result<Expr> {
-        let constant = self.notes.constants.get(&key(operand)).map(|it| &it.ty);
+        let constant = self
+            .notes
+            .constants
+            .get(&key(operand))
+            .map(|constant| &constant.ty);
         let mut is_needed = constant.or(self.type_of(operand)) != Some(ty);
         is_needed |= self.notes.enum_domains.contains(&key(operand));
         // After ANY, a subquery is one array only with its cast.
@@ -133,7 +137,7 @@ impl<'a> Rewriter<'a> {
         let is_flat = |items: &[Expr]| {
             items
                 .iter()
-                .all(|it| !matches!(self.type_of(it), None | Some(Type::Array(_))))
+                .all(|item| !matches!(self.type_of(item), None | Some(Type::Array(_))))
         };
         match (&mut operand.node, ty) {
             (Node::Array(items), Type::Array(element))
@@ -188,8 +192,11 @@ impl<'a> Rewriter<'a> {
             return self.cast(node(Node::String(ty.to_string())), &constant.ty);
         }
         match named_relation(constant).and_then(|oid| self.relation(oid)) {
-            Some(it) => self.cast(
-                node(Node::String(names::stored_name(*it.namespace, it.name))),
+            Some(relation) => self.cast(
+                node(Node::String(names::stored_name(
+                    *relation.namespace,
+                    relation.name,
+                ))),
                 &constant.ty,
             ),
             None if constant.ty.element().shape().is_some() => {
@@ -215,8 +222,8 @@ impl<'a> Rewriter<'a> {
             ExpressionKind::Column { relation, column } => {
                 let (alias, columns) = self.relations.get(relation).ok_or_else(unresolved)?;
                 let column = columns.get(*column).ok_or_else(unresolved)?;
-                let path = [alias, column].into_iter().filter(|it| !it.is_empty());
-                Ok(node(Node::Column(path.map(|it| name(it)).collect())))
+                let path = [alias, column].into_iter().filter(|part| !part.is_empty());
+                Ok(node(Node::Column(path.map(|part| name(part)).collect())))
             }
             ExpressionKind::Parameter(at) => self
                 .notes
@@ -267,7 +274,7 @@ impl<'a> Rewriter<'a> {
             }
             (Node::Call(call), _) if call.distinct => {
                 for item in &mut call.order_by {
-                    let is_cast = |it: &&Expr| matches!(&it.node, Node::Cast { operand, .. } if **operand == item.by);
+                    let is_cast = |expr: &&Expr| matches!(&expr.node, Node::Cast { operand, .. } if **operand == item.by);
                     if let Some(argument) = call.arguments.iter().find(is_cast) {
                         item.by = argument.clone();
                     }
@@ -329,7 +336,12 @@ fn untyped_arguments(call: &Call) -> std::ops::Range<usize> {
     }
     let name = call.name.last().map_or("", |name| &name.text);
     let mut functions = registry::named(name);
-    match functions.find_map(|it| it.arguments.iter().position(|it| *it == Parameter::Any)) {
+    match functions.find_map(|function| {
+        function
+            .arguments
+            .iter()
+            .position(|argument| *argument == Parameter::Any)
+    }) {
         Some(first) => first..call.arguments.len(),
         None => 0..usize::from(name == "extract" && call.has_keywords),
     }
@@ -372,7 +384,10 @@ fn with_operators(written: Node) -> Result<Expr> {
                 (_, None) => return Ok(binary(*operand, operator.symbol(negated), *pattern)),
             })?;
             if let Node::Call(call) = &mut escaped.node {
-                call.arguments = [*pattern].into_iter().chain(escape.map(|it| *it)).collect();
+                call.arguments = [*pattern]
+                    .into_iter()
+                    .chain(escape.map(|escape| *escape))
+                    .collect();
             }
             binary(*operand, operator.symbol(negated), escaped)
         }

@@ -31,14 +31,14 @@ impl Rewriter<'_> {
                 return self.name_item(right, aliases);
             }
             FromItem::Table { path, alias, .. } => {
-                if let Some(oid) = noted.and_then(|it| it.oid) {
+                if let Some(oid) = noted.and_then(|noted| noted.oid) {
                     let relation = self.relation(oid).ok_or_else(unresolved)?;
                     *path = vec![name(relation.namespace.name()), name(relation.name)];
                 }
-                (path.last().map(|it| &it.text), alias)
+                (path.last().map(|name| &name.text), alias)
             }
             FromItem::Function { alias, lateral, .. } => {
-                *lateral |= noted.is_some_and(|it| it.is_lateral);
+                *lateral |= noted.is_some_and(|noted| noted.is_lateral);
                 (None, alias)
             }
             FromItem::Subquery { alias, .. } => (None, alias),
@@ -49,7 +49,7 @@ impl Rewriter<'_> {
             _ => &noted.alias,
         };
         let chosen = unused(wanted, &mut self.aliases);
-        let renamed = alias.as_ref().map_or(0, |it| it.columns.len());
+        let renamed = alias.as_ref().map_or(0, |alias| alias.columns.len());
         let mut taken = HashSet::new();
         let mut list = Vec::new();
         let mut is_listed = is_function || renamed > 0;
@@ -66,7 +66,7 @@ impl Rewriter<'_> {
             let typed = noted
                 .columns
                 .iter()
-                .take(alias.as_ref().map_or(0, |it| it.types.len()));
+                .take(alias.as_ref().map_or(0, |alias| alias.types.len()));
             *alias = Some(Alias {
                 name: name(&chosen),
                 columns: if is_listed { list } else { Vec::new() },
@@ -103,19 +103,24 @@ impl Rewriter<'_> {
     /// position, so it must follow the fields that a composite result has gained and lost.
     fn derived_columns(&self, noted: &NotedItem) -> Vec<(Option<usize>, String)> {
         let listed = noted.columns.iter().enumerate();
-        let mut columns: Vec<_> = listed.map(|(at, it)| (Some(at), it.0.clone())).collect();
+        let mut columns: Vec<_> = listed
+            .map(|(at, column)| (Some(at), column.0.clone()))
+            .collect();
         for (start, old) in noted.composites.iter().rev() {
             let Some(Type::Defined(new)) = self.binding.schema.type_with(old.oid) else {
                 continue;
             };
             let current = new.attributes().map(|(number, field, _)| {
-                let found = old.attributes().zip(*start..).find(|it| it.0.0 == number);
+                let found = old
+                    .attributes()
+                    .zip(*start..)
+                    .find(|pair| pair.0.0 == number);
                 match found {
                     // The alias has given it another name.
                     Some(((_, before, _), at)) if noted.columns[at].0 != before => {
                         (Some(at), noted.columns[at].0.clone())
                     }
-                    _ => (found.map(|it| it.1), field.to_owned()),
+                    _ => (found.map(|pair| pair.1), field.to_owned()),
                 }
             });
             columns.splice(*start..*start + old.attributes().count(), current);
@@ -127,13 +132,13 @@ impl Rewriter<'_> {
         match item {
             FromItem::Table { sample, .. } => sample
                 .iter_mut()
-                .flat_map(|it| it.arguments.iter_mut().chain(&mut it.seed))
-                .try_for_each(|it| self.expression(it)),
+                .flat_map(|sample| sample.arguments.iter_mut().chain(&mut sample.seed))
+                .try_for_each(|expr| self.expression(expr)),
             FromItem::Subquery { query, .. } => self.query(query, &[], true).map(drop),
             FromItem::Function { call, more, .. } => more
                 .iter_mut()
                 .chain([call])
-                .try_for_each(|it| self.expression(it)),
+                .try_for_each(|expr| self.expression(expr)),
             FromItem::Join {
                 left,
                 right,
@@ -148,7 +153,7 @@ impl Rewriter<'_> {
                     JoinCondition::On(on) => return self.expression(on),
                     JoinCondition::Natural => self.using([*location].into_iter())?,
                     JoinCondition::Using(names, _) => {
-                        self.using(names.iter().map(|it| it.location))?
+                        self.using(names.iter().map(|name| name.location))?
                     }
                 };
                 Ok(())
@@ -161,14 +166,14 @@ impl Rewriter<'_> {
         let mut names = Vec::new();
         let mut equal = Vec::new();
         for [left, right] in locations
-            .filter_map(|it| self.notes.compared.get(&it))
+            .filter_map(|location| self.notes.compared.get(&location))
             .flatten()
         {
             let left = self.column(left)?;
             let right = self.column(right)?;
             names.extend(
                 column_name(&left)
-                    .filter(|it| column_name(&right) == Some(it))
+                    .filter(|name| column_name(&right) == Some(name))
                     .cloned(),
             );
             equal.push(binary(left, "=", right));

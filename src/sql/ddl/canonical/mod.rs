@@ -128,7 +128,8 @@ impl Analysed {
             &deparse_stored::stored_query(&query, binding.context)?,
             &binding,
         )?;
-        let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
+        let [old, new] = [self, &result]
+            .map(|analysed| analysed.bound.columns.iter().map(|column| column.ty.oid()));
         if old.eq(new) {
             Ok(result)
         } else {
@@ -163,7 +164,7 @@ impl<'a> Rewriter<'a> {
         schema
             .relations()
             .chain(system.relations())
-            .find(|it| it.oid == oid)
+            .find(|relation| relation.oid == oid)
     }
 }
 

@@ -34,7 +34,7 @@ impl Rewriter<'_> {
             QueryBody::Values(rows) => {
                 rows.iter_mut()
                     .flatten()
-                    .try_for_each(|it| self.expression(it))?;
+                    .try_for_each(|expr| self.expression(expr))?;
                 (1..=rows.first().map_or(0, Vec::len))
                     .map(|at| (format!("column{at}"), None))
                     .collect()
@@ -48,12 +48,12 @@ impl Rewriter<'_> {
         query
             .order_by
             .iter_mut()
-            .try_for_each(|it| self.key(&mut it.by, &outputs))?;
+            .try_for_each(|key| self.key(&mut key.by, &outputs))?;
         query
             .limit
             .iter_mut()
             .chain(&mut query.offset)
-            .try_for_each(|it| self.expression(it))?;
+            .try_for_each(|expr| self.expression(expr))?;
         for locked in query
             .locks
             .iter_mut()
@@ -97,7 +97,7 @@ impl Rewriter<'_> {
             for (old, expr) in self.target(target)? {
                 let new = names.get(outputs.len()).unwrap_or(&old);
                 let is_implied = match &expr.node {
-                    Node::Column(path) => path.last().is_some_and(|it| it.text == *new),
+                    Node::Column(path) => path.last().is_some_and(|name| name.text == *new),
                     _ => !is_named && new == UNNAMED,
                 };
                 targets.push(SelectItem {
@@ -119,11 +119,11 @@ impl Rewriter<'_> {
         let windows = select
             .windows
             .iter_mut()
-            .flat_map(|(_, it)| it.operands_mut());
+            .flat_map(|(_, window)| window.operands_mut());
         windows
             .chain(&mut select.filter)
             .chain(&mut select.having)
-            .try_for_each(|it| self.expression(it))?;
+            .try_for_each(|expr| self.expression(expr))?;
         let mut keys: Vec<_> = select
             .group_by
             .items
@@ -152,10 +152,10 @@ impl Rewriter<'_> {
                 field: None,
             } if self.type_of(operand).is_some() => {
                 self.expression(operand)?;
-                let field = |it: &str| {
+                let field = |field_name: &str| {
                     node(Node::Field {
                         operand: operand.clone(),
-                        field: Some(name(it)),
+                        field: Some(name(field_name)),
                     })
                 };
                 return Ok(all.map(|(name, _)| (name.clone(), field(name))).collect());
@@ -178,7 +178,7 @@ impl Rewriter<'_> {
         if let Node::Star(path) = expr.node {
             expr.node = Node::Column(path);
         }
-        Ok(vec![(alias.map_or(implied, |it| it.text), expr)])
+        Ok(vec![(alias.map_or(implied, |alias| alias.text), expr)])
     }
 
     /// Rewrites what is sorted or grouped by, which may be a result column.
@@ -188,14 +188,14 @@ impl Rewriter<'_> {
             Node::Integer(digits) => digits
                 .parse::<usize>()
                 .ok()
-                .and_then(|it| it.checked_sub(1)),
+                .and_then(|number| number.checked_sub(1)),
             _ => outputs.iter().position(|(name, _)| *name == name_of(key)),
         };
         let at = at.ok_or_else(unresolved)?;
         let value = outputs.get(at).and_then(|(_, value)| value.as_ref());
-        let value = value.filter(|it| {
+        let value = value.filter(|expr| {
             !matches!(
-                it.node,
+                expr.node,
                 Node::Integer(_) | Node::Decimal(_) | Node::Bool(_) | Node::Scalar(_)
             )
         });

@@ -60,13 +60,15 @@ impl DdlPlanner<'_> {
         changed
             .columns
             .iter_mut()
-            .filter(|it| it.id == column)
-            .for_each(|it| it.collation = collation);
+            .filter(|candidate| candidate.id == column)
+            .for_each(|column| column.collation = collation);
         let changed = Arc::new(changed);
         let mut rebuilt = Vec::new();
         for index in &of.indexes {
             if self.collators(&changed, index)? != index.options.collators
-                || index.expressions().any(|it| it.uses_column(column))
+                || index
+                    .expressions()
+                    .any(|expression| expression.uses_column(column))
             {
                 self.expect_unreferenced(of, index)?;
                 self.change(SchemaChange::DropIndex {
@@ -100,7 +102,11 @@ impl DdlPlanner<'_> {
             _ => Vec::new(),
         };
         let mut keys = self.schema.children_of(table.id).map(|(_, key)| key);
-        match keys.find(|key| key.parent_columns.iter().all(|it| columns.contains(it))) {
+        match keys.find(|key| {
+            key.parent_columns
+                .iter()
+                .all(|column| columns.contains(column))
+        }) {
             Some(key) => Err(Error::unsupported(
                 "changing the collation of a unique column that is referenced",
             )
@@ -139,18 +145,25 @@ impl DdlPlanner<'_> {
         for (at, (part, class)) in index.columns.iter().zip(index.classes(table)).enumerate() {
             let named = index.options.collations.get(at).copied().flatten();
             let pattern_class = class
-                .map(|it| it.name)
-                .filter(|it| it.ends_with("_pattern_ops"));
+                .map(|class| class.name)
+                .filter(|name| name.ends_with("_pattern_ops"));
             let has_order = index.options.method == IndexMethod::Btree && pattern_class.is_none();
             let collator = self.key_collator(table, &part.key, named)?;
             if let Some(name) = pattern_class
-                && collator.as_ref().is_some_and(|it| !it.is_deterministic)
+                && collator
+                    .as_ref()
+                    .is_some_and(|collator| !collator.is_deterministic)
             {
                 return Err(unsupported_for(&format!("operator class \"{name}\"")));
             }
-            collators.push(collator.filter(|it| has_order || !it.is_deterministic));
+            collators.push(collator.filter(|collator| has_order || !collator.is_deterministic));
         }
-        if index.is_exclusion() && collators.iter().flatten().any(|it| !it.is_deterministic) {
+        if index.is_exclusion()
+            && collators
+                .iter()
+                .flatten()
+                .any(|collator| !collator.is_deterministic)
+        {
             return Err(unsupported_for("exclusion constraints"));
         }
         if collators.iter().all(Option::is_none)
@@ -173,13 +186,15 @@ impl DdlPlanner<'_> {
             ..self.binding
         };
         let own = match key {
-            IndexKey::Column(id) => match table.column(*id).filter(|it| is_collatable(&it.ty)) {
-                Some(column) if *column.ty.element() == Type::Name => {
-                    column.collation.unwrap_or(Collation::C)
+            IndexKey::Column(id) => {
+                match table.column(*id).filter(|column| is_collatable(&column.ty)) {
+                    Some(column) if *column.ty.element() == Type::Name => {
+                        column.collation.unwrap_or(Collation::C)
+                    }
+                    Some(column) => column.collation.unwrap_or_default(),
+                    None => return Ok(None),
                 }
-                Some(column) => column.collation.unwrap_or_default(),
-                None => return Ok(None),
-            },
+            }
             IndexKey::Expression(_, ty) if !is_collatable(ty) => return Ok(None),
             IndexKey::Expression(sql, _) => table_collation(sql, table, &binding)?.collation,
         };
@@ -218,7 +233,7 @@ impl DdlPlanner<'_> {
     ) -> Result<bool> {
         for column in columns {
             let collator = self.key_collator(table, &IndexKey::Column(*column), None)?;
-            if collator.is_some_and(|it| !it.is_deterministic) {
+            if collator.is_some_and(|collator| !collator.is_deterministic) {
                 return Ok(true);
             }
         }
@@ -238,7 +253,7 @@ impl DdlPlanner<'_> {
         };
         for part in &key.parts {
             let collator = self.part_collator(table, part)?;
-            if collator.is_some_and(|it| !it.is_deterministic) {
+            if collator.is_some_and(|collator| !collator.is_deterministic) {
                 return Err(unsupported_for("partition keys"));
             }
         }
@@ -262,12 +277,12 @@ impl DdlPlanner<'_> {
         for index in table
             .indexes
             .iter()
-            .filter(|it| it.unique && it.is_nondeterministic())
+            .filter(|index| index.unique && index.is_nondeterministic())
         {
             if !self
                 .changes
                 .iter()
-                .any(|it| gives_keys(it, table.id, index))
+                .any(|change| gives_keys(change, table.id, index))
             {
                 continue;
             }
@@ -296,7 +311,7 @@ impl DdlPlanner<'_> {
                 filter: index
                     .predicate
                     .as_ref()
-                    .map(|it| self.stored(it, table))
+                    .map(|predicate| self.stored(predicate, table))
                     .transpose()?,
                 nulls_not_distinct: index.nulls_not_distinct,
                 name: index.name.clone(),

@@ -53,7 +53,7 @@ impl DdlPlanner<'_> {
             self.unnamed_index(create, &table, method, create.unique)?;
         if keys
             .iter()
-            .any(|it| matches!(it.ty, Type::Record | Type::Row(_)))
+            .any(|key| matches!(key.ty, Type::Record | Type::Row(_)))
         {
             let message = "an index column has pseudo-type record";
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
@@ -102,7 +102,7 @@ impl DdlPlanner<'_> {
         let computed = entries
             .keys
             .iter()
-            .filter(|it| !matches!(it.kind, ExpressionKind::Column { .. }));
+            .filter(|key| !matches!(key.kind, ExpressionKind::Column { .. }));
         // These conditions are never false.
         let mut tests = Vec::from_iter(computed.map(|key| {
             let is_null = boolean(ExpressionKind::IsNull {
@@ -120,7 +120,7 @@ impl DdlPlanner<'_> {
         }
         tests
             .iter()
-            .try_for_each(|it| self.check_holds(table, it, &entries.table.name))
+            .try_for_each(|test| self.check_holds(table, test, &entries.table.name))
     }
 
     /// Handles CONCURRENTLY for an index of a table. Readers never wait for a schema change, so
@@ -226,16 +226,17 @@ impl DdlPlanner<'_> {
                 bind(binder)
             })
         };
-        let check = |it: Expression, is_immutable: &dyn Fn(&Expression) -> bool| {
+        let check = |expression: Expression, is_immutable: &dyn Fn(&Expression) -> bool| {
             let mut varies = |part: &Expression| {
                 matches!(part.kind, ExpressionKind::Parameter(_)) || uses_label(part)
             };
-            if is_immutable(&it) && !visit::any(&it, &mut varies) {
-                return Ok(it);
+            if is_immutable(&expression) && !visit::any(&expression, &mut varies) {
+                return Ok(expression);
             }
             Err(not_immutable(what))
         };
-        let is_immutable = |it: &Expression| is_declared_immutable(it, &self.schema);
+        let is_immutable =
+            |expression: &Expression| is_declared_immutable(expression, &self.schema);
         let written = bound(false)?;
         // PostgreSQL inlines a SQL function first, so only its body must be immutable.
         check(written.clone(), &is_immutable)
@@ -250,7 +251,7 @@ impl DdlPlanner<'_> {
     /// The text to store for an index expression: as it was written, unless calls were inlined.
     fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> Result<StoredSql> {
         let sql = self.text_of(expr, bound, Some(table))?;
-        if sql.has_calls() && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
+        if sql.has_calls() && !visit::any(bound, &mut |part| part.called_routine().is_some()) {
             self.inlined_text(bound, table)
         } else {
             Ok(sql)
@@ -358,10 +359,10 @@ pub(crate) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String
             IndexKey::Column(id) => name(id).to_owned(),
             IndexKey::Expression(sql, _) => {
                 let text = stored::text(sql, Some(table), schema);
-                let own = parse::parse_expression(&text).map(|it| name_of(&it));
-                own.ok().filter(|it| it != UNNAMED).map_or_else(
+                let own = parse::parse_expression(&text).map(|expr| name_of(&expr));
+                own.ok().filter(|name| name != UNNAMED).map_or_else(
                     || "expr".to_owned(),
-                    |it| schema.function_name(&it).to_owned(),
+                    |name| schema.function_name(&name).to_owned(),
                 )
             }
         };
@@ -369,7 +370,7 @@ pub(crate) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String
         let free = [own.clone()]
             .into_iter()
             .chain(numbered)
-            .find(|it| !names.contains(it));
+            .find(|name| !names.contains(name));
         names.extend(free);
     }
     joined(names.iter().map(String::as_str).chain(included))

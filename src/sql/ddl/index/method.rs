@@ -18,7 +18,7 @@ impl DdlPlanner<'_> {
     pub(crate) fn index_method(&self, create: &CreateIndex) -> Result<IndexMethod> {
         use IndexMethod::{Brin, Btree, Gin, Hash, Hnsw, Ivfflat, Spgist};
         let name = create.method.as_ref().map_or("btree", |name| &name.text);
-        let exists = |it: &IndexMethod| self.schema.namespace_of(it.extension()).is_some();
+        let exists = |method: &IndexMethod| self.schema.namespace_of(method.extension()).is_some();
         let method = IndexMethod::named(name).filter(exists).ok_or_else(|| {
             let message = format!("access method \"{name}\" does not exist");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
@@ -29,8 +29,10 @@ impl DdlPlanner<'_> {
             _ if create.unique => "unique indexes",
             Hash | Gin | Brin | Hnsw | Ivfflat if !create.include.is_empty() => "included columns",
             Hash | Spgist | Hnsw | Ivfflat if columns.len() > 1 => "multicolumn indexes",
-            _ if columns.iter().any(|it| it.descending) => "ASC/DESC options",
-            _ if columns.iter().any(|it| it.nulls_first.is_some()) => "NULLS FIRST/LAST options",
+            _ if columns.iter().any(|column| column.descending) => "ASC/DESC options",
+            _ if columns.iter().any(|column| column.nulls_first.is_some()) => {
+                "NULLS FIRST/LAST options"
+            }
             _ => return Ok(method),
         };
         let message = format!("access method \"{name}\" does not support {lacking}");
@@ -56,7 +58,7 @@ impl DdlPlanner<'_> {
             storage_parameter::check_of_class(class, parameters)?;
             let is_default = method
                 .default_class(&key.ty)
-                .is_some_and(|it| it.oid == class.oid);
+                .is_some_and(|default| default.oid == class.oid);
             classes.push(
                 (!is_default || !parameters.is_empty()).then(|| ChosenClass {
                     name: class.name.to_owned(),
@@ -65,7 +67,7 @@ impl DdlPlanner<'_> {
             );
         }
         keys.iter()
-            .try_for_each(|it| check_dimensions(method, &it.ty))?;
+            .try_for_each(|key| check_dimensions(method, &key.ty))?;
         Ok(classes)
     }
 
@@ -104,8 +106,8 @@ impl DdlPlanner<'_> {
     fn operator_class(&self, method: IndexMethod, path: &Path) -> Result<&'static OperatorClass> {
         if let Some((name, qualifiers)) = path.split_last()
             && let Some(class) = method.class_named(&name.text)
-            && self.binder(None, Clause::Index, |it| {
-                Ok(it.finds(qualifiers, class.extension))
+            && self.binder(None, Clause::Index, |binder| {
+                Ok(binder.finds(qualifiers, class.extension))
             })?
         {
             return Ok(class);
@@ -118,7 +120,7 @@ impl DdlPlanner<'_> {
     }
 
     fn check_default_class(&self, method: IndexMethod, ty: &Type) -> Result<()> {
-        let exists = |it: &OperatorClass| self.schema.namespace_of(it.extension).is_some();
+        let exists = |class: &OperatorClass| self.schema.namespace_of(class.extension).is_some();
         let is_ordered = method == IndexMethod::Btree && !ty.lacks_order();
         if is_ordered || (is_indexable(ty) && method.default_class(ty).is_some_and(exists)) {
             return Ok(());

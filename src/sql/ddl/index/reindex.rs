@@ -40,8 +40,9 @@ impl DdlPlanner<'_> {
         let mut calls = InlinedCalls::default();
         let mut written = |expr: &Expr| -> Result<Option<StoredSql>> {
             let usage = (Clause::Index, "expression");
-            let bound = self.index_expression(table, usage, false, |it| it.expression(expr))?;
-            if !visit::any(&bound, &mut |it| it.called_routine().is_some()) {
+            let bound =
+                self.index_expression(table, usage, false, |binder| binder.expression(expr))?;
+            if !visit::any(&bound, &mut |part| part.called_routine().is_some()) {
                 return Ok(None);
             }
             let sql = self.text_of(expr, &bound, Some(table))?;
@@ -70,13 +71,13 @@ impl DdlPlanner<'_> {
         if !self
             .changes
             .iter()
-            .any(|it| matches!(it, SchemaChange::PutRoutine(_)))
+            .any(|change| matches!(change, SchemaChange::PutRoutine(_)))
         {
             return Ok(());
         }
         let (before, after) = (self.binding.schema, Arc::clone(&self.schema));
         let is_changed = |id: &ObjectId| {
-            routine_hash(*id, &after).is_some_and(|it| Some(it) != routine_hash(*id, before))
+            routine_hash(*id, &after).is_some_and(|hash| Some(hash) != routine_hash(*id, before))
         };
         if let Some(old) = self
             .replaced_routine
@@ -91,7 +92,7 @@ impl DdlPlanner<'_> {
                     .options
                     .inlined
                     .iter()
-                    .any(|it| it.routines.keys().any(is_changed))
+                    .any(|inlined| inlined.routines.keys().any(is_changed))
                 {
                     continue;
                 }
@@ -128,7 +129,7 @@ impl DdlPlanner<'_> {
                 };
                 if self
                     .stored(sql, table)
-                    .is_ok_and(|key| visit::any(&key, &mut |it| fits(it, &body)))
+                    .is_ok_and(|key| visit::any(&key, &mut |part| fits(part, &body)))
                 {
                     let message = format!(
                         "the partition key of table \"{}\" keeps an expression that looks like the old body of the function; create it again if it should follow the function",
@@ -143,26 +144,28 @@ impl DdlPlanner<'_> {
 
     /// The inlined body of an immutable routine, with a parameter for each argument.
     fn body_pattern(&self, routine: &Routine) -> Option<Expression> {
-        let ty = |oid| self.schema.type_with(oid).map(|it| it.base());
-        let arguments = routine.inputs().map(|it| {
+        let ty = |oid| self.schema.type_with(oid).map(|ty| ty.base());
+        let arguments = routine.inputs().map(|input| {
             Some(Expression {
                 kind: ExpressionKind::Parameter(0),
-                ty: ty(it.ty)?,
+                ty: ty(input.ty)?,
             })
         });
         let (arguments, result) = (arguments.collect::<Option<Vec<_>>>()?, ty(routine.result)?);
-        let body = self.binder(None, Clause::Index, |it| {
-            Ok(it.inlined(routine, &arguments, &result))
+        let body = self.binder(None, Clause::Index, |binder| {
+            Ok(binder.inlined(routine, &arguments, &result))
         });
         body.ok()?
-            .filter(|it| routine.is_immutable() && !walk::children(it).is_empty())
+            .filter(|body| routine.is_immutable() && !walk::children(body).is_empty())
     }
 
     /// Rebuilds the outdated indexes among those that REINDEX names.
     pub(crate) fn reindex(&mut self, target: &Maintained) -> Result<&'static str> {
         let schema = Arc::clone(&self.schema);
         let (named_table, named_index) = match target {
-            Maintained::Table(path) => (self.table(path).ok().flatten().map(|it| it.id), None),
+            Maintained::Table(path) => {
+                (self.table(path).ok().flatten().map(|table| table.id), None)
+            }
             Maintained::Index(path) => (None, self.find_index(path)),
             _ => (None, None),
         };
@@ -170,14 +173,14 @@ impl DdlPlanner<'_> {
             for index in table
                 .indexes
                 .iter()
-                .filter(|it| it.expressions().next().is_some())
+                .filter(|index| index.expressions().next().is_some())
             {
                 let mut lineage = schema.object_lineage(table.id, index.id);
                 let is_named = match target {
-                    Maintained::Table(_) => {
-                        schema.lineage(table.id).any(|it| Some(it) == named_table)
-                    }
-                    Maintained::Index(_) => lineage.any(|it| Some(it) == named_index),
+                    Maintained::Table(_) => schema
+                        .lineage(table.id)
+                        .any(|ancestor| Some(ancestor) == named_table),
+                    Maintained::Index(_) => lineage.any(|ancestor| Some(ancestor) == named_index),
                     Maintained::Schema(name) => table.namespace.is_named(&name.text),
                     Maintained::Database => true,
                     Maintained::Tables(_) | Maintained::Clustered(..) => false,
@@ -279,7 +282,7 @@ fn fits(part: &Expression, pattern: &Expression) -> bool {
         (_, K::Parameter(_)) => return true,
         // Casts of constants are folded only in stored expressions.
         (K::Constant(_), _) => {
-            return !visit::any(pattern, &mut |it| matches!(it.kind, K::Parameter(_)));
+            return !visit::any(pattern, &mut |part| matches!(part.kind, K::Parameter(_)));
         }
         (
             K::Call { function, .. },
@@ -298,7 +301,11 @@ fn fits(part: &Expression, pattern: &Expression) -> bool {
 fn routine_hash(id: ObjectId, schema: &Schema) -> Option<u64> {
     let routine = schema.routines.get(&id)?;
     let mut text = stored::body(routine, schema).to_string();
-    for default in routine.parameters.iter().flat_map(|it| &it.default) {
+    for default in routine
+        .parameters
+        .iter()
+        .flat_map(|parameter| &parameter.default)
+    {
         text += &stored::text(default, None, schema);
     }
     for (name, values) in &routine.options.settings {

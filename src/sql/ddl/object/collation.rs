@@ -52,11 +52,18 @@ impl DdlPlanner<'_> {
     }
 
     pub(crate) fn collation_definition(&self, options: &[(Name, String)]) -> Result<Definition> {
-        let option = |name: &str| options.iter().find(|it| it.0.text == name).map(|it| &*it.1);
+        let option = |name: &str| {
+            options
+                .iter()
+                .find(|option| option.0.text == name)
+                .map(|option| &*option.1)
+        };
         for (at, (name, _)) in options.iter().enumerate() {
             let message = if !OPTIONS.contains(&name.text.as_str()) {
                 format!("collation attribute \"{}\" not recognized", name.text)
-            } else if options[..at].iter().any(|it| it.0.text == name.text)
+            } else if options[..at]
+                .iter()
+                .any(|option| option.0.text == name.text)
                 || name.text.starts_with("lc_") && option("locale").is_some()
             {
                 "conflicting or redundant options".to_owned()
@@ -65,7 +72,7 @@ impl DdlPlanner<'_> {
             };
             return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
         }
-        if option("version").is_some_and(|it| it != KEY_VERSION) {
+        if option("version").is_some_and(|version| version != KEY_VERSION) {
             return Err(Error::unsupported("another version of a collation"));
         }
         let required = |name: &str| {
@@ -99,12 +106,12 @@ impl DdlPlanner<'_> {
         for table in before
             .tables
             .values()
-            .filter(|it| !before.views.contains_key(&it.id))
+            .filter(|table| !before.views.contains_key(&table.id))
         {
             for index in table
                 .indexes
                 .iter()
-                .filter(|it| it.options.collations.contains(&Some(collation)))
+                .filter(|index| index.options.collations.contains(&Some(collation)))
             {
                 dropped.push(format!(
                     "index {}",
@@ -118,13 +125,15 @@ impl DdlPlanner<'_> {
             for column in table
                 .columns
                 .iter()
-                .filter(|it| it.collation == Some(collation))
+                .filter(|column| column.collation == Some(collation))
             {
                 // It may have gone with another column, or with that of the table's parent.
                 let now = self.schema.table(table.id);
-                let parent = before.table_above(table.id).and_then(|it| before.table(it));
-                if now.is_none_or(|it| it.column(column.id).is_none())
-                    || parent.is_some_and(|it| it.column_named(&column.name).is_some())
+                let parent = before
+                    .table_above(table.id)
+                    .and_then(|parent| before.table(parent));
+                if now.is_none_or(|table| table.column(column.id).is_none())
+                    || parent.is_some_and(|parent| parent.column_named(&column.name).is_some())
                 {
                     continue;
                 }
@@ -138,9 +147,10 @@ impl DdlPlanner<'_> {
             }
         }
         self.report_dropped(&dropped, what, cascade)?;
-        let domains = before.types.values().map(|it| it.ty());
-        let domains =
-            Vec::from_iter(domains.filter(|it| before.type_collation(it) == Some(collation)));
+        let domains = before.types.values().map(|user_type| user_type.ty());
+        let domains = Vec::from_iter(
+            domains.filter(|domain| before.type_collation(domain) == Some(collation)),
+        );
         if let (Some(domain), false) = (domains.first(), cascade) {
             return self.report_dropped(&[format!("type {domain}")], what, cascade);
         }

@@ -92,7 +92,7 @@ impl DdlPlanner<'_> {
 
     fn sequence_of(&self, path: &Path) -> Result<ObjectId> {
         self.find_sequence(path)
-            .map(|it| it.id)
+            .map(|sequence| sequence.id)
             .ok_or_else(|| self.is_not(path, "a sequence"))
     }
 

@@ -126,9 +126,13 @@ impl DdlPlanner<'_> {
         let binding = self.binding;
         self.drop_views_using(&what, cascade, |view| {
             let query = Analysed::stored(&view.query, &binding);
-            query.is_ok_and(|it| visit::any_within(&it.bound, &mut |part| calls(part, name)))
+            query.is_ok_and(|query| visit::any_within(&query.bound, &mut |part| calls(part, name)))
         })?;
-        let types = Vec::from_iter(self.extension_types(name).iter().map(|it| it.ty()));
+        let types = Vec::from_iter(
+            self.extension_types(name)
+                .iter()
+                .map(|user_type| user_type.ty()),
+        );
         if !types.is_empty() {
             self.remove_types(&types, &what, cascade)?;
         }
@@ -138,13 +142,15 @@ impl DdlPlanner<'_> {
         }
         if name == MODDATETIME {
             for table in Vec::from_iter(self.schema.triggers.keys().copied()) {
-                dropped.extend(self.drop_triggers(table, |it| it.routine == SET_TIME)?);
+                dropped.extend(self.drop_triggers(table, |trigger| trigger.routine == SET_TIME)?);
             }
         }
         match dropped.as_slice() {
             [] => {}
             _ if !cascade => {
-                let details = dropped.iter().map(|it| format!("{it} depends on {what}"));
+                let details = dropped
+                    .iter()
+                    .map(|dependent| format!("{dependent} depends on {what}"));
                 return Err(has_dependents(&what, &details.collect::<Vec<_>>()));
             }
             [one] => self.notices.push(StatementNotice::Cascade(one.clone())),
@@ -154,7 +160,10 @@ impl DdlPlanner<'_> {
     }
 
     fn extension(&self, name: &str) -> Result<(&'static Available, Extension)> {
-        let found = self.schema.all_extensions().find(|(it, _)| it.name == name);
+        let found = self
+            .schema
+            .all_extensions()
+            .find(|(extension, _)| extension.name == name);
         found.ok_or_else(|| {
             let message = format!("extension \"{name}\" does not exist");
             Error::new(SqlState::UNDEFINED_OBJECT, message)

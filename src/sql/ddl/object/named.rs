@@ -72,7 +72,9 @@ impl DdlPlanner<'_> {
         let definition = self.object_definition(kind, model)?;
         if self.schema.find_object(kind, &[namespace], &name).is_some() {
             let encoding = match &definition {
-                ObjectDefinition::Collation(it) if it.provider() == 'c' => " for encoding \"UTF8\"",
+                ObjectDefinition::Collation(collation) if collation.provider() == 'c' => {
+                    " for encoding \"UTF8\""
+                }
                 _ => "",
             };
             let message = format!("{word} \"{name}\"{encoding} already exists");
@@ -218,18 +220,17 @@ impl DdlPlanner<'_> {
         let Some((name, qualifiers)) = path.split_last() else {
             return Err(Error::internal("an object without a name"));
         };
-        let searched = self.binder(None, Clause::Default, |it| it.searched(qualifiers))?;
+        let searched = self.binder(None, Clause::Default, |binder| binder.searched(qualifiers))?;
         let own = self
             .schema
             .find_object(kind, &searched, &name.text)
-            .map(|it| it.id.0);
+            .map(|object| object.id.0);
         let found = match kind {
-            ObjectKind::SearchDictionary => {
-                Dictionary::find(&name.text, &searched, &self.schema).map(|it| it.oid)
-            }
+            ObjectKind::SearchDictionary => Dictionary::find(&name.text, &searched, &self.schema)
+                .map(|dictionary| dictionary.oid),
             ObjectKind::SearchConfiguration if searched.contains(&Namespace::PgCatalog) => {
                 Configuration::all()
-                    .find(|it| it.name() == name.text)
+                    .find(|configuration| configuration.name() == name.text)
                     .map(Configuration::oid)
                     .or(own)
             }

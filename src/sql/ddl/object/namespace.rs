@@ -82,17 +82,27 @@ impl DdlPlanner<'_> {
 
     /// Whether a path names this table, which may not be in the schema yet.
     pub(crate) fn names_new_table(&self, path: &Path, table: &Table) -> Result<bool> {
-        let Some((_, qualifiers)) = path.split_last().filter(|(it, _)| it.text == table.name)
+        let Some((_, qualifiers)) = path
+            .split_last()
+            .filter(|(name, _)| name.text == table.name)
         else {
             return Ok(false);
         };
         // The namespace of the first temporary table is as new, and is searched first.
-        if table.id.is_temporary() && qualifiers.last().is_none_or(|it| it.text == "pg_temp") {
+        if table.id.is_temporary()
+            && qualifiers
+                .last()
+                .is_none_or(|qualifier| qualifier.text == "pg_temp")
+        {
             return Ok(true);
         }
         let searched = self.binder(None, Clause::Default, |binder| binder.searched(qualifiers))?;
-        let finds = |it: &Namespace| {
-            *it == table.namespace || self.schema.relation_named(*it, &table.name).is_some()
+        let finds = |namespace: &Namespace| {
+            *namespace == table.namespace
+                || self
+                    .schema
+                    .relation_named(*namespace, &table.name)
+                    .is_some()
         };
         Ok(searched.into_iter().find(finds) == Some(table.namespace))
     }
@@ -114,7 +124,7 @@ impl DdlPlanner<'_> {
         let name = namespace.name();
         if let Some(prefix) = ["pg_", "_pyql_", KEPT_SCHEMA, large_object::STORAGE]
             .iter()
-            .find(|it| name.starts_with(**it))
+            .find(|prefix| name.starts_with(**prefix))
             && (name != large_object::STORAGE || !self.actor().is_database_owner())
         {
             let error = Error::new(
@@ -176,12 +186,12 @@ impl DdlPlanner<'_> {
         }
         let members = self.members(namespace);
         let what = format!("schema {}", namespace.name());
-        let shown = |it: &NamespaceMember| match it.kind {
-            DropKind::Extension => format!("extension {}", it.name),
+        let shown = |member: &NamespaceMember| match member.kind {
+            DropKind::Extension => format!("extension {}", member.name),
             _ => format!(
                 "{} {}",
-                it.word,
-                self.relation_display_name(namespace, &it.name)
+                member.word,
+                self.relation_display_name(namespace, &member.name)
             ),
         };
         let mut shown: Vec<String> = members.iter().map(shown).collect();
@@ -189,23 +199,23 @@ impl DdlPlanner<'_> {
             .schema
             .routines
             .values()
-            .filter(|it| it.namespace == namespace);
+            .filter(|routine| routine.namespace == namespace);
         let routines: Vec<_> = routines.cloned().collect();
         shown.extend(
             routines
                 .iter()
-                .map(|it| format!("function {}", self.routine_display_name(it))),
+                .map(|routine| format!("function {}", self.routine_display_name(routine))),
         );
         if !cascade && !shown.is_empty() {
             let details: Vec<String> = shown
                 .iter()
-                .map(|it| format!("{it} depends on {what}"))
+                .map(|dependent| format!("{dependent} depends on {what}"))
                 .collect();
             return Err(has_dependents(&what, &details));
         }
         let earlier = self.notices.len();
         for alike in members.chunk_by(|one, other| one.kind == other.kind) {
-            let paths = alike.iter().map(|it| it.path(namespace)).collect();
+            let paths = alike.iter().map(|member| member.path(namespace)).collect();
             // Some may have gone with those before them.
             self.drop_relations(&Drop {
                 concurrently: false,
@@ -215,7 +225,9 @@ impl DdlPlanner<'_> {
                 cascade,
             })?;
         }
-        routines.iter().try_for_each(|it| self.remove_routine(it))?;
+        routines
+            .iter()
+            .try_for_each(|routine| self.remove_routine(routine))?;
         let others = self
             .notices
             .drain(earlier..)
@@ -250,19 +262,29 @@ impl DdlPlanner<'_> {
             } else {
                 DropKind::View
             };
-            if let Some(it) = self.schema.heading(view.id) {
-                add(kind, self.schema.kind_of(it.id.0), it.namespace, &it.name);
+            if let Some(heading) = self.schema.heading(view.id) {
+                add(
+                    kind,
+                    self.schema.kind_of(heading.id.0),
+                    heading.namespace,
+                    &heading.name,
+                );
             }
         }
         let is_view = |id| self.schema.views.contains_key(&id);
-        for table in self.schema.tables.values().filter(|it| !is_view(it.id)) {
+        for table in self
+            .schema
+            .tables
+            .values()
+            .filter(|table| !is_view(table.id))
+        {
             add(DropKind::Table, "table", table.namespace, &table.name);
         }
         for sequence in self
             .schema
             .sequences
             .values()
-            .filter(|it| it.owner.is_none())
+            .filter(|sequence| sequence.owner.is_none())
         {
             add(
                 DropKind::Sequence,
@@ -278,13 +300,18 @@ impl DdlPlanner<'_> {
             .schema
             .types
             .values()
-            .filter(|it| !it.ty().is_of_extension())
+            .filter(|user_type| !user_type.ty().is_of_extension())
         {
             add(DropKind::Type, "type", ty.namespace, &ty.defined.name);
         }
         for kind in ObjectKind::ALL {
-            for it in self.schema.objects_of_kind(kind) {
-                add(DropKind::Named(kind), kind.word(), it.namespace, &it.name);
+            for object in self.schema.objects_of_kind(kind) {
+                add(
+                    DropKind::Named(kind),
+                    kind.word(),
+                    object.namespace,
+                    &object.name,
+                );
             }
         }
         members
@@ -316,14 +343,14 @@ impl DdlPlanner<'_> {
         }
         table
             .relations()
-            .try_for_each(|it| self.expect_free(it.name))?;
+            .try_for_each(|relation| self.expect_free(relation.name))?;
         self.change(SchemaChange::SetNamespace {
             table: table.id,
             namespace,
         })?;
         self.owned_sequences(table.id)
             .iter()
-            .try_for_each(|it| self.move_sequence(it))
+            .try_for_each(|sequence| self.move_sequence(sequence))
     }
 
     fn move_sequence(&mut self, sequence: &Sequence) -> Result<()> {

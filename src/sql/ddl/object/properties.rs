@@ -83,8 +83,8 @@ impl DdlPlanner<'_> {
         }
         let indexed = self.schema.table_with_part(id);
         // The index of a primary key is not among them.
-        let found = indexed.and_then(|table| table.indexes.iter().find(|it| it.id == id));
-        ParameterOwner::Index(found.map(|it| it.options.method).unwrap_or_default())
+        let found = indexed.and_then(|table| table.indexes.iter().find(|index| index.id == id));
+        ParameterOwner::Index(found.map(|index| index.options.method).unwrap_or_default())
     }
 
     /// Fails with 42P16 if a foreign key would lead from a logged table to an unlogged one.
@@ -175,8 +175,12 @@ impl DdlPlanner<'_> {
     }
 
     pub(crate) fn copy_comment(&mut self, from: CommentTarget, to: CommentTarget) {
-        self.comments
-            .extend(self.schema.comments.get(&from).map(|it| (to, it.clone())));
+        self.comments.extend(
+            self.schema
+                .comments
+                .get(&from)
+                .map(|comment| (to, comment.clone())),
+        );
     }
 
     /// Refuses what PostgreSQL would refuse in a dump of the table.
@@ -229,7 +233,8 @@ impl DdlPlanner<'_> {
     }
 
     pub(crate) fn alter_storage(&mut self, table: &Table, action: &StorageAction) -> Result<()> {
-        let index = |name: &Option<Name>| name.as_ref().map(|it| index_of(table, it)).transpose();
+        let index =
+            |name: &Option<Name>| name.as_ref().map(|name| index_of(table, name)).transpose();
         self.check_storage_action(table, action)?;
         let properties = self.relation_properties(table.id.0);
         match action {
@@ -240,7 +245,7 @@ impl DdlPlanner<'_> {
             StorageAction::Unlogged(is_unlogged) => {
                 properties.is_unlogged = *is_unlogged;
                 for sequence in self.binding.schema.sequences.values() {
-                    if sequence.owner.is_some_and(|it| it.0 == table.id) {
+                    if sequence.owner.is_some_and(|owner| owner.0 == table.id) {
                         self.relation_properties(sequence.id.0).is_unlogged = *is_unlogged;
                     }
                 }
@@ -282,8 +287,11 @@ fn set_storage(column: &mut Properties, ty: &Type, storage: &ColumnStorage) -> R
 }
 
 fn index_of(table: &Table, name: &Name) -> Result<ObjectId> {
-    let found = table.relations().skip(1).find(|it| it.name == name.text);
-    found.map(|it| ObjectId(it.oid)).ok_or_else(|| {
+    let found = table
+        .relations()
+        .skip(1)
+        .find(|relation| relation.name == name.text);
+    found.map(|relation| ObjectId(relation.oid)).ok_or_else(|| {
         let message = format!(
             "index \"{}\" for table \"{}\" does not exist",
             name.text, table.name

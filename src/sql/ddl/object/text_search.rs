@@ -60,18 +60,18 @@ impl DdlPlanner<'_> {
                 let (old, new) = (oid(old)?, oid(new)?);
                 let chosen = mapping
                     .iter_mut()
-                    .filter(|it| numbers.is_empty() || numbers.contains(it.0));
+                    .filter(|entry| numbers.is_empty() || numbers.contains(entry.0));
                 chosen
-                    .flat_map(|it| it.1)
-                    .filter(|it| **it == old)
-                    .for_each(|it| *it = new);
+                    .flat_map(|entry| entry.1)
+                    .filter(|dictionary| **dictionary == old)
+                    .for_each(|dictionary| *dictionary = new);
             }
             MappingChange::Drop { if_exists } => {
                 let mut seen = BTreeSet::new();
                 let missing = numbers
                     .iter()
                     .zip(tokens)
-                    .filter(|it| seen.insert(it.0) && mapping.remove(it.0).is_none());
+                    .filter(|pair| seen.insert(pair.0) && mapping.remove(pair.0).is_none());
                 for (_, name) in missing {
                     let message =
                         format!("mapping for token type \"{}\" does not exist", name.text);
@@ -102,7 +102,7 @@ impl DdlPlanner<'_> {
         };
         let mut options = old.options.clone();
         for (name, value) in changes {
-            options.retain(|it| it.0 != name.text);
+            options.retain(|option| option.0 != name.text);
             options.extend(value.clone().map(|value| (name.text.clone(), value)));
         }
         let is_snowball = matches!(old.method, Method::Snowball { .. });
@@ -112,7 +112,7 @@ impl DdlPlanner<'_> {
             ..own.clone()
         })?;
         let users = self.configurations_using(own.id.0);
-        self.rebuild_indexes_using(&Vec::from_iter(users.iter().map(|it| it.id)))
+        self.rebuild_indexes_using(&Vec::from_iter(users.iter().map(|user| user.id)))
     }
 
     /// Replicas compute the entries of an index, and must agree on them whenever they do.
@@ -121,9 +121,9 @@ impl DdlPlanner<'_> {
         for table in before.tables.values() {
             for index in &table.indexes {
                 let mut named = index.expressions().flat_map(|sql| sql.constants());
-                if !named
-                    .any(|it| matches!(it, ObjectRef::Named(id) if configurations.contains(&id)))
-                {
+                if !named.any(
+                    |object| matches!(object, ObjectRef::Named(id) if configurations.contains(&id)),
+                ) {
                     continue;
                 }
                 if index.unique {
@@ -147,14 +147,16 @@ impl DdlPlanner<'_> {
     /// Drops the configurations that have a dictionary, and returns their descriptions.
     pub(crate) fn drop_dictionary_users(&mut self, dictionary: u32) -> Result<Vec<String>> {
         let users = self.configurations_using(dictionary);
-        let dropped = users.iter().map(|it| self.describe_named(it)).collect();
-        users.iter().try_for_each(|it| self.forget_object(it.id))?;
+        let dropped = users.iter().map(|user| self.describe_named(user)).collect();
+        users
+            .iter()
+            .try_for_each(|configuration| self.forget_object(configuration.id))?;
         Ok(dropped)
     }
 
     fn configurations_using(&self, dictionary: u32) -> Vec<Arc<NamedObject>> {
         let all = self.schema.objects.values();
-        all.filter(|it| it.dictionaries().any(|oid| oid == dictionary))
+        all.filter(|object| object.dictionaries().any(|oid| oid == dictionary))
             .cloned()
             .collect()
     }
@@ -171,9 +173,11 @@ pub(crate) fn mapping_for_parser(path: &Path) -> Result<Mapping> {
 }
 
 pub(crate) fn new_dictionary(options: &[(Name, String)]) -> Result<DictionaryDefinition> {
-    let options = options.iter().map(|it| (it.0.text.clone(), it.1.clone()));
-    let (templates, options): (Vec<_>, Vec<_>) = options.partition(|it| it.0 == "template");
-    match templates.last().map(|it| it.1.as_str()) {
+    let options = options
+        .iter()
+        .map(|option| (option.0.text.clone(), option.1.clone()));
+    let (templates, options): (Vec<_>, Vec<_>) = options.partition(|option| option.0 == "template");
+    match templates.last().map(|option| option.1.as_str()) {
         Some(name @ ("simple" | "snowball")) => dictionary_of(name == "snowball", options),
         Some(name @ ("ispell" | "synonym" | "thesaurus" | "unaccent")) => Err(Error::unsupported(
             format!("a dictionary with the template {name}"),
@@ -199,7 +203,7 @@ fn dictionary_of(
         match (name.to_ascii_lowercase().as_str(), is_snowball) {
             _ if options[..at]
                 .iter()
-                .any(|it| it.0.eq_ignore_ascii_case(name)) =>
+                .any(|option| option.0.eq_ignore_ascii_case(name)) =>
             {
                 return Err(invalid(format!("multiple {name} parameters")));
             }
@@ -211,7 +215,7 @@ fn dictionary_of(
             ("language", true) => {
                 let found = Configuration::all()
                     .skip(1)
-                    .find(|it| it.name().eq_ignore_ascii_case(value));
+                    .find(|configuration| configuration.name().eq_ignore_ascii_case(value));
                 language = Some(
                     found.ok_or_else(|| Error::unsupported(format!("a stemmer for {value}")))?,
                 );

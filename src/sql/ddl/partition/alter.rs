@@ -38,7 +38,7 @@ impl DdlPlanner<'_> {
                     } else {
                         "add NOT VALID"
                     };
-                    let other = reference.table.last().map_or("", |it| &it.text);
+                    let other = reference.table.last().map_or("", |name| &name.text);
                     let message = format!(
                         "cannot {what} foreign key on partitioned table \"{}\" referencing relation \"{other}\"",
                         table.name
@@ -62,7 +62,7 @@ impl DdlPlanner<'_> {
             _ => return Ok(()),
         };
         let column = table.column_named(name);
-        if column.is_some_and(|(_, it)| self.is_in_partition_key(table.id, it.id)) {
+        if column.is_some_and(|(_, column)| self.is_in_partition_key(table.id, column.id)) {
             return Err(invalid(format!(
                 "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
                 table.name
@@ -73,10 +73,12 @@ impl DdlPlanner<'_> {
 
     pub(crate) fn is_in_partition_key(&self, table: TableId, column: ColumnId) -> bool {
         let key = self.schema.partition_key(table);
-        key.iter().flat_map(|it| &it.parts).any(|part| match part {
-            KeyPart::Column(id) => *id == column,
-            KeyPart::Expression(sql, _) => sql.uses_column(column),
-        })
+        key.iter()
+            .flat_map(|key| &key.parts)
+            .any(|part| match part {
+                KeyPart::Column(id) => *id == column,
+                KeyPart::Expression(sql, _) => sql.uses_column(column),
+            })
     }
 
     /// Repeats the actions that were applied to a table for its partitions.
@@ -191,7 +193,7 @@ pub(super) fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
 
 /// Fails if an action cannot be applied with ONLY, that is, without the partitions.
 pub(super) fn expect_alone(table: &Table, action: &AlterAction) -> Result<()> {
-    let is_check = |name: &Name| table.checks.iter().any(|it| it.name == name.text);
+    let is_check = |name: &Name| table.checks.iter().any(|check| check.name == name.text);
     let only =
         |what| format!("cannot {what} from only the partitioned table when partitions exist");
     let also = |what, name: &Name, done| {
@@ -202,7 +204,9 @@ pub(super) fn expect_alone(table: &Table, action: &AlterAction) -> Result<()> {
     };
     Err(invalid(match action {
         AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
-        AlterAction::AddConstraint(it) if matches!(it.kind, TableConstraintKind::Check(_)) => {
+        AlterAction::AddConstraint(constraint)
+            if matches!(constraint.kind, TableConstraintKind::Check(_)) =>
+        {
             ALSO_IN_PARTITIONS.to_owned()
         }
         AlterAction::DropColumn { .. } => only("drop column"),

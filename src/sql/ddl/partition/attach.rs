@@ -83,7 +83,7 @@ impl DdlPlanner<'_> {
                 return Err(Error::unsupported("a temporary partitioned table"));
             }
             let key = self.partition_key(&table, by)?;
-            self.edit_partitioning(id, |it| it.key = Some(key))?;
+            self.edit_partitioning(id, |partitioning| partitioning.key = Some(key))?;
         }
         match &create.partition_of {
             Some((parent, _)) if id.is_temporary() => {
@@ -116,7 +116,12 @@ impl DdlPlanner<'_> {
                 table if self.schema.partition_parent(table.id).is_some() => {
                     wrong(format!("\"{}\" is already a partition", table.name))
                 }
-                table if self.schema.lineage(parent.id).any(|it| it == table.id) => {
+                table
+                    if self
+                        .schema
+                        .lineage(parent.id)
+                        .any(|ancestor| ancestor == table.id) =>
+                {
                     Err(Error::new(
                         SqlState::DUPLICATE_TABLE,
                         "circular inheritance not allowed",
@@ -149,7 +154,9 @@ impl DdlPlanner<'_> {
         self.expect_same_constraints(parent, table)?;
         self.expect_attachable(parent, table)?;
         let default = self.schema.default_partition(parent.id);
-        self.edit_partitioning(table.id, |it| it.parent = Some((parent.id, bound)))?;
+        self.edit_partitioning(table.id, |partitioning| {
+            partitioning.parent = Some((parent.id, bound))
+        })?;
         let lowest = self
             .schema
             .partition_tree(table.id)
@@ -171,7 +178,7 @@ impl DdlPlanner<'_> {
     /// Requires that the rows of a partition are within its bounds.
     fn check_rows_within(&mut self, partition: TableId, is_default: bool) -> Result<()> {
         let mut tables = self.schema.partition_tree(partition);
-        tables.retain(|it| self.may_have_rows(*it));
+        tables.retain(|id| self.may_have_rows(*id));
         let Some(text) = condition_text(&self.schema, partition) else {
             return Ok(());
         };
@@ -192,7 +199,7 @@ impl DdlPlanner<'_> {
     /// parent.
     fn detach(&mut self, parent: &Table, table: &Arc<Table>, concurrently: bool) -> Result<()> {
         let own = self.schema.partitioning_of(table.id);
-        let Some((_, bound)) = own.parent.as_ref().filter(|it| it.0 == parent.id) else {
+        let Some((_, bound)) = own.parent.as_ref().filter(|link| link.0 == parent.id) else {
             let message = format!(
                 "relation \"{}\" is not a partition of relation \"{}\"",
                 table.name, parent.name
@@ -211,10 +218,10 @@ impl DdlPlanner<'_> {
         }
         self.is_concurrent = concurrently;
         self.check_unreferenced(parent, table)?;
-        self.drop_triggers(table.id, |it| own.inherited.contains_key(&it.id))?;
+        self.drop_triggers(table.id, |trigger| own.inherited.contains_key(&trigger.id))?;
         self.is_only = false;
-        self.edit_partitioning(table.id, |it| {
-            (it.parent, it.inherited) = Default::default()
+        self.edit_partitioning(table.id, |partitioning| {
+            (partitioning.parent, partitioning.inherited) = Default::default()
         })
     }
 
@@ -234,7 +241,7 @@ impl DdlPlanner<'_> {
     fn keep_bound_as_check(&mut self, table: &Arc<Table>) -> Result<()> {
         let text = condition_text(&self.schema, table.id);
         // The condition of a hash partition further up would need that table for good.
-        let Some(text) = text.filter(|it| !it.contains("satisfies_hash_partition(")) else {
+        let Some(text) = text.filter(|text| !text.contains("satisfies_hash_partition(")) else {
             return Ok(());
         };
         let expression = self.resolved(&text, Some(table))?.marked();
@@ -268,7 +275,7 @@ impl DdlPlanner<'_> {
     ) -> Result<Vec<TableId>> {
         for named in tables.clone() {
             let mut below = self.schema.table_tree(named);
-            below.retain(|it| !tables.contains(it));
+            below.retain(|id| !tables.contains(id));
             if !below.is_empty() {
                 let table = self.current(named)?;
                 let what = format!(
@@ -277,7 +284,7 @@ impl DdlPlanner<'_> {
                 );
                 self.drop_inheritors(&below, &what, cascade)?;
                 self.drop_views_using(&what, cascade, |view| {
-                    below.iter().any(|it| view.depends_on(it.0))
+                    below.iter().any(|id| view.depends_on(id.0))
                 })?;
                 tables.extend(below);
             }

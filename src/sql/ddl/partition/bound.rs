@@ -104,7 +104,7 @@ impl DdlPlanner<'_> {
             }
             if let Some(before) = limits
                 .last()
-                .filter(|it| it.value().is_none() && **it != limit)
+                .filter(|last| last.value().is_none() && **last != limit)
             {
                 let word = if *before == RangeDatum::Min {
                     "MINVALUE"
@@ -143,7 +143,8 @@ impl DdlPlanner<'_> {
                         Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                             .with_position(error.report().position)
                     }
-                    _ => error.map_texts(|it| it.replace("DEFAULT expression", "partition bound")),
+                    _ => error
+                        .map_texts(|text| text.replace("DEFAULT expression", "partition bound")),
                 })?;
             if !coerce::can_coerce(&value.ty, ty, Strength::Assignment) {
                 let ty = ty.without_modifier();
@@ -170,14 +171,14 @@ impl DdlPlanner<'_> {
     ) -> Result<()> {
         let others = self.schema.partitions_of(parent.id);
         if let Bound::Hash { modulus: own, .. } = bound
-            && others.iter().any(|it| {
-                matches!(it.1, Bound::Hash { modulus, .. } if own.max(modulus) % own.min(modulus) != 0)
+            && others.iter().any(|other| {
+                matches!(other.1, Bound::Hash { modulus, .. } if own.max(modulus) % own.min(modulus) != 0)
             })
         {
             let message = "every hash partition modulus must be a factor of the next larger modulus";
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        let Some((id, other)) = others.iter().find(|it| bound.overlaps(it.1)) else {
+        let Some((id, other)) = others.iter().find(|other| bound.overlaps(other.1)) else {
             return Ok(());
         };
         let location = match (&written.values, bound, other) {
@@ -189,7 +190,7 @@ impl DdlPlanner<'_> {
                 }
             }
             (BoundValues::List(list), Bound::List(own), Bound::List(taken)) => {
-                let shared = own.iter().position(|it| is_among(it, taken));
+                let shared = own.iter().position(|value| is_among(value, taken));
                 start(&list[shared.unwrap_or_default()])
             }
             _ => written.location,

@@ -26,13 +26,13 @@ impl DdlPlanner<'_> {
         let mut index = table.index_like(model, parent);
         let taken = self.schema.partitioning_of(table.id).inherited;
         // As in PostgreSQL, only a new index of the parent adopts one that some partitions lack.
-        let is_free = |it: &Index| {
-            !taken.contains_key(&it.id)
-                && (!is_joining || self.schema.is_index_complete(table.id, it.id))
+        let is_free = |index: &Index| {
+            !taken.contains_key(&index.id)
+                && (!is_joining || self.schema.is_index_complete(table.id, index.id))
         };
         if let Some(own) = all_indexes(table)
             .iter()
-            .find(|it| is_free(it) && serves(it, &index))
+            .find(|candidate| is_free(candidate) && serves(candidate, &index))
         {
             return Ok(own.id);
         }
@@ -110,7 +110,9 @@ impl DdlPlanner<'_> {
             ),
             Some((above, _)) if above == parent.id => {
                 if serves(&own, &table.index_like(&model, &parent)) {
-                    return self.edit_partitioning(table.id, |it| it.inherited.extend([(id, of)]));
+                    return self.edit_partitioning(table.id, |partitioning| {
+                        partitioning.inherited.extend([(id, of)])
+                    });
                 } else {
                     (
                         SqlState::INVALID_OBJECT_DEFINITION,
@@ -164,7 +166,7 @@ pub(super) fn all_indexes(table: &Table) -> Vec<Index> {
 }
 
 pub(super) fn index_with(table: &Table, id: ObjectId) -> Option<Index> {
-    all_indexes(table).into_iter().find(|it| it.id == id)
+    all_indexes(table).into_iter().find(|index| index.id == id)
 }
 
 /// Whether an existing index is equivalent to a required one.
@@ -177,7 +179,11 @@ fn serves(own: &Index, wanted: &Index) -> bool {
         };
         options.classes.resize(index.columns.len(), None);
         options.collations.resize(index.columns.len(), None);
-        let keys: Vec<_> = index.columns.iter().map(|it| it.key.clone()).collect();
+        let keys: Vec<_> = index
+            .columns
+            .iter()
+            .map(|column| column.key.clone())
+            .collect();
         (
             keys,
             index.unique,

@@ -40,18 +40,18 @@ impl DdlPlanner<'_> {
         let old = self.binding.schema.table(parent);
         let new = self.current(parent)?;
         let table = self.current(id)?;
-        for check in old.iter().flat_map(|it| &it.checks) {
+        for check in old.iter().flat_map(|table| &table.checks) {
             let own = table
                 .checks
                 .iter()
-                .find(|it| it.name == check.name && !self.is_new(it.id));
-            let Some(constraint) = own.map(|it| it.id) else {
+                .find(|candidate| candidate.name == check.name && !self.is_new(candidate.id));
+            let Some(constraint) = own.map(|check| check.id) else {
                 continue;
             };
             if !self.is_passed_on(check.id) {
                 continue;
             }
-            match new.checks.iter().find(|it| it.id == check.id) {
+            match new.checks.iter().find(|candidate| candidate.id == check.id) {
                 None => self.change(SchemaChange::DropConstraint {
                     table: id,
                     constraint,
@@ -75,18 +75,20 @@ impl DdlPlanner<'_> {
         {
             self.drop_object(&self.current(id)?, own)?;
         }
-        self.edit_partitioning(id, |it| it.inherited = inherited)
+        self.edit_partitioning(id, |partitioning| partitioning.inherited = inherited)
     }
 
     fn drop_object(&mut self, table: &Arc<Table>, id: ObjectId) -> Result<()> {
-        if table.foreign_keys.iter().any(|it| it.id == id) {
+        if table.foreign_keys.iter().any(|key| key.id == id) {
             return self.change(SchemaChange::DropConstraint {
                 table: table.id,
                 constraint: id,
             });
         }
         let Some(index) = index_with(table, id) else {
-            return self.drop_triggers(table.id, |it| it.id == id).map(drop);
+            return self
+                .drop_triggers(table.id, |trigger| trigger.id == id)
+                .map(drop);
         };
         let what = format!("index {}", index.name);
         if matches!(table.key, PrimaryKey::Declared { id: key, .. } if key == id) {
@@ -140,7 +142,11 @@ impl DdlPlanner<'_> {
             let own = self.inherit_foreign_key(&parent, &*self.current(id)?, key)?;
             self.link(id, own, key.id)?;
         }
-        for trigger in self.triggers(parent.id).iter().filter(|it| it.is_for_rows) {
+        for trigger in self
+            .triggers(parent.id)
+            .iter()
+            .filter(|trigger| trigger.is_for_rows)
+        {
             let own = self.inherit_trigger(&parent, &*self.current(id)?, trigger)?;
             self.link(id, own, trigger.id)?;
         }
@@ -150,14 +156,16 @@ impl DdlPlanner<'_> {
     fn link(&mut self, table: TableId, own: ObjectId, of: ObjectId) -> Result<()> {
         match self.schema.heir(table, of) {
             Some(_) => Ok(()),
-            None => self.edit_partitioning(table, |it| it.inherited.extend([(own, of)])),
+            None => self.edit_partitioning(table, |partitioning| {
+                partitioning.inherited.extend([(own, of)])
+            }),
         }
     }
 
     fn inherit_not_null(&mut self, parent: &Table, table: &Table) -> Result<()> {
-        let required = parent.visible().filter(|it| it.1.not_null);
-        let own = required.filter_map(|it| Some(table.column_named(&it.1.name)?.1));
-        for column in own.filter(|it| !it.not_null) {
+        let required = parent.visible().filter(|column| column.1.not_null);
+        let own = required.filter_map(|column| Some(table.column_named(&column.1.name)?.1));
+        for column in own.filter(|column| !column.not_null) {
             if self.is_only {
                 return Err(invalid(ALSO_IN_PARTITIONS.to_owned()));
             }
@@ -172,7 +180,7 @@ impl DdlPlanner<'_> {
     }
 
     fn inherit_check(&mut self, table: &Arc<Table>, model: &Check) -> Result<()> {
-        match table.checks.iter().find(|it| it.name == model.name) {
+        match table.checks.iter().find(|check| check.name == model.name) {
             Some(own)
                 if (self.is_new(model.id)
                     || self.is_new(own.id) && self.schema.inherits_from(table.id).is_some())
@@ -206,7 +214,7 @@ impl DdlPlanner<'_> {
         model: &ForeignKey,
     ) -> Result<ObjectId> {
         let moved =
-            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|it| table.column_like(*it, parent)));
+            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|id| table.column_like(*id, parent)));
         let wanted = ForeignKey {
             columns: moved(&model.columns),
             delete_columns: moved(&model.delete_columns),
@@ -220,8 +228,8 @@ impl DdlPlanner<'_> {
         let taken = self.schema.partitioning_of(table.id).inherited;
         let mut own = table.foreign_keys.iter();
         let found = match self.schema.heir(table.id, model.id) {
-            Some(id) => own.find(|it| it.id == id),
-            None => own.find(|it| !taken.contains_key(&it.id) && **it == named_like(it)),
+            Some(id) => own.find(|key| key.id == id),
+            None => own.find(|key| !taken.contains_key(&key.id) && **key == named_like(key)),
         };
         let key = match found {
             Some(own) if *own == named_like(own) => return Ok(own.id),
@@ -242,7 +250,7 @@ impl DdlPlanner<'_> {
                     let names = key
                         .columns
                         .iter()
-                        .filter_map(|it| Some(table.column(*it)?.name.as_str()));
+                        .filter_map(|column| Some(table.column(*column)?.name.as_str()));
                     key.name = self
                         .names()
                         .new_constraint(&table.name, &joined(names), "fkey");
@@ -271,20 +279,20 @@ impl DdlPlanner<'_> {
         let heir = self.schema.heir(table.id, model.id);
         let own = all
             .iter()
-            .position(|it| Some(it.id) == heir)
+            .position(|trigger| Some(trigger.id) == heir)
             .map(|at| all.remove(at));
         let earlier = self
             .binding
             .schema
             .triggers_of(parent.id)
             .iter()
-            .find(|it| it.id == model.id);
+            .find(|trigger| trigger.id == model.id);
         if let Some(own) = own.as_ref()
-            && earlier.is_some_and(|it| **it == *model)
+            && earlier.is_some_and(|earlier| **earlier == *model)
         {
             return Ok(own.id);
         }
-        if all.iter().any(|it| it.name == model.name) {
+        if all.iter().any(|trigger| trigger.name == model.name) {
             let message = format!(
                 "trigger \"{}\" for relation \"{}\" already exists",
                 model.name, table.name
@@ -296,14 +304,16 @@ impl DdlPlanner<'_> {
             self.actor()
                 .expect(before, table.id.0, Kind::Table, Privileges::TRIGGER)?;
         }
-        let id = own.as_ref().map_or_else(|| self.object(), |it| it.id);
-        let is_switched = earlier.is_none_or(|it| it.enabled != model.enabled);
+        let id = own
+            .as_ref()
+            .map_or_else(|| self.object(), |trigger| trigger.id);
+        let is_switched = earlier.is_none_or(|earlier| earlier.enabled != model.enabled);
         all.push(Trigger {
             id,
             columns: model
                 .columns
                 .iter()
-                .map(|it| table.column_like(*it, parent))
+                .map(|column| table.column_like(*column, parent))
                 .collect(),
             condition: model
                 .condition
@@ -313,7 +323,7 @@ impl DdlPlanner<'_> {
                 Some(own) if !is_switched => own.enabled,
                 _ => model.enabled,
             },
-            comment: own.and_then(|it| it.comment),
+            comment: own.and_then(|trigger| trigger.comment),
             ..model.clone()
         });
         all.sort_by(|one, other| one.name.cmp(&other.name));
@@ -323,13 +333,19 @@ impl DdlPlanner<'_> {
 
 /// The ids of a table's indexes, constraints and triggers for rows.
 pub(super) fn objects_of(schema: &Schema, table: TableId) -> BTreeSet<ObjectId> {
-    let triggers = schema.triggers_of(table).iter().filter(|it| it.is_for_rows);
-    let own = schema.table(table).into_iter().flat_map(|it| it.objects());
-    own.chain(triggers.map(|it| it.id)).collect()
+    let triggers = schema
+        .triggers_of(table)
+        .iter()
+        .filter(|trigger| trigger.is_for_rows);
+    let own = schema
+        .table(table)
+        .into_iter()
+        .flat_map(|table| table.objects());
+    own.chain(triggers.map(|trigger| trigger.id)).collect()
 }
 
 fn expect_unused(table: &Table, name: &str) -> Result<()> {
-    if constraint_names(table).all(|it| it != name) {
+    if constraint_names(table).all(|taken| taken != name) {
         return Ok(());
     }
     let message = format!(

@@ -45,7 +45,7 @@ impl DdlPlanner<'_> {
         let has_like = create
             .elements
             .iter()
-            .any(|it| matches!(it, TableElement::Like(..)));
+            .any(|element| matches!(element, TableElement::Like(..)));
         let refusals = [
             (draft.is_partitioned, "with PARTITION BY"),
             (has_like, "with LIKE"),
@@ -60,7 +60,7 @@ impl DdlPlanner<'_> {
                 "over so many levels",
             ),
         ];
-        if let Some((_, how)) = refusals.iter().find(|it| it.0) {
+        if let Some((_, how)) = refusals.iter().find(|refusal| refusal.0) {
             return Err(Error::unsupported(format!("INHERITS {how}")));
         }
         self.like(
@@ -113,17 +113,20 @@ impl DdlPlanner<'_> {
     ) -> Result<()> {
         let merged =
             BTreeSet::from_iter(create.elements.iter().filter_map(|element| match element {
-                TableElement::Column(it)
-                    if !it.ty.path.is_empty() && parent.column_named(&it.name.text).is_some() =>
+                TableElement::Column(column)
+                    if !column.ty.path.is_empty()
+                        && parent.column_named(&column.name.text).is_some() =>
                 {
-                    Some(table.column_named(&it.name.text)?.1.id)
+                    Some(table.column_named(&column.name.text)?.1.id)
                 }
                 _ => None,
             }));
-        self.edit_partitioning(parent.id, |it| it.inheritance.was_parent = true)?;
-        self.edit_partitioning(table.id, |it| {
-            it.inheritance.parent = Some(parent.id);
-            it.inheritance.merged = merged;
+        self.edit_partitioning(parent.id, |partitioning| {
+            partitioning.inheritance.was_parent = true
+        })?;
+        self.edit_partitioning(table.id, |partitioning| {
+            partitioning.inheritance.parent = Some(parent.id);
+            partitioning.inheritance.merged = merged;
         })?;
         self.inherit(parent.id, table.id, true)
     }
@@ -139,7 +142,8 @@ impl DdlPlanner<'_> {
     /// Whether the tables below get a check, which may be new or dropped.
     pub(super) fn is_passed_on(&self, check: ObjectId) -> bool {
         let new = self.properties.get(&CommentTarget::Constraint(check));
-        !new.is_some_and(|it| it.is_no_inherit) && !self.binding.schema.is_no_inherit(check)
+        !new.is_some_and(|properties| properties.is_no_inherit)
+            && !self.binding.schema.is_no_inherit(check)
     }
 
     /// Fails if an action would make a child differ from its parent.
@@ -162,7 +166,7 @@ impl DdlPlanner<'_> {
         }
         match action {
             AlterAction::SetNotNull { .. } => Ok(()),
-            AlterAction::AddConstraint(it) if it.no_inherit => Ok(()),
+            AlterAction::AddConstraint(constraint) if constraint.no_inherit => Ok(()),
             AlterAction::DropColumn { .. }
             | AlterAction::DropConstraint { .. }
             | AlterAction::DropExpression { .. } => expect_alone(table, action).map_err(|_| {
@@ -182,7 +186,7 @@ impl DdlPlanner<'_> {
         let (model, own) = (self.column(parent, name)?, self.column(table, name)?);
         if self
             .earlier_column(parent.id, &name.text)
-            .is_some_and(|it| it.id == model.id)
+            .is_some_and(|column| column.id == model.id)
             || self.schema.inherits_from(table.id).is_none()
         {
             return Ok(());
@@ -195,7 +199,9 @@ impl DdlPlanner<'_> {
         }
         let notice = format!("merging definition of column \"{name}\" for child \"{child}\"");
         self.notices.push(StatementNotice::Info(notice));
-        self.edit_partitioning(table.id, |it| it.inheritance.merged.extend([id]))
+        self.edit_partitioning(table.id, |partitioning| {
+            partitioning.inheritance.merged.extend([id])
+        })
     }
 
     /// Whether a table has a column only from its parent, and the statement has dropped it there.
@@ -203,20 +209,20 @@ impl DdlPlanner<'_> {
         let merged = self.schema.partitioning_of(table.id).inheritance.merged;
         table
             .column_named(&name.text)
-            .is_some_and(|it| !merged.contains(&it.1.id))
+            .is_some_and(|column| !merged.contains(&column.1.id))
             && self
                 .earlier_column(parent.id, &name.text)
-                .is_some_and(|it| parent.column(it.id).is_none())
+                .is_some_and(|column| parent.column(column.id).is_none())
     }
 
     /// Passes on the NOT NULL that a new primary key implies. Unlike a partition, a child may drop it.
     pub(super) fn inherit_new_not_null(&mut self, parent: &Table, table: &Table) -> Result<()> {
-        for (_, model) in parent.visible().filter(|it| it.1.not_null) {
+        for (_, model) in parent.visible().filter(|column| column.1.not_null) {
             if let Some((_, own)) = table.column_named(&model.name)
                 && !own.not_null
                 && self
                     .earlier_column(parent.id, &model.name)
-                    .is_some_and(|it| !it.not_null)
+                    .is_some_and(|column| !column.not_null)
             {
                 self.check_not_null(table, own);
                 self.change(SchemaChange::SetNotNull {
@@ -242,7 +248,7 @@ impl DdlPlanner<'_> {
         let (parent, table) = (self.current(parent)?, self.current(id)?);
         if let Some((_, lost)) = parent
             .visible()
-            .find(|it| table.column_named(&it.1.name).is_none())
+            .find(|column| table.column_named(&column.1.name).is_none())
         {
             return Err(invalid(format!(
                 "cannot drop inherited column \"{}\"",
@@ -259,22 +265,22 @@ impl DdlPlanner<'_> {
         what: &str,
         cascade: bool,
     ) -> Result<()> {
-        let shown = |it: &Arc<Table>| {
+        let shown = |table: &Arc<Table>| {
             format!(
                 "table {}",
-                self.relation_display_name(it.namespace, &it.name)
+                self.relation_display_name(table.namespace, &table.name)
             )
         };
         let inheritors = below
             .iter()
-            .filter(|it| self.schema.inherits_from(**it).is_some());
+            .filter(|id| self.schema.inherits_from(**id).is_some());
         let names = Vec::from_iter(
             inheritors
-                .filter_map(|it| self.schema.table(*it))
+                .filter_map(|inheritor| self.schema.table(*inheritor))
                 .map(shown),
         );
         if !cascade && !names.is_empty() {
-            let details = names.iter().map(|it| format!("{it} depends on {what}"));
+            let details = names.iter().map(|name| format!("{name} depends on {what}"));
             return Err(has_dependents(what, &Vec::from_iter(details)));
         }
         self.notices

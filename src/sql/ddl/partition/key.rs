@@ -26,7 +26,10 @@ impl DdlPlanner<'_> {
         by: &PartitionBy,
     ) -> Result<PartitionKey> {
         let name = by.strategy.text.to_lowercase();
-        let Some(strategy) = Strategy::ALL.into_iter().find(|it| it.name() == name) else {
+        let Some(strategy) = Strategy::ALL
+            .into_iter()
+            .find(|strategy| strategy.name() == name)
+        else {
             let message = format!(
                 "unrecognized partitioning strategy \"{}\"",
                 by.strategy.text
@@ -42,9 +45,9 @@ impl DdlPlanner<'_> {
                 "cannot use \"list\" partition strategy with more than one column",
             ));
         }
-        let parts = by.parts.iter().map(|it| self.key_part(table, it));
+        let parts = by.parts.iter().map(|part| self.key_part(table, part));
         let parts = parts.collect::<Result<Vec<_>>>()?;
-        for ty in parts.iter().map(|it| table.type_of_part(it)) {
+        for ty in parts.iter().map(|part| table.type_of_part(part)) {
             if ty.lacks_order() && strategy != Strategy::Hash {
                 return Err(no_order(&ty.to_string()));
             }
@@ -76,13 +79,13 @@ impl DdlPlanner<'_> {
         };
         let (column, value) = self
             .index_column(item, table, true)
-            .map_err(|it| it.map_texts(of_key))?;
+            .map_err(|error| error.map_texts(of_key))?;
         let mut used = Vec::new();
         visit::columns(&value, &mut |_, at| used.push(&table.columns[at]));
         if used.is_empty() {
             return Err(invalid("cannot use constant expression as partition key"));
         }
-        if let Some(generated) = used.iter().find(|it| it.generated.is_some()) {
+        if let Some(generated) = used.iter().find(|column| column.generated.is_some()) {
             let message = "cannot use generated column in partition key";
             let error = self.error(
                 SqlState::INVALID_OBJECT_DEFINITION,
@@ -110,7 +113,7 @@ impl DdlPlanner<'_> {
     ) -> Result<()> {
         for id in before.partitioning.keys() {
             let mut own = self.schema.partitioning_of(*id);
-            for part in own.key.iter_mut().flat_map(|it| &mut it.parts) {
+            for part in own.key.iter_mut().flat_map(|key| &mut key.parts) {
                 if let KeyPart::Expression(text, ty) = part {
                     edit(text)?;
                     *ty = ty.with_definition(new);
@@ -127,7 +130,7 @@ impl DdlPlanner<'_> {
                     }
                 }
             }
-            self.edit_partitioning(*id, |it| *it = own)?;
+            self.edit_partitioning(*id, |partitioning| *partitioning = own)?;
         }
         Ok(())
     }

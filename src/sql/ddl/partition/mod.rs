@@ -49,7 +49,7 @@ impl DdlPlanner<'_> {
     fn changed_tables(&self) -> BTreeSet<TableId> {
         let changed = self.changes.iter().filter_map(SchemaChange::table);
         changed
-            .filter(|it| self.schema.tables.contains_key(it))
+            .filter(|table| self.schema.tables.contains_key(table))
             .collect()
     }
 
@@ -59,7 +59,7 @@ impl DdlPlanner<'_> {
             .schema
             .partitions_of(table)
             .iter()
-            .map(|it| it.0)
+            .map(|partition| partition.0)
             .collect();
         all.extend(self.schema.inheritors(table));
         all.sort();

@@ -23,14 +23,14 @@ impl DdlPlanner<'_> {
         let Some(key) = self.schema.partition_key(id) else {
             return Ok(());
         };
-        if table.indexes.iter().any(|it| it.is_exclusion()) {
+        if table.indexes.iter().any(|index| index.is_exclusion()) {
             let message = "exclusion constraints are not supported on partitioned tables";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         for part in &key.parts {
             self.verify_part(&table, part)?;
         }
-        for index in all_indexes(&table).iter().filter(|it| it.unique) {
+        for index in all_indexes(&table).iter().filter(|index| index.unique) {
             let kind = if index.options.primary {
                 "PRIMARY KEY"
             } else {
@@ -46,7 +46,7 @@ impl DdlPlanner<'_> {
                 if index
                     .columns
                     .iter()
-                    .all(|it| it.key != IndexKey::Column(*column))
+                    .all(|part| part.key != IndexKey::Column(*column))
                 {
                     let name = &table.name;
                     let column = part_text(&table, part, &self.schema);
@@ -64,13 +64,13 @@ impl DdlPlanner<'_> {
         for key in table
             .foreign_keys
             .iter()
-            .filter(|it| it.to_partitions && self.is_new(it.id))
+            .filter(|key| key.to_partitions && self.is_new(key.id))
         {
             let whole = self.current(key.parent)?;
             for partition in self.schema.partition_tree(whole.id) {
                 let partition = self.current(partition)?;
                 let own = partition.same_columns(&whole, &key.parent_columns);
-                if !own.is_some_and(|it| is_unique(&partition, &it)) {
+                if !own.is_some_and(|columns| is_unique(&partition, &columns)) {
                     return Err(no_unique_key(&whole));
                 }
             }
@@ -92,8 +92,8 @@ impl DdlPlanner<'_> {
         let is_complete = match part {
             KeyPart::Column(id) => table.column(*id).is_some(),
             KeyPart::Expression(sql, _) => self.stored(sql, table).is_ok_and(|value| {
-                !visit::any(&value, &mut |it| {
-                    matches!(&it.kind, ExpressionKind::Call { function, .. } if self.schema.namespace_of(function.extension).is_none())
+                !visit::any(&value, &mut |expression| {
+                    matches!(&expression.kind, ExpressionKind::Call { function, .. } if self.schema.namespace_of(function.extension).is_none())
                 })
             }),
         };
@@ -128,12 +128,14 @@ impl DdlPlanner<'_> {
         self.expect_inherited_checks(&parent, &table)?;
         let remaining = objects_of(&self.schema, id);
         let inherited = self.schema.partitioning_of(id).inherited;
-        if let Some((own, of)) = inherited.iter().find(|it| !remaining.contains(it.0)) {
+        if let Some((own, of)) = inherited.iter().find(|entry| !remaining.contains(entry.0)) {
             return Err(self.still_required((old, *own), (&parent, *of)));
         }
         for trigger in self.schema.triggers_of(id) {
             let mut above = self.schema.triggers_of(parent.id).iter();
-            let Some(model) = above.find(|it| inherited.get(&trigger.id) == Some(&it.id)) else {
+            let Some(model) =
+                above.find(|parent_trigger| inherited.get(&trigger.id) == Some(&parent_trigger.id))
+            else {
                 continue;
             };
             let name = &model.name;
@@ -166,8 +168,8 @@ impl DdlPlanner<'_> {
         if let Some(check) = parent
             .checks
             .iter()
-            .filter(|it| self.is_passed_on(it.id))
-            .find(|it| table.checks.iter().all(|own| own.name != it.name))
+            .filter(|check| self.is_passed_on(check.id))
+            .find(|check| table.checks.iter().all(|own| own.name != check.name))
         {
             let is_renamed = self
                 .binding
@@ -198,10 +200,10 @@ impl DdlPlanner<'_> {
                 .schema
                 .triggers_of(table.id)
                 .iter()
-                .find(|it| it.id == id);
+                .find(|trigger| trigger.id == id);
             format!(
                 "trigger {} on table {}",
-                found.map_or("", |it| &it.name),
+                found.map_or("", |trigger| &trigger.name),
                 self.relation_display_name(table.namespace, &table.name)
             )
         };
@@ -211,7 +213,7 @@ impl DdlPlanner<'_> {
                 self.relation_display_name(table.namespace, name)
             )
         };
-        if let Some(key) = table.foreign_keys.iter().find(|it| it.id == own) {
+        if let Some(key) = table.foreign_keys.iter().find(|key| key.id == own) {
             return inherited_constraint(&key.name, table);
         }
         let (dropped, needing) = match index_with(table, own).zip(index_with(parent, of)) {
@@ -227,7 +229,7 @@ impl DdlPlanner<'_> {
     pub(super) fn expect_same_columns(&self, parent: &Table, table: &Table) -> Result<()> {
         if let Some((_, extra)) = table
             .visible()
-            .find(|it| parent.column_named(&it.1.name).is_none())
+            .find(|column| parent.column_named(&column.1.name).is_none())
         {
             return Err(mismatch(format!(
                 "table \"{}\" contains column \"{}\" not found in parent \"{}\"",
@@ -240,24 +242,26 @@ impl DdlPlanner<'_> {
                 .generated
                 .as_ref()
                 .map(|sql| table.expression_like(sql, parent));
-            return Err(mismatch(match table.column_named(name).map(|it| it.1) {
-                None => format!("child table is missing column \"{name}\""),
-                Some(own) if own.declared() != model.declared() => {
-                    format!(
-                        "child table \"{}\" has different type for column \"{name}\"",
-                        table.name
-                    )
-                }
-                Some(own) if model.generated.is_some() && own.generated.is_none() => {
-                    format!("column \"{name}\" in child table must be a generated column")
-                }
-                Some(own) if own.generated != generated => {
-                    format!(
-                        "column \"{name}\" in child table has a conflicting generation expression"
-                    )
-                }
-                Some(_) => continue,
-            }));
+            return Err(mismatch(
+                match table.column_named(name).map(|column| column.1) {
+                    None => format!("child table is missing column \"{name}\""),
+                    Some(own) if own.declared() != model.declared() => {
+                        format!(
+                            "child table \"{}\" has different type for column \"{name}\"",
+                            table.name
+                        )
+                    }
+                    Some(own) if model.generated.is_some() && own.generated.is_none() => {
+                        format!("column \"{name}\" in child table must be a generated column")
+                    }
+                    Some(own) if own.generated != generated => {
+                        format!(
+                            "column \"{name}\" in child table has a conflicting generation expression"
+                        )
+                    }
+                    Some(_) => continue,
+                },
+            ));
         }
         Ok(())
     }
@@ -270,14 +274,14 @@ impl DdlPlanner<'_> {
         let message = if let Some(key) = parent
             .foreign_keys
             .iter()
-            .find(|it| tree.contains(&it.parent))
+            .find(|key| tree.contains(&key.parent))
         {
             format!(
                 "cannot attach table \"{name}\" as a partition because it is referenced by foreign key \"{}\"",
                 key.name
             )
         } else if let Some(trigger) =
-            triggers.find(|it| it.is_for_rows && it.options.has_transition_tables())
+            triggers.find(|trigger| trigger.is_for_rows && trigger.options.has_transition_tables())
         {
             format!(
                 "trigger \"{}\" prevents table \"{name}\" from becoming a partition",
@@ -300,19 +304,21 @@ impl DdlPlanner<'_> {
             let name = &model.name;
             let child = &table.name;
             let expression = table.expression_like(&model.expression, parent);
-            return Err(match table.checks.iter().find(|it| it.name == *name) {
-                None => mismatch(format!("child table is missing constraint \"{name}\"")),
-                Some(own) if own.expression != expression => mismatch(format!(
-                    "child table \"{child}\" has different definition for check constraint \"{name}\""
-                )),
-                Some(own) if own.not_valid && !model.not_valid => Error::new(
-                    SqlState::INVALID_OBJECT_DEFINITION,
-                    format!(
-                        "constraint \"{name}\" conflicts with NOT VALID constraint on child table \"{child}\""
+            return Err(
+                match table.checks.iter().find(|check| check.name == *name) {
+                    None => mismatch(format!("child table is missing constraint \"{name}\"")),
+                    Some(own) if own.expression != expression => mismatch(format!(
+                        "child table \"{child}\" has different definition for check constraint \"{name}\""
+                    )),
+                    Some(own) if own.not_valid && !model.not_valid => Error::new(
+                        SqlState::INVALID_OBJECT_DEFINITION,
+                        format!(
+                            "constraint \"{name}\" conflicts with NOT VALID constraint on child table \"{child}\""
+                        ),
                     ),
-                ),
-                Some(_) => continue,
-            });
+                    Some(_) => continue,
+                },
+            );
         }
         Ok(())
     }
@@ -322,9 +328,13 @@ impl DdlPlanner<'_> {
 fn nullable_column<'t>(parent: &'t Table, table: &Table) -> Option<&'t str> {
     let mut required = parent
         .visible()
-        .filter(|it| it.1.not_null)
-        .map(|it| it.1.name.as_str());
-    required.find(|name| table.column_named(name).is_some_and(|it| !it.1.not_null))
+        .filter(|column| column.1.not_null)
+        .map(|column| column.1.name.as_str());
+    required.find(|name| {
+        table
+            .column_named(name)
+            .is_some_and(|column| !column.1.not_null)
+    })
 }
 
 fn inherited_constraint(name: &str, table: &Table) -> Error {

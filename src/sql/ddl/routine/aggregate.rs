@@ -25,7 +25,10 @@ impl DdlPlanner<'_> {
             .state
             .as_ref()
             .ok_or_else(|| invalid("aggregate stype must be specified"))?;
-        let parameters = create.parameters.iter().map(|it| self.parameter(it));
+        let parameters = create
+            .parameters
+            .iter()
+            .map(|parameter| self.parameter(parameter));
         let mut routine = Routine {
             id: ObjectId(0),
             namespace: self.namespace,
@@ -49,7 +52,7 @@ impl DdlPlanner<'_> {
         if routine
             .parameters
             .iter()
-            .any(|it| it.mode != Mode::In || it.default.is_some())
+            .any(|parameter| parameter.mode != Mode::In || parameter.default.is_some())
         {
             return Err(Error::unsupported(
                 "an aggregate with variadic, output or default parameters",
@@ -87,7 +90,7 @@ impl DdlPlanner<'_> {
         let step = returning_state(step, &all, "transition")?;
         let starts_with_input = inputs
             .first()
-            .is_some_and(|it| fits(&self.stand_in(*it), &self.stand_in(state)));
+            .is_some_and(|input| fits(&self.stand_in(*input), &self.stand_in(state)));
         match (&create.initial, self.schema.type_with(state)) {
             (None, _) if step.is_strict && !starts_with_input => {
                 return Err(invalid(
@@ -107,27 +110,27 @@ impl DdlPlanner<'_> {
         let finish = create
             .finish
             .as_ref()
-            .map(|it| self.callee(it, last))
+            .map(|function| self.callee(function, last))
             .transpose()?;
-        if create.has_extra && finish.as_ref().is_some_and(|it| it.is_strict) {
+        if create.has_extra && finish.as_ref().is_some_and(|function| function.is_strict) {
             return Err(invalid(
                 "final function with extra arguments must not be declared STRICT",
             ));
         }
         let result = finish
             .as_ref()
-            .map_or(state, |it| declared_result(&it.result, inputs));
+            .map_or(state, |function| declared_result(&function.result, inputs));
         let combine = create
             .combine
             .as_ref()
-            .map(|it| returning_state(it, &[state, state], "combine"));
+            .map(|function| returning_state(function, &[state, state], "combine"));
         let aggregate = Aggregate {
             step: step.callee,
             state,
             initial: create.initial.clone(),
             has_extra: create.has_extra,
-            finish: finish.map(|it| it.callee),
-            combine: combine.transpose()?.map(|it| it.callee),
+            finish: finish.map(|function| function.callee),
+            combine: combine.transpose()?.map(|function| function.callee),
         };
         Ok((aggregate, result))
     }
@@ -142,7 +145,7 @@ impl DdlPlanner<'_> {
 
     /// Finds a function that takes values of these types as they are.
     fn callee(&self, path: &Path, oids: &[u32]) -> Result<SupportFunction> {
-        let types: Vec<_> = oids.iter().map(|it| self.stand_in(*it)).collect();
+        let types: Vec<_> = oids.iter().map(|oid| self.stand_in(*oid)).collect();
         let description = format!("function {}({})", dotted(path), self.type_list(oids));
         let missing = || {
             Error::new(
@@ -163,7 +166,11 @@ impl DdlPlanner<'_> {
                 return Err(missing());
             }
             if !fits(given, wanted) {
-                let wanted: Vec<_> = found.arguments.iter().map(|it| it.0.oid()).collect();
+                let wanted: Vec<_> = found
+                    .arguments
+                    .iter()
+                    .map(|argument| argument.0.oid())
+                    .collect();
                 let name = dotted(path);
                 let wanted = self.type_list(&wanted);
                 let message = format!("function {name}({wanted}) requires run-time type coercion");
@@ -181,14 +188,14 @@ fn fits(given: &Type, wanted: &Type) -> bool {
 
 /// The oid of a result, with the polymorphic type of the inputs instead of [`STAND_IN`].
 fn declared_result((ty, is_polymorphic): &(Type, bool), inputs: &[u32]) -> u32 {
-    let family = inputs.iter().find_map(|it| pseudo_type_name(*it));
+    let family = inputs.iter().find_map(|input| pseudo_type_name(*input));
     let family = if *is_polymorphic && *ty.element() == STAND_IN {
         family
     } else {
         None
     };
     let name = family.map(
-        |it| match (it.starts_with("anycompatible"), *ty == STAND_IN) {
+        |family| match (family.starts_with("anycompatible"), *ty == STAND_IN) {
             (true, true) => "anycompatible",
             (true, false) => "anycompatiblearray",
             (false, true) => "anyelement",
@@ -197,6 +204,6 @@ fn declared_result((ty, is_polymorphic): &(Type, bool), inputs: &[u32]) -> u32 {
     );
     PSEUDO_TYPES
         .iter()
-        .find(|it| Some(it.1) == name)
-        .map_or(ty.oid(), |it| it.0)
+        .find(|pseudo_type| Some(pseudo_type.1) == name)
+        .map_or(ty.oid(), |pseudo_type| pseudo_type.0)
 }

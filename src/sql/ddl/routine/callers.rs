@@ -139,7 +139,7 @@ impl DdlPlanner<'_> {
             for check in &old.checks {
                 if self.is_called(called, &check.expression, &table)? {
                     dropped.push(format!("constraint {}", check.name));
-                    new.checks.retain(|it| it.id != check.id);
+                    new.checks.retain(|other| other.id != check.id);
                     self.put_types(vec![new.clone()])?;
                 }
             }
@@ -198,7 +198,7 @@ impl DdlPlanner<'_> {
             let mut is_user = index
                 .classes(of)
                 .flatten()
-                .any(|it| it.extension.map(CallTarget::Extension) == Some(called));
+                .any(|class| class.extension.map(CallTarget::Extension) == Some(called));
             for text in index.expressions() {
                 is_user |= uses(text)?;
             }

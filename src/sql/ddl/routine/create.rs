@@ -53,7 +53,7 @@ impl DdlPlanner<'_> {
                 .map(|()| {
                     routines
                         .first()
-                        .map_or("DROP FUNCTION", |it| it.kind.tags().1)
+                        .map_or("DROP FUNCTION", |routine| routine.kind.tags().1)
                 }),
             RoutineStatement::CreateTrigger(create) => {
                 self.create_trigger(create).map(|()| "CREATE TRIGGER")
@@ -81,7 +81,10 @@ impl DdlPlanner<'_> {
             }
             None => return Err(invalid("no language specified")),
         };
-        let parameters = create.parameters.iter().map(|it| self.parameter(it));
+        let parameters = create
+            .parameters
+            .iter()
+            .map(|parameter| self.parameter(parameter));
         let parameters = parameters.collect::<Result<Vec<_>>>()?;
         let mut routine = Routine {
             id: ObjectId(0),
@@ -141,7 +144,7 @@ impl DdlPlanner<'_> {
         let ty = self.type_oid(&definition.ty)?;
         let is_array = pseudo_type_name(ty).map_or_else(
             || matches!(self.schema.type_with(ty), Some(Type::Array(_))),
-            |it| matches!(it, "anyarray" | "anycompatiblearray"),
+            |name| matches!(name, "anyarray" | "anycompatiblearray"),
         );
         if definition.mode == Mode::Variadic && !is_array {
             return Err(invalid("VARIADIC parameter must be an array"));
@@ -183,7 +186,7 @@ impl DdlPlanner<'_> {
         }
         match PSEUDO_TYPES
             .iter()
-            .find(|it| name.path.last().is_some_and(|own| own == it.1))
+            .find(|pseudo_type| name.path.last().is_some_and(|own| own == pseudo_type.1))
         {
             Some((oid, _)) => Ok(*oid),
             // Only its oid is stored, so this may be the row type of a table.
@@ -195,7 +198,10 @@ impl DdlPlanner<'_> {
     }
 
     fn result_of(&self, create: &CreateRoutine, parameters: &[Parameter]) -> Result<u32> {
-        let outputs: Vec<_> = parameters.iter().filter(|it| it.mode.is_output()).collect();
+        let outputs: Vec<_> = parameters
+            .iter()
+            .filter(|parameter| parameter.mode.is_output())
+            .collect();
         let implied = match outputs[..] {
             [] => None,
             [only] => Some(only.ty),
@@ -205,7 +211,7 @@ impl DdlPlanner<'_> {
             create
                 .result
                 .as_ref()
-                .map(|it| self.type_oid(it))
+                .map(|result| self.type_oid(result))
                 .transpose()?,
             implied,
         ) {
@@ -251,10 +257,10 @@ impl DdlPlanner<'_> {
                     if let Some(values) = values {
                         self.check_setting(name, values)?;
                     }
-                    options.settings.retain(|it| it.0 != *name);
+                    options.settings.retain(|setting| setting.0 != *name);
                     options
                         .settings
-                        .extend(values.clone().map(|it| (name.clone(), it)));
+                        .extend(values.clone().map(|values| (name.clone(), values)));
                 }
                 RoutineOption::SetFromCurrent(name) => {
                     let context = self.binding.context;
@@ -262,7 +268,7 @@ impl DdlPlanner<'_> {
                         "search_path" => context.settings.search_path.clone(),
                         _ => vec![context.variables.get(name).unwrap_or_default()],
                     };
-                    options.settings.retain(|it| it.0 != *name);
+                    options.settings.retain(|setting| setting.0 != *name);
                     options.settings.push((name.clone(), values));
                 }
                 RoutineOption::ResetAll => options.settings.clear(),
@@ -290,15 +296,16 @@ impl DdlPlanner<'_> {
             .routines_named(&[routine.namespace], &routine.name);
         named
             .into_iter()
-            .find(|it| it.id != routine.id && it.signature() == routine.signature())
+            .find(|other| other.id != routine.id && other.signature() == routine.signature())
             .cloned()
     }
 
     /// Fails if the replacement of a routine could break its callers.
     fn check_replacement(&self, old: &Routine, new: &Routine) -> Result<()> {
-        let outputs = |it: &Routine| {
-            it.outputs()
-                .map(|it| (it.name.clone(), it.ty))
+        let outputs = |routine: &Routine| {
+            routine
+                .outputs()
+                .map(|parameter| (parameter.name.clone(), parameter.ty))
                 .collect::<Vec<_>>()
         };
         let mut inputs = old.inputs().zip(new.inputs());
@@ -380,7 +387,7 @@ impl DdlPlanner<'_> {
             .routines
             .clone()
             .values()
-            .filter(|it| it.namespace == old)
+            .filter(|routine| routine.namespace == old)
         {
             self.put_routine(Routine {
                 namespace,
@@ -395,7 +402,7 @@ impl DdlPlanner<'_> {
             .schema
             .routines
             .get(&routine.id)
-            .is_some_and(|it| **it == routine)
+            .is_some_and(|existing| **existing == routine)
         {
             Ok(())
         } else {
@@ -412,7 +419,7 @@ impl DdlPlanner<'_> {
             .as_ref()
             .map(|all| {
                 all.iter()
-                    .map(|it| self.type_oid(it))
+                    .map(|type_name| self.type_oid(type_name))
                     .collect::<Result<Vec<_>>>()
             })
             .transpose()?;
@@ -423,9 +430,12 @@ impl DdlPlanner<'_> {
                 .cloned()
                 .collect::<Vec<_>>())
         })?;
-        found.retain(|it| match &types {
-            Some(types) => *types == it.signature() || it.passed().map(|it| &it.ty).eq(types),
-            None => *kind == RoutineKind::Aggregate || kind.includes(it),
+        found.retain(|routine| match &types {
+            Some(types) => {
+                *types == routine.signature()
+                    || routine.passed().map(|parameter| &parameter.ty).eq(types)
+            }
+            None => *kind == RoutineKind::Aggregate || kind.includes(routine),
         });
         let name = dotted(path);
         Err(match (&found[..], types) {
@@ -470,7 +480,7 @@ impl DdlPlanner<'_> {
     pub(crate) fn type_list(&self, types: &[u32]) -> String {
         let names = types
             .iter()
-            .map(|it| type_names::of_oid((*it).into(), self.binding.context));
+            .map(|oid| type_names::of_oid((*oid).into(), self.binding.context));
         names.collect::<Vec<_>>().join(", ")
     }
 
@@ -520,21 +530,29 @@ pub(crate) fn check_heading(routine: &Routine) -> Result<()> {
             twice.name
         )));
     }
-    let variadic = inputs.iter().position(|it| it.mode == Mode::Variadic);
+    let variadic = inputs
+        .iter()
+        .position(|parameter| parameter.mode == Mode::Variadic);
     Err(invalid(
         if variadic.is_some_and(|at| at + 1 < inputs.len()) {
             "VARIADIC parameter must be the last input parameter"
         } else if routine.is_procedure
-            && all.iter().rev().skip(1).any(|it| it.mode == Mode::Variadic)
+            && all
+                .iter()
+                .rev()
+                .skip(1)
+                .any(|parameter| parameter.mode == Mode::Variadic)
         {
             "VARIADIC parameter must be the last parameter"
-        } else if !inputs.is_sorted_by_key(|it| it.default.is_some()) {
+        } else if !inputs.is_sorted_by_key(|parameter| parameter.default.is_some()) {
             "input parameters after one with a default value must also have defaults"
-        } else if routine.is_procedure && !all.is_sorted_by_key(|it| it.default.is_some()) {
+        } else if routine.is_procedure
+            && !all.is_sorted_by_key(|parameter| parameter.default.is_some())
+        {
             "procedure OUT parameters cannot appear after one with a default value"
         } else if all
             .iter()
-            .any(|it| it.default.is_some() && !it.mode.is_input())
+            .any(|parameter| parameter.default.is_some() && !parameter.mode.is_input())
         {
             "only input parameters can have default values"
         } else if has_undetermined_type(routine) {
@@ -557,7 +575,7 @@ fn has_undetermined_type(routine: &Routine) -> bool {
             return None;
         }
         let name = pseudo_type_name(oid);
-        name.map(|it| (it.starts_with("anycompatible"), it.ends_with("range")))
+        name.map(|name| (name.starts_with("anycompatible"), name.ends_with("range")))
     };
     let mut needed = routine.types().filter_map(family);
     needed.any(|(wanted, needs_range)| {

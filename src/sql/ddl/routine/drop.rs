@@ -35,7 +35,9 @@ impl DdlPlanner<'_> {
                 Ok(routine) if routine.is_constructor() => return Err(self.is_required(&routine)),
                 Ok(routine) => routines.push(routine),
                 Err(_)
-                    if path.last().is_some_and(|it| resolve::is_built_in(&it.text))
+                    if path
+                        .last()
+                        .is_some_and(|name| resolve::is_built_in(&name.text))
                         && !if_exists =>
                 {
                     return Err(Error::unsupported("dropping a built-in function"));
@@ -51,8 +53,13 @@ impl DdlPlanner<'_> {
                     self.notices.push(StatementNotice::skipped(error.message()))
                 }
                 Err(_) => {
-                    let types = signature.types.iter().flatten().map(|it| {
-                        it.name.path.join(".") + if it.name.dimensions > 0 { "[]" } else { "" }
+                    let types = signature.types.iter().flatten().map(|argument| {
+                        argument.name.path.join(".")
+                            + if argument.name.dimensions > 0 {
+                                "[]"
+                            } else {
+                                ""
+                            }
                     });
                     self.skip_missing(
                         path,
@@ -75,7 +82,7 @@ impl DdlPlanner<'_> {
         let ty = self
             .schema
             .type_with(constructor.result)
-            .map(|it| self.type_display_name(&it));
+            .map(|ty| self.type_display_name(&ty));
         let message = format!(
             "cannot drop function {name} because type {} requires it",
             ty.unwrap_or_default()
@@ -96,7 +103,8 @@ impl DdlPlanner<'_> {
             let dropped = self.notices[earlier..]
                 .iter()
                 .filter_map(StatementNotice::dropped);
-            details.extend(dropped.map(|it| format!("{it} depends on function {what}")));
+            details
+                .extend(dropped.map(|dependent| format!("{dependent} depends on function {what}")));
         }
         match routines {
             _ if cascade || details.is_empty() => Ok(()),
@@ -131,16 +139,19 @@ impl DdlPlanner<'_> {
         self.drop_views_using("", true, |view| calls(&view.query))?;
         let mut dropped = self.drop_callers(CallTarget::Object(object))?;
         for table in self.schema.triggers.clone().keys() {
-            dropped.extend(self.drop_triggers(*table, |it| {
-                it.routine == routine.id || it.condition.iter().any(calls)
+            dropped.extend(self.drop_triggers(*table, |trigger| {
+                trigger.routine == routine.id || trigger.condition.iter().any(calls)
             })?);
         }
         self.notices
             .extend(dropped.iter().cloned().map(StatementNotice::Cascade));
         self.change(SchemaChange::DropRoutine(routine.id))?;
         let is_caller = |other: &&Arc<Routine>| {
-            let mut defaults = other.parameters.iter().flat_map(|it| &it.default);
-            defaults.any(calls) || other.callees().any(|it| it == routine.id)
+            let mut defaults = other
+                .parameters
+                .iter()
+                .flat_map(|parameter| &parameter.default);
+            defaults.any(calls) || other.callees().any(|callee| callee == routine.id)
         };
         while let Some(other) = self.schema.routines.values().find(is_caller).cloned() {
             self.notices.push(StatementNotice::Cascade(format!(
@@ -163,7 +174,7 @@ impl DdlPlanner<'_> {
             let gone = routine
                 .types()
                 .find(is_gone)
-                .and_then(|it| before.type_with(it));
+                .and_then(|oid| before.type_with(oid));
             let Some(ty) = gone else {
                 continue;
             };
@@ -175,7 +186,7 @@ impl DdlPlanner<'_> {
             if !cascade {
                 let kind = before
                     .table_of_type(ty.oid())
-                    .map_or("type", |it| before.kind_of(it.id.0));
+                    .map_or("type", |table| before.kind_of(table.id.0));
                 let detail = format!(
                     "function {routine_name} depends on type {}",
                     self.type_display_name(&ty)

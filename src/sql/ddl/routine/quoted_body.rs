@@ -23,10 +23,10 @@ impl DdlPlanner<'_> {
         }
         let body = parse_body(routine, &routine.body)?;
         if routine.language == Language::PlPgSql {
-            let is_row = |oid| self.schema.type_with(oid).is_some_and(|it| it.is_record());
+            let is_row = |oid| self.schema.type_with(oid).is_some_and(|ty| ty.is_record());
             let parameters = routine.parameters.iter();
             let parameters: Vec<_> = parameters
-                .map(|it| (it.name.as_str(), is_row(it.ty)))
+                .map(|parameter| (parameter.name.as_str(), is_row(parameter.ty)))
                 .collect();
             let forbids_shadowing = context.has_extra_error("shadowed_variables");
             return parse::validate_script(&body.block, &parameters, forbids_shadowing);
@@ -34,7 +34,7 @@ impl DdlPlanner<'_> {
         // The types of a polymorphic one are only known in a call.
         let types: Option<Vec<_>> = routine
             .types()
-            .map(|it| self.schema.type_with(it).map(|it| it.base()))
+            .map(|oid| self.schema.type_with(oid).map(|ty| ty.base()))
             .collect();
         if !routine.options.settings.is_empty() {
             return Ok(());
@@ -46,13 +46,13 @@ impl DdlPlanner<'_> {
         let inputs = types
             .into_iter()
             .zip(&routine.parameters)
-            .filter(|it| it.1.mode.is_input());
+            .filter(|pair| pair.1.mode.is_input());
         let names = parameter_names(
             routine,
-            &inputs.map(|it| it.0).collect::<Vec<_>>(),
+            &inputs.map(|pair| pair.0).collect::<Vec<_>>(),
             Collation::Default,
         );
-        let names = names.into_iter().map(|it| it.0).collect();
+        let names = names.into_iter().map(|name| name.0).collect();
         // Privileges are checked when it runs.
         let context = &context.unlimited(&self.schema);
         let binding = Binding {

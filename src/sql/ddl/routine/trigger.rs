@@ -33,7 +33,7 @@ impl DdlPlanner<'_> {
         let mut all = self.triggers(table.id);
         let old = all
             .iter()
-            .position(|it| it.name == create.name.text)
+            .position(|trigger| trigger.name == create.name.text)
             .map(|at| all.remove(at));
         if old.is_some() && !create.or_replace {
             return Err(taken(&create.name, &table));
@@ -50,10 +50,12 @@ impl DdlPlanner<'_> {
         let columns = create
             .columns
             .iter()
-            .map(|it| Ok(self.column(&table, it)?.id));
+            .map(|column| Ok(self.column(&table, column)?.id));
         all.push(Trigger {
             columns: columns.collect::<Result<_>>()?,
-            id: old.as_ref().map_or_else(|| self.object(), |it| it.id),
+            id: old
+                .as_ref()
+                .map_or_else(|| self.object(), |trigger| trigger.id),
             name: create.name.text.clone(),
             is_before: create.is_before,
             is_for_rows: create.is_for_rows,
@@ -63,7 +65,7 @@ impl DdlPlanner<'_> {
             arguments: create.arguments.clone(),
             enabled: 'O',
             options: create.options.clone(),
-            comment: old.and_then(|it| it.comment),
+            comment: old.and_then(|trigger| trigger.comment),
         });
         self.put_triggers(table.id, all)
     }
@@ -74,12 +76,12 @@ impl DdlPlanner<'_> {
         if let Some((last, qualifiers)) = path.split_last()
             && last.text == MODDATETIME
         {
-            if self.binder(None, Clause::Where, |it| {
-                Ok(it.finds(qualifiers, Some(MODDATETIME)))
+            if self.binder(None, Clause::Where, |binder| {
+                Ok(binder.finds(qualifiers, Some(MODDATETIME)))
             })? {
                 return Ok(SET_TIME);
             }
-        } else if let Some((id, _)) = BUILT_IN.iter().find(|it| it.1 == plain) {
+        } else if let Some((id, _)) = BUILT_IN.iter().find(|built_in| built_in.1 == plain) {
             return Ok(*id);
         } else if plain == "tsvector_update_trigger_column" {
             return Err(Error::unsupported(format!("the function {name}()")));
@@ -130,7 +132,7 @@ impl DdlPlanner<'_> {
             return Err(invalid(message));
         }
         let text = canonical(&bound, table, &self.schema);
-        if text.is_none() && visit::any(&bound, &mut |it| it.called_routine().is_some()) {
+        if text.is_none() && visit::any(&bound, &mut |part| part.called_routine().is_some()) {
             return Err(Error::unsupported(
                 "a trigger's condition with both a whole row and a user's function",
             ));
@@ -151,7 +153,7 @@ impl DdlPlanner<'_> {
             self.schema
                 .triggers_of(table.id)
                 .iter()
-                .all(|it| it.name != name.text)
+                .all(|trigger| trigger.name != name.text)
         };
         if may_lack && self.heading(path)?.is_none_or(is_missing) {
             let object = match self.locate(path) {
@@ -165,7 +167,7 @@ impl DdlPlanner<'_> {
         let mut all = self.triggers(table.id);
         let at = position_of(name, &all, &table)?;
         let tag = match action {
-            TriggerAction::Rename(new) if all.iter().any(|it| it.name == new.text) => {
+            TriggerAction::Rename(new) if all.iter().any(|trigger| trigger.name == new.text) => {
                 return Err(taken(new, &table));
             }
             TriggerAction::Rename(new) => {
@@ -248,7 +250,7 @@ impl DdlPlanner<'_> {
             .collect();
         for (table, own) in copies {
             let mut all = self.triggers(table);
-            for trigger in all.iter_mut().filter(|it| it.id == own) {
+            for trigger in all.iter_mut().filter(|trigger| trigger.id == own) {
                 trigger.enabled = enabled;
             }
             self.put_triggers(table, all)?;
@@ -268,7 +270,7 @@ impl DdlPlanner<'_> {
         let of = of.ok_or_else(|| Error::internal("a trigger without a table"))?;
         let described = going
             .iter()
-            .map(|it| self.trigger_in_words(it, &of))
+            .map(|trigger| self.trigger_in_words(trigger, &of))
             .collect();
         self.put_triggers(table, kept).map(|()| described)
     }
@@ -282,8 +284,9 @@ impl DdlPlanner<'_> {
         cascade: bool,
     ) -> Result<()> {
         let users = self.triggers_using(table, column)?;
-        let dropped =
-            self.drop_triggers(table.id, |it| users.iter().any(|user| user.id == it.id))?;
+        let dropped = self.drop_triggers(table.id, |trigger| {
+            users.iter().any(|user| user.id == trigger.id)
+        })?;
         self.report_dropped(&dropped, what, cascade)
     }
 
@@ -315,10 +318,10 @@ impl DdlPlanner<'_> {
             let condition = trigger
                 .condition
                 .as_ref()
-                .map(|it| trigger_condition(it, table, &binding))
+                .map(|condition| trigger_condition(condition, table, &binding))
                 .transpose()?;
             if trigger.columns.contains(&column.id)
-                || condition.is_some_and(|it| names_column(&it, position))
+                || condition.is_some_and(|condition| names_column(&condition, position))
             {
                 users.push(trigger);
             }
@@ -335,7 +338,7 @@ impl DdlPlanner<'_> {
         };
         let ids = ids
             .into_iter()
-            .filter(|it| before.triggers.contains_key(it));
+            .filter(|id| before.triggers.contains_key(id));
         ids.filter_map(|id| Some((id, before.heading(id)?.clone())))
             .collect()
     }
@@ -388,7 +391,7 @@ impl DdlPlanner<'_> {
         self.schema
             .triggers_of(table)
             .iter()
-            .map(|it| Trigger::clone(it))
+            .map(|trigger| Trigger::clone(trigger))
             .collect()
     }
 
@@ -412,7 +415,7 @@ impl DdlPlanner<'_> {
 
 fn position_of(name: &Name, all: &[Trigger], table: &Table) -> Result<usize> {
     all.iter()
-        .position(|it| it.name == name.text)
+        .position(|parameter| parameter.name == name.text)
         .ok_or_else(|| {
             let message = format!(
                 "trigger \"{}\" for table \"{}\" does not exist",
@@ -441,6 +444,6 @@ pub(crate) fn names_column(part: &Expression, position: usize) -> bool {
         ExpressionKind::Record(_) => false,
         _ => pyql_expression::evaluate::walk::children(part)
             .into_iter()
-            .any(|it| names_column(it, position)),
+            .any(|child| names_column(child, position)),
     }
 }

@@ -43,7 +43,7 @@ impl<'a> DdlPlanner<'a> {
             Statement::Drop(drop) => {
                 let mut paths = drop.paths.iter();
                 return paths
-                    .try_for_each(|it| self.authorize_drop(drop.kind, it))
+                    .try_for_each(|path| self.authorize_drop(drop.kind, path))
                     .map(|()| true);
             }
             Statement::Privileges(_) => Vec::new(),
@@ -60,16 +60,20 @@ impl<'a> DdlPlanner<'a> {
             },
             Statement::Routine(statement) => match &**statement {
                 RoutineStatement::Drop { routines, .. } => {
-                    let mut found = routines.iter().filter_map(|it| self.routine(it).ok());
+                    let mut found = routines
+                        .iter()
+                        .filter_map(|signature| self.routine(signature).ok());
                     return found
-                        .try_for_each(|it| self.may_drop(it.id.0))
+                        .try_for_each(|routine| self.may_drop(routine.id.0))
                         .map(|()| true);
                 }
                 _ => return Ok(false),
             },
             _ => return Ok(false),
         };
-        named.into_iter().try_for_each(|it| self.expect_owner(it))?;
+        named
+            .into_iter()
+            .try_for_each(|oid| self.expect_owner(oid))?;
         Ok(true)
     }
 
@@ -80,25 +84,27 @@ impl<'a> DdlPlanner<'a> {
         let oid = match kind {
             _ if self.may_do_everything() => None,
             K::Extension => return self.expect_database_owner(),
-            K::Named(kind) => self.own_object(kind, path).ok().map(|it| it.id.0),
+            K::Named(kind) => self.own_object(kind, path).ok().map(|object| object.id.0),
             K::Schema => self
                 .schema
                 .namespace_named(&dotted(path))
-                .map(|it| it.oid()),
-            K::Type | K::Domain => self.find_own_type(path, false)?.map(|it| it.id().0),
+                .map(|namespace| namespace.oid()),
+            K::Type | K::Domain => self
+                .find_own_type(path, false)?
+                .map(|user_type| user_type.id().0),
             K::Table | K::View | K::MaterializedView | K::Sequence | K::Index => self
                 .locate(path)
                 .and_then(|(namespace, name)| self.schema.relation_named(namespace, name))
-                .map(|it| it.oid),
+                .map(|relation| relation.oid),
         };
-        oid.map_or(Ok(()), |it| self.may_drop(it))
+        oid.map_or(Ok(()), |oid| self.may_drop(oid))
     }
 
     /// Fails unless the user owns an object or its schema.
     fn may_drop(&self, oid: u32) -> Result<()> {
         let namespace = self.schema.describe(oid).2;
-        match namespace.filter(|it| *it != Namespace::Temporary) {
-            Some(it) if self.actor().owns(&self.schema, it.oid()) => Ok(()),
+        match namespace.filter(|namespace| *namespace != Namespace::Temporary) {
+            Some(namespace) if self.actor().owns(&self.schema, namespace.oid()) => Ok(()),
             _ => self.expect_owner(oid),
         }
     }
@@ -112,14 +118,14 @@ impl<'a> DdlPlanner<'a> {
         } else {
             before.whole_of(ObjectId(oid))
         };
-        if owned.is_none_or(|it| self.actor().owns(before, it)) {
+        if owned.is_none_or(|object| self.actor().owns(before, object)) {
             return Ok(());
         }
         let is_named = before.relation_with(oid).is_some();
         let described = if is_named { oid } else { owned.unwrap_or(oid) };
         let (kind, name) = match before.describe(described) {
-            (kind @ ("function" | "type"), name, Some(it)) => {
-                (kind, self.relation_display_name(it, &name))
+            (kind @ ("function" | "type"), name, Some(namespace)) => {
+                (kind, self.relation_display_name(namespace, &name))
             }
             (kind, name, _) => (kind, name),
         };
@@ -167,9 +173,9 @@ impl<'a> DdlPlanner<'a> {
                 self.authorize_remark(*on)
             }
         })?;
-        let restarted = self.restarts.iter().map(|it| it.0.0);
-        let mut others = restarted.chain(self.emptied.map(|it| it.0));
-        others.try_for_each(|it| self.expect_owner(it))
+        let restarted = self.restarts.iter().map(|restart| restart.0.0);
+        let mut others = restarted.chain(self.emptied.map(|table| table.0));
+        others.try_for_each(|oid| self.expect_owner(oid))
     }
 
     fn authorize_change(&self, change: &SchemaChange) -> Result<()> {
@@ -178,20 +184,27 @@ impl<'a> DdlPlanner<'a> {
             // The statements that make these have checked them.
             C::Privileges(_) => Ok(()),
             C::CreateNamespace(_) => Ok(()),
-            C::CreateTable(it) => it.foreign_keys.iter().try_for_each(|it| self.refers(it)),
+            C::CreateTable(table) => table
+                .foreign_keys
+                .iter()
+                .try_for_each(|key| self.refers(key)),
             C::AddForeignKey { table, key } => self.expect_owner(table.0).and(self.refers(key)),
-            C::CreateSequence(it) | C::AlterSequence(it) => {
-                self.expect_owner(it.id.0)?;
-                it.owner.map_or(Ok(()), |it| self.expect_owner(it.0.0))
+            C::CreateSequence(sequence) | C::AlterSequence(sequence) => {
+                self.expect_owner(sequence.id.0)?;
+                sequence
+                    .owner
+                    .map_or(Ok(()), |owner| self.expect_owner(owner.0.0))
             }
             C::RenameIndex { table, index, .. } => {
                 self.expect_owner(index.0).and(self.expect_owner(table.0))
             }
-            C::PutView(it) => self.expect_owner(it.id.0),
+            C::PutView(view) => self.expect_owner(view.id.0),
             C::DropView(id) => self.expect_owner(id.0),
-            C::PutRoutine(it) => self.expect_owner(it.id.0),
-            C::Objects(ObjectChange::Put(it)) => self.expect_owner(it.id.0),
-            C::PutTypes(all) => all.iter().try_for_each(|it| self.expect_owner(it.id().0)),
+            C::PutRoutine(routine) => self.expect_owner(routine.id.0),
+            C::Objects(ObjectChange::Put(object)) => self.expect_owner(object.id.0),
+            C::PutTypes(all) => all
+                .iter()
+                .try_for_each(|user_type| self.expect_owner(user_type.id().0)),
             C::DropSequence(id) | C::DropType(id) | C::DropRoutine(id) => self.expect_owner(id.0),
             C::PutTriggers { table, triggers } => self.authorize_triggers(*table, triggers),
             // A partition gets the rows that others write to its parent.
@@ -199,10 +212,14 @@ impl<'a> DdlPlanner<'a> {
                 table,
                 partitioning,
             } => {
-                let old = self.binding.schema.partition_parent(*table).map(|it| it.0);
-                let new = partitioning.parent.as_ref().map(|it| it.0);
+                let old = self
+                    .binding
+                    .schema
+                    .partition_parent(*table)
+                    .map(|parent| parent.0);
+                let new = partitioning.parent.as_ref().map(|parent| parent.0);
                 let mut tables = [old, new].into_iter().flatten().chain([*table]);
-                tables.try_for_each(|it| self.expect_owner(it.0))
+                tables.try_for_each(|table| self.expect_owner(table.0))
             }
             C::Comment { on, .. } => self.authorize_remark(*on),
             C::Extension { name, .. } if !self.binding.schema.extensions.contains_key(name) => {
@@ -218,9 +235,9 @@ impl<'a> DdlPlanner<'a> {
     fn refers(&self, key: &ForeignKey) -> Result<()> {
         let before = self.binding.schema;
         let actor = self.actor();
-        let may = |it| actor.on_column(before, key.parent, it).0;
+        let may = |column| actor.on_column(before, key.parent, column).0;
         let mut columns = key.parent_columns.iter();
-        let is_allowed = columns.all(|it| may(*it).contains(Privileges::REFERENCES));
+        let is_allowed = columns.all(|column| may(*column).contains(Privileges::REFERENCES));
         if !is_allowed && before.has_object(key.parent.0) {
             return Err(denied(before, key.parent.0));
         }
@@ -232,14 +249,14 @@ impl<'a> DdlPlanner<'a> {
         let before = self.binding.schema;
         let actor = self.actor();
         let old = before.triggers_of(table);
-        if !old.iter().all(|it| triggers.contains(it)) {
+        if !old.iter().all(|trigger| triggers.contains(trigger)) {
             self.expect_owner(table.0)?;
         }
         let is_known = |new: &Trigger| {
             old.iter()
-                .any(|it| (it.id, it.routine) == (new.id, new.routine))
+                .any(|trigger| (trigger.id, trigger.routine) == (new.id, new.routine))
         };
-        for new in triggers.iter().filter(|it| !is_known(it)) {
+        for new in triggers.iter().filter(|trigger| !is_known(trigger)) {
             actor.expect(before, table.0, Kind::Table, Privileges::TRIGGER)?;
             actor.expect(before, new.routine.0, Kind::Routine, Privileges::EXECUTE)?;
         }
@@ -262,22 +279,28 @@ impl<'a> DdlPlanner<'a> {
         use SchemaChange as C;
         let placed = match change {
             C::CreateNamespace(_) => return self.expect_create_on_database(),
-            C::CreateTable(it) => vec![(it.id.0, it.namespace)],
+            C::CreateTable(table) => vec![(table.id.0, table.namespace)],
             C::SetNamespace { table, namespace } => vec![(table.0, *namespace)],
-            C::CreateSequence(it) | C::AlterSequence(it) if !it.hidden => {
-                vec![(it.id.0, it.namespace)]
+            C::CreateSequence(sequence) | C::AlterSequence(sequence) if !sequence.hidden => {
+                vec![(sequence.id.0, sequence.namespace)]
             }
-            C::PutView(it) => Vec::from_iter(it.heading().map(|it| (it.id.0, it.namespace))),
-            C::PutRoutine(it) => vec![(it.id.0, it.namespace)],
-            C::Objects(ObjectChange::Put(it)) => vec![(it.id.0, it.namespace)],
-            C::PutTypes(all) => all.iter().map(|it| (it.id().0, it.namespace)).collect(),
+            C::PutView(view) => Vec::from_iter(
+                view.heading()
+                    .map(|heading| (heading.id.0, heading.namespace)),
+            ),
+            C::PutRoutine(routine) => vec![(routine.id.0, routine.namespace)],
+            C::Objects(ObjectChange::Put(object)) => vec![(object.id.0, object.namespace)],
+            C::PutTypes(all) => all
+                .iter()
+                .map(|user_type| (user_type.id().0, user_type.namespace))
+                .collect(),
             _ => Vec::new(),
         };
         let before = self.binding.schema;
         for (oid, namespace) in placed {
             let old = before.has_object(oid).then(|| before.describe(oid).2);
             let new = namespace.oid();
-            if old.flatten().is_none_or(|it| it.oid() != new)
+            if old.flatten().is_none_or(|namespace| namespace.oid() != new)
                 && namespace != Namespace::Temporary
                 && before.has_object(new)
             {

@@ -29,7 +29,7 @@ impl DdlPlanner<'_> {
     pub(crate) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
         let oids = self.granted_objects(objects)?;
         let grantees = self.grantees(grant)?;
-        if grant.is_revoke && oids.iter().any(|it| self.schema.adopter(*it).is_some()) {
+        if grant.is_revoke && oids.iter().any(|oid| self.schema.adopter(*oid).is_some()) {
             let message = "REVOKE does not reach the source; repeat it there for roles that connect to the source directly";
             self.notices.push(StatementNotice::Warning(
                 SqlState::WARNING,
@@ -40,7 +40,7 @@ impl DdlPlanner<'_> {
             let kind = self.schema.privilege_kind(oid).unwrap_or(Kind::Table);
             let owner = self.owner_role(oid);
             let mut privileges = self.schema.privileges_of(oid).clone();
-            privileges.map_grants(|it| it.replacing(owner, Role::Owner));
+            privileges.map_grants(|grants| grants.replacing(owner, Role::Owner));
             for part in self.parts(oid, kind, grant)? {
                 let (grantor, allowed) = self.grantor((oid, kind), &privileges, part, grant)?;
                 let grants = match part.column {
@@ -64,8 +64,11 @@ impl DdlPlanner<'_> {
         privileges.map_grants(Grants::clone);
         let before = privileges.clone();
         let none = Grants::default();
-        let above = privileges.grants.as_ref().map(|it| it.supported(&none));
-        privileges.map_grants(|it| it.supported(above.as_ref().unwrap_or(&none)));
+        let above = privileges
+            .grants
+            .as_ref()
+            .map(|grants| grants.supported(&none));
+        privileges.map_grants(|grants| grants.supported(above.as_ref().unwrap_or(&none)));
         privileges.grants = above;
         if cascade || *privileges == before {
             return Ok(());
@@ -77,37 +80,47 @@ impl DdlPlanner<'_> {
 
     fn granted_objects(&self, objects: &Objects) -> Result<Vec<u32>> {
         match objects {
-            Objects::Relations(paths) => paths.iter().map(|it| self.granted(it, false)).collect(),
-            Objects::Sequences(paths) => paths.iter().map(|it| self.granted(it, true)).collect(),
-            Objects::Routines(all) => all.iter().map(|it| Ok(self.routine(it)?.id.0)).collect(),
-            Objects::Schemas(names) => names.iter().map(|it| self.granted_schema(it)).collect(),
+            Objects::Relations(paths) => {
+                paths.iter().map(|path| self.granted(path, false)).collect()
+            }
+            Objects::Sequences(paths) => {
+                paths.iter().map(|path| self.granted(path, true)).collect()
+            }
+            Objects::Routines(all) => all
+                .iter()
+                .map(|signature| Ok(self.routine(signature)?.id.0))
+                .collect(),
+            Objects::Schemas(names) => names.iter().map(|name| self.granted_schema(name)).collect(),
             // Everybody may use all types, so there is nothing to record.
             Objects::Types(names, is_domain) => {
                 names
                     .iter()
-                    .try_for_each(|it| self.check_granted_type(it, *is_domain))?;
+                    .try_for_each(|name| self.check_granted_type(name, *is_domain))?;
                 Ok(Vec::new())
             }
             Objects::AllIn(kind, routines, names) => {
-                let schemas = names.iter().map(|it| self.granted_schema(it));
+                let schemas = names.iter().map(|name| self.granted_schema(name));
                 let schemas = schemas.collect::<Result<Vec<_>>>()?;
                 let schema = &self.schema;
                 let relations = schema.tables.values().chain(schema.view_headings());
-                let sequences = schema.sequences.values().filter(|it| !it.hidden);
-                let all = (relations.map(|it| (it.id.0, it.namespace)))
-                    .chain(sequences.map(|it| (it.id.0, it.namespace)))
+                let sequences = schema
+                    .sequences
+                    .values()
+                    .filter(|sequence| !sequence.hidden);
+                let all = (relations.map(|relation| (relation.id.0, relation.namespace)))
+                    .chain(sequences.map(|sequence| (sequence.id.0, sequence.namespace)))
                     .chain(
                         schema
                             .routines
                             .values()
-                            .filter(|it| routines.includes(it))
-                            .map(|it| (it.id.0, it.namespace)),
+                            .filter(|routine| routines.includes(routine))
+                            .map(|routine| (routine.id.0, routine.namespace)),
                     );
                 let all = all
-                    .filter(|it| schemas.contains(&it.1.oid()))
-                    .map(|it| it.0);
+                    .filter(|object| schemas.contains(&object.1.oid()))
+                    .map(|object| object.0);
                 Ok(all
-                    .filter(|it| schema.privilege_kind(*it) == Some(*kind))
+                    .filter(|oid| schema.privilege_kind(*oid) == Some(*kind))
                     .collect())
             }
         }
@@ -122,12 +135,13 @@ impl DdlPlanner<'_> {
             (_, Some((_, name))) if self.find_index(path).is_some() => {
                 wrong(format!("\"{name}\" is an index"))
             }
-            _ => (self.heading(path)?.map(|it| it.id.0)).ok_or_else(|| self.unknown_relation(path)),
+            _ => (self.heading(path)?.map(|heading| heading.id.0))
+                .ok_or_else(|| self.unknown_relation(path)),
         }
     }
 
     fn check_granted_type(&self, name: &TypeName, is_domain: bool) -> Result<()> {
-        let ty = self.binder(None, Clause::Default, |it| it.declared_type(name))?;
+        let ty = self.binder(None, Clause::Default, |binder| binder.declared_type(name))?;
         if matches!(ty, Type::Array(_)) {
             let error = invalid("cannot set privileges of array types".to_owned());
             return Err(error.hint("Set the privileges of the element type instead."));
@@ -141,8 +155,12 @@ impl DdlPlanner<'_> {
 
     fn granted_schema(&self, name: &str) -> Result<u32> {
         match self.schema.namespace_named(name) {
-            Some(it) if it.is_system() || it == Namespace::Temporary => Err(of_system()),
-            found => (found.map(|it| it.oid())).ok_or_else(|| names::unknown_schema(name)),
+            Some(namespace) if namespace.is_system() || namespace == Namespace::Temporary => {
+                Err(of_system())
+            }
+            found => {
+                (found.map(|namespace| namespace.oid())).ok_or_else(|| names::unknown_schema(name))
+            }
         }
     }
 
@@ -180,7 +198,7 @@ impl DdlPlanner<'_> {
         let mut parts = Vec::<GrantItem>::new();
         let mut add = |column, privileges, is_implied| match parts
             .iter_mut()
-            .find(|it| it.column == column)
+            .find(|part| part.column == column)
         {
             Some(part) => part.privileges |= privileges,
             None => parts.push(GrantItem {
@@ -212,8 +230,8 @@ impl DdlPlanner<'_> {
                 }
             }
         }
-        parts.retain(|it| !it.privileges.is_empty());
-        parts.sort_by_key(|it| it.column);
+        parts.retain(|part| !part.privileges.is_empty());
+        parts.sort_by_key(|part| part.column);
         Ok(parts)
     }
 
@@ -231,17 +249,21 @@ impl DdlPlanner<'_> {
         if actor.owns(schema, oid) {
             return Ok((Role::Owner, part.privileges));
         }
-        let lists = (privileges.grants.iter())
-            .chain(part.column.and_then(|it| privileges.columns.get(&it)));
+        let lists = (privileges.grants.iter()).chain(
+            part.column
+                .and_then(|column| privileges.columns.get(&column)),
+        );
         let options = |role: &Role| {
-            let own = lists.clone().map(|it| it.held_by(|it| it == *role).1);
+            let own = lists
+                .clone()
+                .map(|grants| grants.held_by(|grantee| grantee == *role).1);
             (
                 *role,
-                own.fold(Privileges::NONE, |all, it| all | it) & part.privileges,
+                own.fold(Privileges::NONE, |all, held| all | held) & part.privileges,
             )
         };
         let best = actor.held().iter().rev().map(options);
-        let best = best.max_by_key(|it| it.1.each().count());
+        let best = best.max_by_key(|candidate| candidate.1.each().count());
         let held = match part.column {
             Some(column) => actor.on_column(schema, TableId(oid), column).0,
             None => actor.privileges(schema, oid, kind).0,
@@ -267,9 +289,9 @@ impl DdlPlanner<'_> {
                 } else {
                     "were granted"
                 },
-                column.map_or(String::new(), |it| format!(
+                column.map_or(String::new(), |column| format!(
                     "column \"{}\" of relation ",
-                    it.name
+                    column.name
                 )),
                 schema.describe(oid).1,
             );
@@ -297,21 +319,26 @@ impl DdlPlanner<'_> {
             let message = "cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS";
             return Err(invalid(message.to_owned()));
         }
-        let namespaces = schemas.iter().map(|it| self.granted_schema(it).map(Some));
+        let namespaces = schemas
+            .iter()
+            .map(|name| self.granted_schema(name).map(Some));
         let mut namespaces = namespaces.collect::<Result<Vec<_>>>()?;
         namespaces.extend(schemas.is_empty().then_some(None));
         let own = ["current_user".to_owned()];
         for name in if owners.is_empty() { &own } else { owners } {
             let roles = &self.actor().roles;
             self.role(name)?;
-            let denied = |it: Error| {
-                Error::new(it.state(), "permission denied to change default privileges")
+            let denied = |error: Error| {
+                Error::new(
+                    error.state(),
+                    "permission denied to change default privileges",
+                )
             };
             let owner = roles.creator(self.own_role(name).map_err(denied)?);
             for namespace in namespaces.iter().copied() {
                 let found = self
                     .defaults(owner, namespace, kind)
-                    .map(|it| (*it.0, it.1.clone()));
+                    .map(|entry| (*entry.0, entry.1.clone()));
                 let (id, mut defaults) = found.unwrap_or_else(|| {
                     (
                         self.object(),
@@ -340,13 +367,17 @@ impl DdlPlanner<'_> {
         kind: Kind,
     ) -> Option<(&ObjectId, &DefaultGrants)> {
         let mut all = self.schema.default_grants.iter();
-        all.find(|(_, it)| (it.owner, it.namespace, it.kind) == (owner, namespace, kind))
+        all.find(|(_, defaults)| {
+            (defaults.owner, defaults.namespace, defaults.kind) == (owner, namespace, kind)
+        })
     }
 
     /// Stores default privileges, or removes the entry if they equal the built-in defaults.
     pub(crate) fn put_defaults(&mut self, id: ObjectId, new: Option<DefaultGrants>) -> Result<()> {
-        let initial = |it: &DefaultGrants| DefaultGrants::initial(it.owner, it.namespace, it.kind);
-        let new = new.filter(|it| !it.grants.is_like(&initial(it).grants));
+        let initial = |defaults: &DefaultGrants| {
+            DefaultGrants::initial(defaults.owner, defaults.namespace, defaults.kind)
+        };
+        let new = new.filter(|defaults| !defaults.grants.is_like(&initial(defaults).grants));
         if self.schema.default_grants.get(&id) == new.as_ref() {
             Ok(())
         } else {
@@ -367,16 +398,19 @@ impl DdlPlanner<'_> {
             kind
         };
         let grants = kind.and_then(|kind| {
-            let of = |namespace| self.defaults(owner, namespace, kind).map(|it| &it.1.grants);
+            let of = |namespace| {
+                self.defaults(owner, namespace, kind)
+                    .map(|entry| &entry.1.grants)
+            };
             let mut grants = of(None).cloned().unwrap_or_else(|| kind.usual_grants());
-            let namespace = oid.and_then(|it| self.schema.describe(it).2);
-            let added = namespace.and_then(|it| of(Some(it.oid())));
+            let namespace = oid.and_then(|oid| self.schema.describe(oid).2);
+            let added = namespace.and_then(|namespace| of(Some(namespace.oid())));
             added
                 .iter()
-                .flat_map(|it| &it.0)
-                .for_each(|it| grants.add(*it));
+                .flat_map(|grants| &grants.0)
+                .for_each(|grant| grants.add(*grant));
             grants.put_public_first();
-            Some(grants).filter(|it| !it.is_like(&kind.usual_grants()))
+            Some(grants).filter(|grants| !grants.is_like(&kind.usual_grants()))
         });
         ObjectPrivileges {
             owner,

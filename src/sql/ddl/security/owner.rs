@@ -85,7 +85,7 @@ impl DdlPlanner<'_> {
         let actor = self.actor();
         let storage = self.schema.namespace_named(large_object::STORAGE);
         let owner = match (owner, actor.role()) {
-            _ if storage.is_some_and(|it| it.oid() == oid) => return Ok(()),
+            _ if storage.is_some_and(|namespace| namespace.oid() == oid) => return Ok(()),
             (Some(name), _) => actor.roles.as_owner(self.new_owner(name)?),
             (None, Some(user)) => actor.roles.creator(user),
             (None, None) => return Ok(()),
@@ -99,7 +99,7 @@ impl DdlPlanner<'_> {
         for (id, mut defaults) in self.schema.default_grants.clone() {
             defaults.namespace = defaults
                 .namespace
-                .map(|it| if it == old { new } else { it });
+                .map(|namespace| if namespace == old { new } else { namespace });
             self.put_defaults(id, Some(defaults))?;
         }
         Ok(())
@@ -119,7 +119,9 @@ impl DdlPlanner<'_> {
         let objects: BTreeSet<u32> = self.changes.iter().flat_map(defined).collect();
         for oid in objects {
             let column = self.schema.sequences.get(&ObjectId(oid));
-            let table = column.and_then(|it| it.owner).map(|it| it.0.0);
+            let table = column
+                .and_then(|sequence| sequence.owner)
+                .map(|owner| owner.0.0);
             let privileges = match before.has_object(oid) {
                 // A sequence that leaves its table keeps that table's owner.
                 true if column.is_some() && table.is_none() => ObjectPrivileges {
@@ -127,7 +129,7 @@ impl DdlPlanner<'_> {
                     ..self.schema.privileges_of(oid).clone()
                 },
                 false if self.schema.has_object(oid) => {
-                    let owner = match table.filter(|it| before.has_object(*it)) {
+                    let owner = match table.filter(|table| before.has_object(*table)) {
                         Some(table) => before.owner_of(table),
                         None => actor.roles.creator(user),
                     };
@@ -180,7 +182,9 @@ impl DdlPlanner<'_> {
         self.expect_owner(oid)?;
         self.new_owner(name)?;
         let sequence = self.schema.sequences.get(&ObjectId(oid));
-        if let Some((sequence, (table, _))) = sequence.and_then(|it| Some((&it.name, it.owner?))) {
+        if let Some((sequence, (table, _))) =
+            sequence.and_then(|sequence| Some((&sequence.name, sequence.owner?)))
+        {
             let message = format!("cannot change owner of sequence \"{sequence}\"");
             let table = self.schema.describe(table.0).1;
             return Err(
@@ -191,10 +195,10 @@ impl DdlPlanner<'_> {
         }
         match self.schema.describe(oid).2 {
             None => self.expect_create_on_database()?,
-            Some(it) if actor.is_superuser || it == Namespace::Temporary => {}
-            Some(it) => Actor::new(&actor.roles, role, true).expect(
+            Some(namespace) if actor.is_superuser || namespace == Namespace::Temporary => {}
+            Some(namespace) => Actor::new(&actor.roles, role, true).expect(
                 &self.schema,
-                it.oid(),
+                namespace.oid(),
                 Kind::Namespace,
                 Privileges::CREATE,
             )?,
@@ -206,11 +210,18 @@ impl DdlPlanner<'_> {
     fn set_owner(&mut self, oid: u32, role: Role) -> Result<()> {
         let old = self.owner_role(oid);
         let sequences = self.owned_sequences(TableId(oid));
-        let sequences = sequences.iter().filter(|it| !it.hidden).map(|it| it.id.0);
+        let sequences = sequences
+            .iter()
+            .filter(|sequence| !sequence.hidden)
+            .map(|sequence| sequence.id.0);
         for oid in sequences.chain([oid]) {
             let mut privileges = self.schema.privileges_of(oid).clone();
             privileges.owner = self.actor().roles.as_owner(role);
-            privileges.map_grants(|it| it.replacing(old, Role::Owner).replacing(role, Role::Owner));
+            privileges.map_grants(|grants| {
+                grants
+                    .replacing(old, Role::Owner)
+                    .replacing(role, Role::Owner)
+            });
             self.put_privileges(oid, privileges)?;
         }
         Ok(())
@@ -218,17 +229,17 @@ impl DdlPlanner<'_> {
 
     /// The objects that these roles own.
     fn objects_of(&self, roles: &[Role]) -> Vec<u32> {
-        let is_theirs = |it: &u32| {
+        let is_theirs = |oid: &u32| {
             self.schema
-                .owner_of(*it)
-                .is_some_and(|it| roles.contains(&it))
+                .owner_of(*oid)
+                .is_some_and(|owner| roles.contains(&owner))
         };
         let all = self.schema.stored_objects().into_iter();
         all.filter(is_theirs).collect()
     }
 
     fn own_roles(&self, names: &[String]) -> Result<Vec<Role>> {
-        names.iter().map(|it| self.own_role(it)).collect()
+        names.iter().map(|name| self.own_role(name)).collect()
     }
 
     fn reassign(&mut self, names: &[String], to: &str) -> Result<&'static str> {
@@ -236,7 +247,7 @@ impl DdlPlanner<'_> {
         self.own_role(to)?;
         for oid in self.objects_of(&roles) {
             let sequence = self.schema.sequences.get(&ObjectId(oid));
-            if sequence.is_none_or(|it| it.owner.is_none()) {
+            if sequence.is_none_or(|sequence| sequence.owner.is_none()) {
                 self.set_owner(oid, self.recipient(to)?)?;
             }
         }
@@ -246,15 +257,15 @@ impl DdlPlanner<'_> {
     fn drop_owned(&mut self, names: &[String], cascade: bool) -> Result<&'static str> {
         let roles = self.own_roles(names)?;
         self.forget_roles(&roles)?;
-        let named = ObjectKind::ALL.map(|it| (it.word(), Some(DropKind::Named(it))));
+        let named = ObjectKind::ALL.map(|kind| (kind.word(), Some(DropKind::Named(kind))));
         let schemas = [("schema", Some(DropKind::Schema))];
         for (word, kind) in DROPPED.into_iter().chain(named).chain(schemas) {
             let mut objects = self.objects_of(&roles);
-            objects.retain(|it| self.schema.describe(*it).0 == word);
+            objects.retain(|oid| self.schema.describe(*oid).0 == word);
             let Some(kind) = kind else {
                 let routines = objects
                     .iter()
-                    .filter_map(|it| self.schema.routines.get(&ObjectId(*it)));
+                    .filter_map(|object| self.schema.routines.get(&ObjectId(*object)));
                 let routines: Vec<_> = routines.cloned().collect();
                 self.drop_found_routines(&routines, cascade)?;
                 continue;
@@ -262,7 +273,7 @@ impl DdlPlanner<'_> {
             self.drop_relations(&Drop {
                 concurrently: false,
                 kind,
-                paths: objects.iter().map(|it| self.path_of(*it)).collect(),
+                paths: objects.iter().map(|object| self.path_of(*object)).collect(),
                 if_exists: false,
                 cascade,
             })?;
@@ -273,7 +284,10 @@ impl DdlPlanner<'_> {
     /// Removes roles from all grants and policies. A policy that is left without roles is dropped.
     fn forget_roles(&mut self, roles: &[Role]) -> Result<()> {
         let without = |grants: &Grants| {
-            let kept = grants.0.iter().filter(|it| !roles.contains(&it.grantee));
+            let kept = grants
+                .0
+                .iter()
+                .filter(|grant| !roles.contains(&grant.grantee));
             Grants(kept.copied().collect())
         };
         for oid in self.schema.stored_objects() {
@@ -281,14 +295,16 @@ impl DdlPlanner<'_> {
             privileges.map_grants(without);
             self.revoke_dependent(&mut privileges, true)?;
             for policy in &mut privileges.policies {
-                policy.roles.retain(|it| !roles.contains(it));
+                policy.roles.retain(|role| !roles.contains(role));
             }
-            privileges.policies.retain(|it| !it.roles.is_empty());
+            privileges
+                .policies
+                .retain(|policy| !policy.roles.is_empty());
             self.put_privileges(oid, privileges)?;
         }
         for (id, mut defaults) in self.schema.default_grants.clone() {
             defaults.grants = without(&defaults.grants);
-            let is_kept = defaults.owner.is_none_or(|it| !roles.contains(&it));
+            let is_kept = defaults.owner.is_none_or(|owner| !roles.contains(&owner));
             self.put_defaults(id, is_kept.then_some(defaults))?;
         }
         Ok(())
@@ -296,7 +312,9 @@ impl DdlPlanner<'_> {
 
     fn path_of(&self, oid: u32) -> Path {
         let (_, name, namespace) = self.schema.describe(oid);
-        let texts = namespace.map(|it| it.name().to_owned()).into_iter();
+        let texts = namespace
+            .map(|namespace| namespace.name().to_owned())
+            .into_iter();
         let location = Location(0);
         texts
             .chain([name])
@@ -318,14 +336,16 @@ const DROPPED: [(&str, Option<DropKind>); 6] = [
 /// The oids of the objects other than namespaces that a change may create.
 fn defined(change: &SchemaChange) -> Vec<u32> {
     match change {
-        SchemaChange::CreateTable(it) => vec![it.id.0],
-        SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) if !it.hidden => {
-            vec![it.id.0]
+        SchemaChange::CreateTable(table) => vec![table.id.0],
+        SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence)
+            if !sequence.hidden =>
+        {
+            vec![sequence.id.0]
         }
-        SchemaChange::PutView(it) => vec![it.id.0],
-        SchemaChange::PutRoutine(it) => vec![it.id.0],
-        SchemaChange::Objects(ObjectChange::Put(it)) => vec![it.id.0],
-        SchemaChange::PutTypes(all) => all.iter().map(|it| it.id().0).collect(),
+        SchemaChange::PutView(view) => vec![view.id.0],
+        SchemaChange::PutRoutine(routine) => vec![routine.id.0],
+        SchemaChange::Objects(ObjectChange::Put(object)) => vec![object.id.0],
+        SchemaChange::PutTypes(all) => all.iter().map(|user_type| user_type.id().0).collect(),
         _ => Vec::new(),
     }
 }

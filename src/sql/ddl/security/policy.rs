@@ -37,7 +37,10 @@ impl DdlPlanner<'_> {
         self.expect_table(table.id.0)?;
         self.enter(table.namespace);
         let mut privileges = self.schema.privileges_of(table.id.0).clone();
-        let found = privileges.policies.iter().position(|it| it.name == *name);
+        let found = privileges
+            .policies
+            .iter()
+            .position(|policy| policy.name == *name);
         let describe = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
         let taken = |name| {
             Error::new(
@@ -76,7 +79,11 @@ impl DdlPlanner<'_> {
                 "DROP POLICY"
             }
             (PolicyAction::Rename(new), Some(at)) => {
-                if privileges.policies.iter().any(|it| it.name == new.text) {
+                if privileges
+                    .policies
+                    .iter()
+                    .any(|policy| policy.name == new.text)
+                {
                     return Err(taken(&new.text));
                 }
                 privileges.policies[at].name.clone_from(&new.text);
@@ -161,9 +168,9 @@ impl DdlPlanner<'_> {
                 let description = format!("policy {} on {table}", policy.name);
                 let is_old = old.policies.contains(&policy);
                 let dropped = if is_old {
-                    policy
-                        .conditions()
-                        .find_map(|it| self.dropped_dependency(&it.query, &it.uses, &it.types))
+                    policy.conditions().find_map(|condition| {
+                        self.dropped_dependency(&condition.query, &condition.uses, &condition.types)
+                    })
                 } else {
                     None
                 };
@@ -216,7 +223,7 @@ impl DdlPlanner<'_> {
         let after = &self.schema;
         let named = uses.keys().chain(types).copied();
         let mut objects = named.chain(sql.calls().map(|id| id.0));
-        if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {
+        if let Some(oid) = objects.find(|oid| before.has_object(*oid) && !after.has_object(*oid)) {
             return Some(self.describe_object(oid));
         }
         let mut dropped = sql.constants().filter(|object| !after.contains(*object));

@@ -61,7 +61,7 @@ impl DdlPlanner<'_> {
         self.expect_owner(table.id.0)?;
         self.enter(table.namespace);
         let mut actions: Vec<_> = alter.actions.iter().collect();
-        actions.sort_by_key(|it| pass(it));
+        actions.sort_by_key(|action| pass(action));
         self.is_only = alter.only;
         for action in &actions {
             self.expect_alterable(table.id, action)?;
@@ -644,8 +644,8 @@ fn pass(action: &AlterAction) -> u8 {
         AlterAction::SetType { .. } => 1,
         AlterAction::AddColumn { .. } => 2,
         AlterAction::SetNotNull { .. } => 3,
-        AlterAction::AddConstraint(it)
-            if matches!(it.kind, TableConstraintKind::ForeignKey { .. }) =>
+        AlterAction::AddConstraint(constraint)
+            if matches!(constraint.kind, TableConstraintKind::ForeignKey { .. }) =>
         {
             5
         }

@@ -333,7 +333,9 @@ impl DdlPlanner<'_> {
             // These values are known only after they have been written.
             (keys, filter, &mut self.later_checks)
         } else {
-            let filter = filter.map(|it| self.in_original(&it, table)).transpose()?;
+            let filter = filter
+                .map(|filter| self.in_original(&filter, table))
+                .transpose()?;
             (original, filter, &mut self.checks)
         };
         checks.push(SchemaCheck::Unique {
@@ -372,18 +374,18 @@ impl DdlPlanner<'_> {
         let check = table
             .checks
             .iter()
-            .find(|it| it.not_valid && it.name == name);
+            .find(|check| check.not_valid && check.name == name);
         let key = table
             .foreign_keys
             .iter()
-            .find(|it| it.not_valid && it.name == name);
+            .find(|key| key.not_valid && key.name == name);
         if let Some(check) = check {
             self.check_holds(table, &self.stored(&check.expression, table)?, name)?;
         }
         if let Some(key) = key {
             self.check_parents_later(table, key)?;
         }
-        match check.map(|it| it.id).or(key.map(|it| it.id)) {
+        match check.map(|check| check.id).or(key.map(|key| key.id)) {
             Some(constraint) => self.change(SchemaChange::Validate {
                 table: table.id,
                 constraint,
@@ -408,7 +410,7 @@ impl DdlPlanner<'_> {
 
     /// Requires that each existing row has a parent row.
     pub(crate) fn check_foreign_key(&mut self, table: &Table, key: &ForeignKey) -> Result<()> {
-        let is_replaced = |it: &ColumnId| self.replaced.contains_key(it);
+        let is_replaced = |column: &ColumnId| self.replaced.contains_key(column);
         // The statement may also attach the partitions that have the parent rows.
         if key.to_partitions || key.parent == table.id && key.parent_columns.iter().any(is_replaced)
         {

@@ -72,7 +72,7 @@ impl DdlPlanner<'_> {
         if let Some(sequence) = old
             .identity
             .as_ref()
-            .and_then(|it| self.schema.sequences.get(&it.sequence))
+            .and_then(|identity| self.schema.sequences.get(&identity.sequence))
         {
             let mut sequence = Sequence::clone(sequence);
             set_sequence_type(&mut sequence, ty.clone());
@@ -191,7 +191,7 @@ impl DdlPlanner<'_> {
     /// Checks the CHECK constraints on a column again after its type has changed.
     pub(crate) fn recheck_conditions(&mut self, id: TableId, column: &Column) -> Result<()> {
         let table = self.current(id)?;
-        for check in table.checks.iter().filter(|it| !it.not_valid) {
+        for check in table.checks.iter().filter(|check| !check.not_valid) {
             if check.expression.uses_column(column.id) {
                 let condition = self.stored(&check.expression, &table)?;
                 self.check_holds(&table, &condition, &check.name)?;
@@ -209,9 +209,9 @@ impl DdlPlanner<'_> {
         for index in table.indexes.iter().filter(|index| index.unique) {
             self.check_unique(&table, index)?;
         }
-        let exclusions = table.indexes.iter().filter(|it| it.is_exclusion());
+        let exclusions = table.indexes.iter().filter(|index| index.is_exclusion());
         self.later_checks
-            .extend(exclusions.map(|it| SchemaCheck::Exclusion(table.id, it.id)));
+            .extend(exclusions.map(|index| SchemaCheck::Exclusion(table.id, index.id)));
         if let PrimaryKey::Declared { columns, name, .. } = &table.key
             && columns.contains(&column.id)
         {
@@ -228,11 +228,16 @@ impl DdlPlanner<'_> {
         let entry_tables = EntryTable::all(&table, &self.schema, self.binding.context.binder)?;
         let mut changed = entry_tables
             .iter()
-            .filter(|it| position.is_some_and(|at| it.used.contains(&at)));
+            .filter(|table| position.is_some_and(|at| table.used.contains(&at)));
         changed.try_for_each(|entries| {
-            let keys = entries.keys.iter().map(|it| ("expression", it));
-            let mut all = keys.chain(entries.predicate.iter().map(|it| ("predicate", it)));
-            match all.find(|it| !is_same_everywhere(it.1)) {
+            let keys = entries.keys.iter().map(|key| ("expression", key));
+            let mut all = keys.chain(
+                entries
+                    .predicate
+                    .iter()
+                    .map(|predicate| ("predicate", predicate)),
+            );
+            match all.find(|entry| !is_same_everywhere(entry.1)) {
                 Some((what, _)) => Err(not_immutable(what)),
                 None => self.check_computable(&table, entries),
             }
@@ -244,18 +249,19 @@ impl DdlPlanner<'_> {
         let (schema, Some(before)) = (self.schema.clone(), self.binding.schema.table(id)) else {
             return Ok(());
         };
-        let own = schema.table(id).into_iter().flat_map(|it| {
-            it.foreign_keys
+        let own = schema.table(id).into_iter().flat_map(|child| {
+            child
+                .foreign_keys
                 .iter()
-                .map(move |key| (it, key, &key.columns))
+                .map(move |key| (child, key, &key.columns))
         });
         let others = schema
             .children_of(id)
-            .map(|(it, key)| (it, key, &key.parent_columns));
+            .map(|(child, key)| (child, key, &key.parent_columns));
         for (child, key, columns) in own.chain(others) {
             let converted = columns
                 .iter()
-                .filter_map(|it| Some((before.position(*it)?, self.replaced.get(it)?)));
+                .filter_map(|column| Some((before.position(*column)?, self.replaced.get(column)?)));
             let kept: Vec<bool> = converted
                 .map(|(at, value)| source(value, keeps_value) == Some(at))
                 .collect();

@@ -344,7 +344,7 @@ impl DdlPlanner<'_> {
         let mut columns = self.referencing(table, named)?;
         if let Some(other) = named
             .iter()
-            .find(|it| key.iter().all(|own| own.text != it.text))
+            .find(|column| key.iter().all(|own| own.text != column.text))
         {
             let name = &other.text;
             let message = format!(
@@ -353,7 +353,7 @@ impl DdlPlanner<'_> {
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
         let mut seen = BTreeSet::new();
-        columns.retain(|it| seen.insert(*it));
+        columns.retain(|column| seen.insert(*column));
         Ok(columns)
     }
 
@@ -433,7 +433,7 @@ pub(crate) fn comparable(
 /// Fails if the action of a foreign key would assign to a generated column.
 fn keeps_generated(table: &Table, columns: &[ColumnId], reference: &Reference) -> Result<()> {
     let mut columns = columns.iter().filter_map(|id| table.column(*id));
-    let is_generated = columns.any(|it| it.generated.is_some());
+    let is_generated = columns.any(|column| column.generated.is_some());
     let event = match (is_generated, reference.on_update, reference.on_delete) {
         (true, Action::SetNull | Action::SetDefault | Action::Cascade, _) => "UPDATE",
         (true, _, Action::SetNull | Action::SetDefault) => "DELETE",
@@ -519,7 +519,10 @@ fn deferrable_over(table: &Table, columns: &[ColumnId]) -> Option<&'static str> 
     let same = |key: Vec<ColumnId>| {
         key.len() == columns.len() && columns.iter().all(|column| key.contains(column))
     };
-    let mut indexes = table.indexes.iter().filter(|it| it.options.deferrable);
+    let mut indexes = table
+        .indexes
+        .iter()
+        .filter(|index| index.options.deferrable);
     let index = indexes.find(|index| column_ids(index).is_some_and(same))?;
     Some(if index.options.primary {
         "primary key"

@@ -556,7 +556,7 @@ impl DdlPlanner<'_> {
             .table
             .columns
             .iter()
-            .find(|it| !self.can_store(&it.ty))
+            .find(|column| !self.can_store(&column.ty))
         {
             return Err(Error::unsupported(format!(
                 "a column of type {}",
@@ -646,7 +646,7 @@ pub(crate) fn serial_type(path: &[String]) -> Option<Type> {
 /// come last, and a unique constraint that repeats a key only gives it its name.
 pub(crate) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint> {
     use TableConstraintKind::{Check, ForeignKey, PrimaryKey, Unique};
-    written.sort_by_key(|it| match it.kind {
+    written.sort_by_key(|constraint| match constraint.kind {
         Check(_) => 0,
         PrimaryKey { .. } => 1,
         ForeignKey { .. } => 3,
@@ -657,7 +657,7 @@ pub(crate) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint
     for constraint in written {
         if let PrimaryKey { columns, options } | Unique { columns, options } = &constraint.kind {
             let names = [columns, &options.include]
-                .map(|all| all.iter().map(|it| it.text.clone()).collect::<Vec<_>>());
+                .map(|all| all.iter().map(|name| name.text.clone()).collect::<Vec<_>>());
             let flags = [
                 options.nulls_not_distinct,
                 options.deferrable,

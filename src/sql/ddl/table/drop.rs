@@ -89,7 +89,7 @@ impl DdlPlanner<'_> {
         let found = self
             .locate(path)
             .and_then(|(namespace, name)| self.schema.relation_named(namespace, name));
-        match found.map(|it| self.schema.kind_of(it.oid)) {
+        match found.map(|relation| self.schema.kind_of(relation.oid)) {
             Some(kind) if kind != wanted => Err(self.wrong_kind(path, wanted, kind)),
             _ => Ok(()),
         }
@@ -147,7 +147,11 @@ impl DdlPlanner<'_> {
             "table {}",
             self.relation_display_name(table.namespace, &table.name)
         );
-        for sequence in self.owned_sequences(id).iter().filter(|it| !it.hidden) {
+        for sequence in self
+            .owned_sequences(id)
+            .iter()
+            .filter(|sequence| !sequence.hidden)
+        {
             self.drop_defaults(sequence, going, &what, cascade)?;
         }
         let referring: Vec<(TableId, String, ObjectId, String)> = self
@@ -348,7 +352,9 @@ impl DdlPlanner<'_> {
         cascade: bool,
     ) -> Result<()> {
         if !cascade && !dropped.is_empty() {
-            let details = dropped.iter().map(|it| format!("{it} depends on {what}"));
+            let details = dropped
+                .iter()
+                .map(|dependent| format!("{dependent} depends on {what}"));
             return Err(has_dependents(what, &details.collect::<Vec<_>>()));
         }
         self.notices
@@ -364,8 +370,8 @@ impl DdlPlanner<'_> {
 
 /// The error for dropping an object without CASCADE. Each detail names a dependent one.
 pub(crate) fn has_dependents(what: &str, details: &[String]) -> Error {
-    let it = if what == SEVERAL { "them" } else { "it" };
-    let message = format!("cannot drop {what} because other objects depend on {it}");
+    let pronoun = if what == SEVERAL { "them" } else { "it" };
+    let message = format!("cannot drop {what} because other objects depend on {pronoun}");
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .detail(details.join("\n"))
         .hint("Use DROP ... CASCADE to drop the dependent objects too.")

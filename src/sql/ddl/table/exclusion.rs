@@ -54,7 +54,7 @@ fn check_operator(operator: &str, ty: &Type, class: Option<&OperatorClass>) -> R
     let types: Vec<_> = resolved
         .arguments
         .iter()
-        .map(|it| type_name(it).to_string())
+        .map(|argument| type_name(argument).to_string())
         .collect();
     let description = format!("operator {operator}({})", types.join(","));
     if !COMMUTATIVE.contains(&operator) {
@@ -66,10 +66,10 @@ fn check_operator(operator: &str, ty: &Type, class: Option<&OperatorClass>) -> R
             error.detail("Only commutative operators can be used in exclusion constraints.")
         );
     }
-    if class.map_or(operator == "=", |it| is_member(operator, it)) {
+    if class.map_or(operator == "=", |class| is_member(operator, class)) {
         return Ok(());
     }
-    let family = class.map_or("", |it| it.family_name);
+    let family = class.map_or("", |class| class.family_name);
     let message = format!("{description} is not a member of operator family \"{family}\"");
     Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message).detail(
         "The exclusion operator must be related to the index operator class for the constraint.",

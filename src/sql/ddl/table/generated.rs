@@ -62,7 +62,7 @@ impl DdlPlanner<'_> {
                 && self
                     .schema
                     .routine_with(oid)
-                    .is_some_and(|it| it.is_immutable())
+                    .is_some_and(|routine| routine.is_immutable())
             {
                 part.kind = ExpressionKind::Coalesce(arguments.to_vec());
             }
@@ -82,8 +82,8 @@ impl DdlPlanner<'_> {
             let used = binder.scopes.iter().flat_map(|scope| &scope.uses);
             let used = used.map(|((_, at), (location, _))| (*location, &table.columns[*at]));
             match used
-                .filter(|(_, it)| it.generated.is_some())
-                .min_by_key(|it| it.0)
+                .filter(|(_, column)| column.generated.is_some())
+                .min_by_key(|reference| reference.0)
             {
                 Some((location, other)) => {
                     let message = format!(

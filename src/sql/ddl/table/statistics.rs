@@ -90,7 +90,8 @@ impl DdlPlanner<'_> {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         if let ObjectDefinition::Statistics(statistics) = &mut object.definition {
-            statistics.target = i32::try_from(target).map_or(TARGET_MAX, |it| it.min(TARGET_MAX));
+            statistics.target =
+                i32::try_from(target).map_or(TARGET_MAX, |target| target.min(TARGET_MAX));
         }
         self.put_object(object)
     }
@@ -98,16 +99,16 @@ impl DdlPlanner<'_> {
 
 /// No kind stands for all.
 fn letters_of(kinds: &[Name]) -> Result<String> {
-    let is_known = |name: &&Name| Statistics::KINDS.iter().any(|it| it.0 == name.text);
-    if let Some(unknown) = kinds.iter().find(|it| !is_known(it)) {
+    let is_known = |name: &&Name| Statistics::KINDS.iter().any(|kind| kind.0 == name.text);
+    if let Some(unknown) = kinds.iter().find(|kind| !is_known(kind)) {
         let message = format!("unrecognized statistics kind \"{}\"", unknown.text);
         return Err(Error::new(SqlState::SYNTAX_ERROR, message));
     }
-    let is_chosen = |kind: &str| kinds.is_empty() || kinds.iter().any(|it| it.text == kind);
+    let is_chosen = |kind: &str| kinds.is_empty() || kinds.iter().any(|name| name.text == kind);
     Ok(Statistics::KINDS
         .iter()
-        .filter(|it| is_chosen(it.0))
-        .map(|it| it.1)
+        .filter(|kind| is_chosen(kind.0))
+        .map(|kind| kind.1)
         .collect())
 }
 

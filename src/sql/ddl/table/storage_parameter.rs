@@ -47,7 +47,7 @@ pub(crate) fn check_of_class(class: &OperatorClass, parameters: &[(String, Strin
     for (at, parameter) in parameters.iter().enumerate() {
         let name = &parameter.0;
         check_value(parameter, of_class(class, name))?;
-        if parameters[..at].iter().any(|it| it.0 == *name) {
+        if parameters[..at].iter().any(|earlier| earlier.0 == *name) {
             let message = format!("parameter \"{name}\" specified more than once");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }

@@ -106,7 +106,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
                 .uses
                 .keys()
                 .chain(&view.types)
-                .any(|it| TEMPORARY_IDS.contains(it)) =>
+                .any(|oid| TEMPORARY_IDS.contains(oid)) =>
         {
             return true;
         }
@@ -118,29 +118,33 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
             let is_temporary = |oid| {
                 schema
                     .type_with(oid)
-                    .is_some_and(|it| is_temporary_type(&it))
+                    .is_some_and(|ty| is_temporary_type(&ty))
                     || schema
                         .table_of_type(oid)
-                        .is_some_and(|it| it.id.is_temporary())
+                        .is_some_and(|table| table.id.is_temporary())
             };
             return routine.types().any(is_temporary)
-                || routine.callees().any(|it| it.is_temporary())
+                || routine.callees().any(|callee| callee.is_temporary())
                 || routine
                     .parameters
                     .iter()
-                    .flat_map(|it| &it.default)
+                    .flat_map(|parameter| &parameter.default)
                     .any(uses_temporary);
         }
         SchemaChange::Privileges(PrivilegeChange::Put(_, privileges)) => {
-            let mut conditions = privileges.policies.iter().flat_map(|it| it.conditions());
+            let mut conditions = privileges
+                .policies
+                .iter()
+                .flat_map(|policy| policy.conditions());
             return conditions.any(|condition| {
                 uses_temporary(&condition.query)
                     || condition.uses.keys().any(|oid| TEMPORARY_IDS.contains(oid))
             });
         }
         SchemaChange::PutTriggers { triggers, .. } => {
-            return triggers.iter().any(|it| {
-                it.routine.is_temporary() || it.condition.as_ref().is_some_and(uses_temporary)
+            return triggers.iter().any(|trigger| {
+                trigger.routine.is_temporary()
+                    || trigger.condition.as_ref().is_some_and(uses_temporary)
             });
         }
         other => other.table().and_then(|id| schema.table(id)),
@@ -149,7 +153,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
         table
             .columns
             .iter()
-            .any(|it| is_temporary_type(&it.ty) || is_temporary_type(it.declared()))
+            .any(|column| is_temporary_type(&column.ty) || is_temporary_type(column.declared()))
             || table.expressions().any(uses_temporary)
     })
 }

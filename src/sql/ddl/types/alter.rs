@@ -123,12 +123,12 @@ impl DdlPlanner<'_> {
         let before = labels[..position].last();
         let after = labels.get(position);
         let value = label::between(
-            before.map(|it| &*it.value),
-            after.map(|it| &*it.value),
+            before.map(|label| &*label.value),
+            after.map(|label| &*label.value),
             text,
         )
         .into();
-        let order = |it: &Label| f32::from_bits(it.sort_order);
+        let order = |label: &Label| f32::from_bits(label.sort_order);
         let sort_order = match (before.map(order), after.map(order)) {
             (before, None) => before.unwrap_or(0.0) + 1.0,
             (None, Some(first)) => first - 1.0,
@@ -138,7 +138,7 @@ impl DdlPlanner<'_> {
         let is_taken = before
             .into_iter()
             .chain(after)
-            .any(|it| it.sort_order == sort_order);
+            .any(|neighbor| neighbor.sort_order == sort_order);
         labels.insert(
             position,
             Label {
@@ -172,7 +172,7 @@ impl DdlPlanner<'_> {
         let existing = |name: &str| {
             old.defined
                 .attributes()
-                .position(|it| it.1 == name)
+                .position(|attribute| attribute.1 == name)
                 .ok_or_else(|| error(SqlState::UNDEFINED_COLUMN, name, "does not exist"))
         };
         let free = |name: &str| match existing(name) {
@@ -216,7 +216,10 @@ impl DdlPlanner<'_> {
             }
             _ => {}
         }
-        if declared.iter().any(|it| it.2.contains(old.defined.oid)) {
+        if declared
+            .iter()
+            .any(|attribute| attribute.2.contains(old.defined.oid))
+        {
             let message = format!("composite type {of} cannot be made a member of itself");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
@@ -236,7 +239,7 @@ fn check_label(labels: &[Label], text: &str) -> Result<()> {
             "Labels must be {MAX_IDENTIFIER_BYTES} bytes or less."
         )));
     }
-    if labels.iter().any(|it| label::text(&it.value) == text) {
+    if labels.iter().any(|label| label::text(&label.value) == text) {
         Err(Error::new(
             SqlState::DUPLICATE_OBJECT,
             format!("enum label \"{text}\" already exists"),

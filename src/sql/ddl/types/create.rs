@@ -72,7 +72,7 @@ impl DdlPlanner<'_> {
     fn composite_shape(&self, attributes: &[(Name, TypeName)]) -> Result<Shape> {
         let mut declared: Vec<(u16, String, Type)> = Vec::new();
         for (name, ty) in attributes {
-            if declared.iter().any(|it| it.1 == name.text) {
+            if declared.iter().any(|attribute| attribute.1 == name.text) {
                 let message = format!("column \"{}\" specified more than once", name.text);
                 return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
             }
@@ -87,7 +87,7 @@ impl DdlPlanner<'_> {
         name: &Name,
         ty: &TypeName,
     ) -> Result<()> {
-        let number = declared.last().map_or(1, |it| it.0 + 1);
+        let number = declared.last().map_or(1, |attribute| attribute.0 + 1);
         if usize::from(number) > MAX_COLUMNS {
             let message = format!("tables can have at most {MAX_COLUMNS} columns");
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
@@ -144,7 +144,7 @@ impl DdlPlanner<'_> {
     /// The types of an extension that are defined in the schema.
     pub(crate) fn extension_types(&self, extension: &str) -> Vec<Arc<UserType>> {
         let all = self.schema.types.values();
-        all.filter(|it| it.ty().extension() == Some(extension))
+        all.filter(|user_type| user_type.ty().extension() == Some(extension))
             .cloned()
             .collect()
     }
@@ -157,7 +157,9 @@ impl DdlPlanner<'_> {
     ) -> Result<()> {
         let old = self.extension_types(extension);
         if !old.is_empty() {
-            return old.iter().try_for_each(|it| self.move_type(it, namespace));
+            return old
+                .iter()
+                .try_for_each(|user_type| self.move_type(user_type, namespace));
         }
         let mut types = Vec::new();
         if extension == CITEXT {
@@ -168,13 +170,15 @@ impl DdlPlanner<'_> {
             };
             types.push(self.type_in(namespace, CITEXT, shape)?);
         }
-        for defined in Defined::fixed().filter(|it| it.ty().extension() == Some(extension)) {
+        for defined in
+            Defined::fixed().filter(|defined| defined.ty().extension() == Some(extension))
+        {
             // Stored expressions could not tell the two types apart.
             if self
                 .schema
                 .types
                 .values()
-                .any(|it| it.defined.stored_name == defined.name)
+                .any(|user_type| user_type.defined.stored_name == defined.name)
             {
                 return Err(duplicate_type(&defined.name));
             }
@@ -242,9 +246,12 @@ impl DdlPlanner<'_> {
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
         }
-        let (temporary, stored): (Vec<_>, Vec<_>) =
-            types.into_iter().partition(|it| it.id().is_temporary());
-        let mut lists = [stored, temporary].into_iter().filter(|it| !it.is_empty());
+        let (temporary, stored): (Vec<_>, Vec<_>) = types
+            .into_iter()
+            .partition(|user_type| user_type.id().is_temporary());
+        let mut lists = [stored, temporary]
+            .into_iter()
+            .filter(|group| !group.is_empty());
         lists.try_for_each(|types| self.change(SchemaChange::PutTypes(types)))
     }
 
@@ -254,7 +261,7 @@ impl DdlPlanner<'_> {
         path: &Path,
         is_domain: bool,
     ) -> Result<Option<Arc<UserType>>> {
-        let words: Vec<String> = path.iter().map(|it| it.text.clone()).collect();
+        let words: Vec<String> = path.iter().map(|name| name.text.clone()).collect();
         let found = self.binder(None, Clause::Default, |binder| {
             binder.defined_type(&words, Location(0))
         })?;
@@ -291,7 +298,10 @@ impl DdlPlanner<'_> {
     pub(crate) fn commented_attribute(&self, of: &[Name], name: &Name) -> Option<CommentTarget> {
         let (namespace, of) = self.locate(of)?;
         let user = self.schema.user_type_named(namespace, of)?;
-        let (number, ..) = user.defined.attributes().find(|it| it.1 == name.text)?;
+        let (number, ..) = user
+            .defined
+            .attributes()
+            .find(|attribute| attribute.1 == name.text)?;
         Some(CommentTarget::Column(
             TableId(user.relation()?),
             ColumnId(number),

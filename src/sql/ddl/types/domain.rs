@@ -34,7 +34,7 @@ impl DdlPlanner<'_> {
         let inherited = self
             .schema
             .user_type(&over)
-            .and_then(|it| it.default.clone());
+            .and_then(|domain| domain.default.clone());
         let mut new = UserType {
             default: inherited,
             ..self.new_type(path, Shape::Domain(over))?
@@ -170,7 +170,7 @@ impl DdlPlanner<'_> {
     fn check_columns_of(&mut self, domain: &UserType) -> Result<()> {
         let mut validated = Arc::clone(&self.schema);
         for user in Arc::make_mut(&mut validated).types.values_mut() {
-            Arc::make_mut(user).checks.retain(|it| !it.not_valid);
+            Arc::make_mut(user).checks.retain(|check| !check.not_valid);
         }
         let binding = Binding {
             schema: &validated,
@@ -214,7 +214,7 @@ impl DdlPlanner<'_> {
         if let Some(value) = self
             .replaced
             .get(&column)
-            .filter(|it| !visit::is_volatile(it))
+            .filter(|expression| !visit::is_volatile(expression))
             .cloned()
         {
             self.check_guard(table, value, self.guard(declared)?);
@@ -301,7 +301,7 @@ fn check_position(domain: &UserType, name: &str) -> Result<usize> {
     domain
         .checks
         .iter()
-        .position(|it| it.name == name)
+        .position(|check| check.name == name)
         .ok_or_else(|| {
             let of = &domain.defined.name;
             Error::new(

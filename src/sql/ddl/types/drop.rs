@@ -30,11 +30,11 @@ impl DdlPlanner<'_> {
             && let Some(multirange) = types.iter().find(is_alone)
         {
             let [name, range] = [multirange, multirange.own_range().unwrap_or(multirange)]
-                .map(|it| self.type_display_name(it));
+                .map(|ty| self.type_display_name(ty));
             let message = format!("cannot drop type {name} because type {range} requires it");
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
-        let types = Vec::from_iter(types.iter().map(|it| it.own_range().unwrap_or(it).clone()));
+        let types = Vec::from_iter(types.iter().map(|ty| ty.own_range().unwrap_or(ty).clone()));
         let what = match types.as_slice() {
             [only] => format!("type {}", self.type_display_name(only)),
             _ => SEVERAL.to_owned(),
@@ -59,9 +59,9 @@ impl DdlPlanner<'_> {
         }
 
         if !cascade && !dependents.is_empty() {
-            let details = dependents
-                .iter()
-                .map(|(it, ty)| format!("{it} depends on type {}", self.type_display_name(ty)));
+            let details = dependents.iter().map(|(dependent, ty)| {
+                format!("{dependent} depends on type {}", self.type_display_name(ty))
+            });
             return Err(has_dependents(what, &details.collect::<Vec<_>>()));
         }
         self.notices.extend(
@@ -104,14 +104,14 @@ impl DdlPlanner<'_> {
         dependents.extend(
             self.drop_constructors(ty)?
                 .into_iter()
-                .map(|it| (it, ty.clone())),
+                .map(|constructor| (constructor, ty.clone())),
         );
         // Views and foreign keys have gone with the type or with its columns.
         let others = self
             .notices
             .drain(earlier..)
             .filter_map(|notice| notice.dropped());
-        dependents.extend(others.map(|it| (it, ty.clone())));
+        dependents.extend(others.map(|dependent| (dependent, ty.clone())));
         if is_stored {
             self.change(SchemaChange::DropType(ObjectId(ty.oid())))?;
         }
@@ -130,8 +130,8 @@ impl DdlPlanner<'_> {
         };
         let ty = user.ty();
         // A multirange type goes with its range type.
-        let is_named = named.iter().any(|it| it.oid() == id.0) || ty.own_range().is_some();
-        if ty.parts().iter().any(|it| it.same_base(used)) && (is_named || ty.is_domain()) {
+        let is_named = named.iter().any(|ty| ty.oid() == id.0) || ty.own_range().is_some();
+        if ty.parts().iter().any(|part| part.same_base(used)) && (is_named || ty.is_domain()) {
             dependents.extend((!is_named).then(|| {
                 (
                     format!("type {}", self.type_display_name(&ty)),
@@ -141,7 +141,11 @@ impl DdlPlanner<'_> {
             return self.remove_type(&ty, named, dependents);
         }
         let mut actions = Vec::new();
-        for (_, name, _) in user.defined.attributes().filter(|it| it.2.same_base(used)) {
+        for (_, name, _) in user
+            .defined
+            .attributes()
+            .filter(|attribute| attribute.2.same_base(used))
+        {
             let what = format!(
                 "column {name} of composite type {}",
                 self.type_display_name(&ty)

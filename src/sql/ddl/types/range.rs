@@ -17,10 +17,15 @@ use crate::routine::callers::CallTarget;
 
 impl DdlPlanner<'_> {
     pub(crate) fn create_range(&mut self, path: &Path, options: &[(Name, TypeName)]) -> Result<()> {
-        let option = |name: &str| options.iter().find(|it| it.0.text == name).map(|it| &it.1);
+        let option = |name: &str| {
+            options
+                .iter()
+                .find(|option| option.0.text == name)
+                .map(|option| &option.1)
+        };
         options
             .iter()
-            .try_for_each(|it| self.check_range_option(it))?;
+            .try_for_each(|option| self.check_range_option(option))?;
         let Some(bound) = option("subtype") else {
             return Err(Error::new(
                 SqlState::SYNTAX_ERROR,
@@ -34,7 +39,7 @@ impl DdlPlanner<'_> {
             .schema
             .locale
             .as_ref()
-            .is_some_and(|it| it.collator.is_some());
+            .is_some_and(|locale| locale.collator.is_some());
         if bound.is_string() && has_locale && option("collation").is_none() {
             return Err(Error::unsupported(
                 "a range type in the order of a language",
@@ -100,7 +105,7 @@ impl DdlPlanner<'_> {
             .schema
             .routines
             .values()
-            .filter(|it| it.result == ty.oid() && it.is_constructor());
+            .filter(|routine| routine.result == ty.oid() && routine.is_constructor());
         let mut dropped = Vec::new();
         for routine in Vec::from_iter(all.cloned()) {
             dropped.extend(self.drop_callers(CallTarget::Object(ObjectRef::Routine(routine.id)))?);

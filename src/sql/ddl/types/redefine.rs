@@ -72,7 +72,7 @@ impl DdlPlanner<'_> {
         let mut types = Vec::new();
         for old in before.types.values() {
             let mut user = stored
-                .filter(|it| it.id() == old.id())
+                .filter(|user_type| user_type.id() == old.id())
                 .unwrap_or(old)
                 .clone();
             if let Type::Defined(defined) = user.ty().with_definition(new) {
@@ -98,14 +98,21 @@ impl DdlPlanner<'_> {
     fn edit_routines(&mut self, before: &Schema, edit: SqlEdit<'_>) -> Result<()> {
         for old in before.routines.values() {
             let mut routine = (**old).clone();
-            for sql in routine.parameters.iter_mut().flat_map(|it| &mut it.default) {
+            for sql in routine
+                .parameters
+                .iter_mut()
+                .flat_map(|parameter| &mut parameter.default)
+            {
                 edit(sql)?;
             }
             self.put_routine(routine)?;
         }
         for table in before.triggers.keys() {
             let mut triggers = self.triggers(*table);
-            for sql in triggers.iter_mut().flat_map(|it| &mut it.condition) {
+            for sql in triggers
+                .iter_mut()
+                .flat_map(|trigger| &mut trigger.condition)
+            {
                 edit(sql)?;
             }
             self.put_triggers(*table, triggers)?;
@@ -189,8 +196,8 @@ impl DdlPlanner<'_> {
             let columns = table
                 .columns
                 .iter()
-                .filter(|it| it.declared().contains(id.0));
-            found.extend(columns.map(|it| (Arc::clone(table), it.clone())));
+                .filter(|column| column.declared().contains(id.0));
+            found.extend(columns.map(|column| (Arc::clone(table), column.clone())));
         }
         found
     }
@@ -224,7 +231,7 @@ impl DdlPlanner<'_> {
                 let mut values = column.default.iter().chain(&column.generated);
                 values.try_for_each(|text| check(text, table, column.declared()))?;
             }
-            let checks = table.checks.iter().map(|it| &it.expression);
+            let checks = table.checks.iter().map(|check| &check.expression);
             checks
                 .chain(table.indexes.iter().flat_map(|index| index.expressions()))
                 .try_for_each(|text| check(text, table, &Type::Unknown))?;
@@ -234,7 +241,7 @@ impl DdlPlanner<'_> {
             domain
                 .checks
                 .iter()
-                .try_for_each(|it| check(&it.expression, &table, &Type::Unknown))?;
+                .try_for_each(|constraint| check(&constraint.expression, &table, &Type::Unknown))?;
             domain
                 .default
                 .iter()

@@ -25,11 +25,13 @@ impl DdlPlanner<'_> {
     pub(crate) fn follow_row_types(&mut self, cascade: bool) -> Result<()> {
         let before = self.binding.schema;
         for id in BTreeSet::from_iter(self.changes.iter().filter_map(SchemaChange::table)) {
-            let Some((table, old)) = before.table(id).and_then(|it| Some((it, it.row_type()?)))
+            let Some((table, old)) = before
+                .table(id)
+                .and_then(|table| Some((table, table.row_type()?)))
             else {
                 continue;
             };
-            let new = self.schema.table(id).and_then(|it| it.row_type());
+            let new = self.schema.table(id).and_then(|table| table.row_type());
             if new.as_ref() == Some(&old) || !self.has_users(old.oid()) {
                 continue;
             }
@@ -50,17 +52,24 @@ impl DdlPlanner<'_> {
     fn first_user(&self, oid: u32) -> Option<(Arc<Table>, Column)> {
         let users = self.columns_with(ObjectId(oid));
         let first = users.first()?.0.id;
-        users.into_iter().rfind(|it| it.0.id == first)
+        users.into_iter().rfind(|user| user.0.id == first)
     }
 
     fn has_users(&self, oid: u32) -> bool {
         !self.columns_with(ObjectId(oid)).is_empty()
-            || self.schema.types.values().any(|it| it.ty().contains(oid))
+            || self
+                .schema
+                .types
+                .values()
+                .any(|user_type| user_type.ty().contains(oid))
     }
 
     fn follow_row_type(&mut self, old: &Defined, new: &Arc<Defined>) -> Result<()> {
         let name = &new.name;
-        if new.attributes().any(|it| it.2.contains(new.oid)) {
+        if new
+            .attributes()
+            .any(|attribute| attribute.2.contains(new.oid))
+        {
             let message = format!("composite type {name} cannot be made a member of itself");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
@@ -68,7 +77,8 @@ impl DdlPlanner<'_> {
             let differs = |other: &Type| {
                 !other.same_base(ty) || other.element().shape().is_none() && other != ty
             };
-            old.attributes().any(|it| it.0 == number && differs(it.2))
+            old.attributes()
+                .any(|attribute| attribute.0 == number && differs(attribute.2))
         };
         if new.attributes().any(is_retyped)
             && let Some((table, column)) = self.first_user(new.oid)
@@ -82,8 +92,8 @@ impl DdlPlanner<'_> {
         self.expect_no_expressions(new.oid)?;
         let changes_values = !old
             .attributes()
-            .map(|it| it.0)
-            .eq(new.attributes().map(|it| it.0));
+            .map(|attribute| attribute.0)
+            .eq(new.attributes().map(|attribute| attribute.0));
         self.redefine(new, None, changes_values)
     }
 }

@@ -25,7 +25,7 @@ impl DdlPlanner<'_> {
     /// Finds a view. Fails if the path names a relation of another kind.
     pub(crate) fn view_of_kind(&self, path: &[Name], kind: &str) -> Result<Option<TableId>> {
         match (self.heading(path)?, self.locate(path)) {
-            (Some(it), _) if self.schema.kind_of(it.id.0) == kind => Ok(Some(it.id)),
+            (Some(heading), _) if self.schema.kind_of(heading.id.0) == kind => Ok(Some(heading.id)),
             (_, Some((_, name))) => Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("\"{name}\" is not a {kind}"),
@@ -37,7 +37,7 @@ impl DdlPlanner<'_> {
     /// Applies an action if the relation is a view. Returns `false` if it is left to be
     /// applied to a table.
     pub(crate) fn alter_view(&mut self, id: TableId, action: &AlterAction) -> Result<bool> {
-        let Some(mut view) = self.schema.views.get(&id).map(|it| View::clone(it)) else {
+        let Some(mut view) = self.schema.views.get(&id).map(|view| View::clone(view)) else {
             return Ok(false);
         };
         if let AlterAction::Security(action) = action {
@@ -59,7 +59,7 @@ impl DdlPlanner<'_> {
             AlterAction::Options(options, true) => self.set_view_options(&mut view, options)?,
             AlterAction::Options(options, false) => view
                 .options
-                .retain(|kept| options.iter().all(|it| it.0 != kept.0)),
+                .retain(|kept| options.iter().all(|option| option.0 != kept.0)),
             AlterAction::RenameTable(name) => {
                 self.not_reserved(name)?;
                 if self.is_taken(&name.text) {
@@ -75,7 +75,7 @@ impl DdlPlanner<'_> {
                 let column = self.column(heading, column)?;
                 let text = default
                     .as_ref()
-                    .map(|it| self.default_text(it, column))
+                    .map(|default| self.default_text(default, column))
                     .transpose()?;
                 return self
                     .put_default(id, column.id, text.flatten())
@@ -93,7 +93,7 @@ impl DdlPlanner<'_> {
         column: ColumnId,
         default: Option<StoredSql>,
     ) -> Result<()> {
-        let Some(mut view) = self.schema.views.get(&table).map(|it| View::clone(it)) else {
+        let Some(mut view) = self.schema.views.get(&table).map(|view| View::clone(view)) else {
             return self.change(SchemaChange::SetDefault {
                 table,
                 column,

@@ -76,7 +76,7 @@ impl DdlPlanner<'_> {
         }
         let id = old
             .as_ref()
-            .map_or_else(|| TableId(self.object().0), |it| it.id);
+            .map_or_else(|| TableId(self.object().0), |trigger| trigger.id);
         let mut heading = heading(id, create, &written)?;
         (heading.namespace, heading.name) = (self.namespace, name.text.clone());
         old.iter()
@@ -89,7 +89,7 @@ impl DdlPlanner<'_> {
             || self
                 .views_over(&[id.0])
                 .iter()
-                .any(|(it, _)| view.depends_on(it.0))
+                .any(|(dependent, _)| view.depends_on(dependent.0))
         {
             let message = format!(
                 "infinite recursion detected in rules for relation \"{}\"",
@@ -124,7 +124,10 @@ impl DdlPlanner<'_> {
         heading: &Table,
         mut kind: ViewKind,
     ) -> Result<View> {
-        let names: Vec<_> = heading.visible().map(|(_, it)| it.name.clone()).collect();
+        let names: Vec<_> = heading
+            .visible()
+            .map(|(_, column)| column.name.clone())
+            .collect();
         let query = query.canonical(&names, &self.schema, &self.binding)?;
         if let ViewKind::Plain(heading) = &mut kind {
             let columns = Arc::make_mut(heading).columns.iter_mut();
@@ -138,7 +141,7 @@ impl DdlPlanner<'_> {
             .schema
             .views
             .get(&heading.id)
-            .map(|it| (it.rule, it.options.clone()));
+            .map(|view| (view.rule, view.options.clone()));
         let (rule, options) = old.unwrap_or_else(|| (self.object(), Vec::new()));
         let base = self.base_of(&query);
         let uses = query.notes.uses();
@@ -205,7 +208,7 @@ impl DdlPlanner<'_> {
             self.schema
                 .views
                 .get(id)
-                .is_some_and(|it| it.is_materialized())
+                .is_some_and(|view| view.is_materialized())
         };
         let table = match select.from.as_slice() {
             [From::Table { table, .. }] if !is_materialized(&table.id) => table,
@@ -284,11 +287,19 @@ fn heading(id: TableId, create: &CreateView, query: &Analysed) -> Result<Table> 
             "CREATE VIEW specifies more column names than columns",
         ));
     }
-    let mut heading =
-        Arc::unwrap_or_clone(memory_table::table(id, outputs.iter().map(|it| &it.ty)));
+    let mut heading = Arc::unwrap_or_clone(memory_table::table(
+        id,
+        outputs.iter().map(|output| &output.ty),
+    ));
     for (at, output) in outputs.iter().enumerate() {
-        let name = create.columns.get(at).map_or(&output.name, |it| &it.text);
-        if heading.columns[..at].iter().any(|it| it.name == *name) {
+        let name = create
+            .columns
+            .get(at)
+            .map_or(&output.name, |name| &name.text);
+        if heading.columns[..at]
+            .iter()
+            .any(|earlier| earlier.name == *name)
+        {
             let message = format!("column \"{name}\" specified more than once");
             return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
         }

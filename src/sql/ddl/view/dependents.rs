@@ -60,7 +60,8 @@ impl DdlPlanner<'_> {
     /// The kind and name of a relation in messages.
     fn describe_relation(&self, oid: u32) -> String {
         let relation = self.schema.relation_with(oid);
-        let name = relation.map(|it| self.relation_display_name(*it.namespace, it.name));
+        let name =
+            relation.map(|relation| self.relation_display_name(*relation.namespace, relation.name));
         format!("{} {}", self.schema.kind_of(oid), name.unwrap_or_default())
     }
 
@@ -90,8 +91,8 @@ impl DdlPlanner<'_> {
             .schema
             .views
             .values()
-            .filter(|it| uses(it))
-            .map(|it| it.id.0)
+            .filter(|view| uses(view))
+            .map(|view| view.id.0)
             .collect();
         let further = self
             .views_over(&direct)
@@ -131,7 +132,7 @@ impl DdlPlanner<'_> {
             .schema
             .views
             .values()
-            .find(|it| it.uses_column(table, column.id))
+            .find(|view| view.uses_column(table, column.id))
         else {
             return Ok(());
         };
@@ -155,7 +156,7 @@ impl DdlPlanner<'_> {
                 .schema
                 .views
                 .get(&old.id)
-                .filter(|it| it.query == old.query);
+                .filter(|view| view.query == old.query);
             let Some((view, heading)) = view.cloned().zip(self.schema.heading(old.id).cloned())
             else {
                 continue;
@@ -216,7 +217,9 @@ impl DdlPlanner<'_> {
         query
             .calls()
             .filter_map(|id| before.routines.get(&id))
-            .any(|it| before.type_with(it.result) != self.schema.type_with(it.result))
+            .any(|routine| {
+                before.type_with(routine.result) != self.schema.type_with(routine.result)
+            })
     }
 
     /// Fails if a view uses an attribute of a composite type that is to be dropped or changed.
@@ -226,11 +229,11 @@ impl DdlPlanner<'_> {
         name: &str,
         is_dropped: bool,
     ) -> Result<()> {
-        let Some((number, ..)) = ty.attributes().find(|it| it.1 == name) else {
+        let Some((number, ..)) = ty.attributes().find(|attribute| attribute.1 == name) else {
             return Ok(());
         };
         let uses = |view: &View| view.attributes.contains(&(ty.oid, number));
-        if !is_dropped && self.schema.views.values().any(|it| uses(it)) {
+        if !is_dropped && self.schema.views.values().any(|view| uses(view)) {
             let message = "cannot alter type of a column used by a view or rule";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }

@@ -25,7 +25,7 @@ impl DdlPlanner<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let tag = self.create_table_as(create, written.bound.clone())?;
-        let Some(id) = self.changes.iter().find_map(|it| it.table()) else {
+        let Some(id) = self.changes.iter().find_map(|change| change.table()) else {
             return Ok(TAG);
         };
         let table = self.current(id)?;
@@ -66,8 +66,8 @@ impl DdlPlanner<'_> {
             let query = binder.view_query(view)?;
             let table = self.current(view.id)?;
             // A restored definition may come from anywhere.
-            let stored = table.visible().map(|(_, it)| it.ty.oid());
-            if !stored.eq(query.columns.iter().map(|it| it.ty.oid())) {
+            let stored = table.visible().map(|(_, column)| column.ty.oid());
+            if !stored.eq(query.columns.iter().map(|column| column.ty.oid())) {
                 let message = format!(
                     "the query of \"{}\" has other types than its columns",
                     table.name
@@ -107,7 +107,7 @@ impl DdlPlanner<'_> {
         if table
             .indexes
             .iter()
-            .any(|it| it.unique && it.predicate.is_none() && column_ids(it).is_some())
+            .any(|index| index.unique && index.predicate.is_none() && column_ids(index).is_some())
         {
             return Ok(());
         }

@@ -62,7 +62,7 @@ impl Arithmetic {
                 let is_wider = |own| {
                     self::largest(&operand.ty)
                         .flatten()
-                        .is_some_and(|it| it <= own)
+                        .is_some_and(|largest| largest <= own)
                 };
                 let keeps_value = part.ty == Type::Numeric(None) || largest.is_some_and(is_wider);
                 if !keeps_value {
@@ -108,7 +108,11 @@ impl Arithmetic {
             Arithmetic::Operation(operator, operands, largest) => {
                 let (left, right) = both(operands)?;
                 let result = operator(left, right)?;
-                let fits = |max: i64| result.to_i64().is_some_and(|it| (-max..=max).contains(&it));
+                let fits = |max: i64| {
+                    result
+                        .to_i64()
+                        .is_some_and(|integer| (-max..=max).contains(&integer))
+                };
                 largest.is_none_or(fits).then_some(result)
             }
             Arithmetic::Comparison(holds, operands) => {
@@ -120,7 +124,7 @@ impl Arithmetic {
 }
 
 fn operands(left: &Expression, right: &Expression, depth: usize) -> Option<Box<[Arithmetic; 2]>> {
-    let [left, right] = [left, right].map(|it| Arithmetic::number(it, depth));
+    let [left, right] = [left, right].map(|operand| Arithmetic::number(operand, depth));
     Some(Box::new([left?, right?]))
 }
 

@@ -121,7 +121,7 @@ fn may_skip_subquery(expression: &Expression) -> bool {
         expression.kind,
         K::Case { .. } | K::Coalesce(_) | K::And(_) | K::Or(_)
     ) && has_volatile_subquery(expression)
-        && (has_own_operand || !walk::any(expression, &|it| it.kind == K::CaseOperand))
+        && (has_own_operand || !walk::any(expression, &|part| part.kind == K::CaseOperand))
 }
 
 /// Renders a call of one of our SQL functions. Its first argument is an index

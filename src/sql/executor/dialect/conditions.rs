@@ -54,7 +54,8 @@ impl Renderer<'_> {
         let own = leaves(from.iter().copied())
             .into_iter()
             .filter_map(relation_of);
-        let own = BTreeSet::from_iter(own.filter(|it| !self.side_by_side.contains_key(it)));
+        let own =
+            BTreeSet::from_iter(own.filter(|relation| !self.side_by_side.contains_key(relation)));
         let terms = by_cost(condition);
         self.joined(&terms, "AND", &|this, term| {
             if this.is_volatile
@@ -101,7 +102,10 @@ impl Renderer<'_> {
         ] = from
             && self.filtered_once.contains(relation)
         {
-            let key = table.key_positions().into_iter().map(|it| (*relation, it));
+            let key = table
+                .key_positions()
+                .into_iter()
+                .map(|position| (*relation, position));
             sql = self.remembered_by(key, &sql)?;
         }
         // SQLite evaluates a term in the innermost loop whose columns it mentions.
@@ -112,7 +116,7 @@ impl Renderer<'_> {
             }
         });
         if anchors.is_empty() {
-            anchors.extend(own.iter().map(|it| (*it, 0)));
+            anchors.extend(own.iter().map(|relation| (*relation, 0)));
         }
         let mut unreached = String::new();
         for (relation, position) in anchors {
@@ -130,7 +134,7 @@ impl Renderer<'_> {
     ) -> Result<()> {
         let items = leaves(&select.from)
             .into_iter()
-            .filter(|it| item_calls(it, is_observable));
+            .filter(|leaf| item_calls(leaf, is_observable));
         for relation in items.filter_map(relation_of) {
             let word = if filter.is_empty() { "WHERE" } else { "AND" };
             *filter += &format!(
@@ -147,16 +151,19 @@ impl Renderer<'_> {
         if !self.postpones || is_row_filter(computed) {
             return Ok(None);
         }
-        let column = first_column(computed).map(|it| self.expression(it));
+        let column = first_column(computed).map(|column| self.expression(column));
         Ok(column
             .transpose()?
-            .map(|it| format!("CASE WHEN 0 THEN (SELECT {it}) END")))
+            .map(|column| format!("CASE WHEN 0 THEN (SELECT {column}) END")))
     }
 
     /// Moves the terms of inner joins to WHERE if their order matters. SQLite would evaluate them
     /// after all terms of WHERE.
     pub(super) fn with_one_condition<'s>(&self, select: &'s Select) -> Cow<'s, Select> {
-        let has_join = select.from.iter().any(|it| matches!(it, From::Join { .. }));
+        let has_join = select
+            .from
+            .iter()
+            .any(|source| matches!(source, From::Join { .. }));
         if !(self.postpones && has_join) {
             return Cow::Borrowed(select);
         }
@@ -209,7 +216,7 @@ pub(super) fn by_cost(condition: &Expression) -> Vec<&Expression> {
     let mut terms = conjuncts(condition);
     let changes_settings = walk::any(condition, &changes_setting);
     terms.sort_by_cached_key(|term| {
-        let has_subquery = walk::any(term, &|it| visit::subquery(it).is_some());
+        let has_subquery = walk::any(term, &|part| visit::subquery(part).is_some());
         if has_subquery || walk::may_fail(term) {
             cost(term, changes_settings)
         } else {
@@ -253,6 +260,8 @@ fn cost(part: &Expression, changes_settings: bool) -> usize {
     };
     let varying = children(part)
         .into_iter()
-        .filter(|it| !walk::is_fixed(it) || changes_settings && !is_immutable(it));
-    own + varying.map(|it| cost(it, changes_settings)).sum::<usize>()
+        .filter(|child| !walk::is_fixed(child) || changes_settings && !is_immutable(child));
+    own + varying
+        .map(|child| cost(child, changes_settings))
+        .sum::<usize>()
 }

@@ -119,7 +119,7 @@ impl Renderer<'_> {
             // `pyql_compute` would get the results of all subqueries as arguments. SQLite goes from left
             // to right and skips what it does not need, if each operand contains a subquery.
             self.joined(items, word, &|this, item| {
-                let sql = this.lazily(|it| it.expression(item))?;
+                let sql = this.lazily(|renderer| renderer.expression(item))?;
                 Ok(format!("(CASE WHEN 0 THEN (SELECT 0) ELSE {sql} END)"))
             })
         } else if visit::is_volatile(expression) || items.iter().skip(1).any(walk::may_fail) {
@@ -296,7 +296,7 @@ impl Renderer<'_> {
             ExpressionKind::Constant(_) | ExpressionKind::Parameter(_) => true,
             ExpressionKind::Column { relation, .. } => {
                 let naming = self.relations.get(relation);
-                naming.is_some_and(|it| !matches!(it, ColumnNaming::Derived))
+                naming.is_some_and(|naming| !matches!(naming, ColumnNaming::Derived))
             }
             ExpressionKind::Cast { operand, .. } => {
                 matches!(
@@ -492,7 +492,7 @@ fn as_array_search(
 
 /// Whether an expression is a subquery that SQLite runs only once.
 fn runs_once(expression: &Expression) -> bool {
-    let is_alone = |it| !visit::depends_on_outside(it) && !visit::is_volatile_query(it);
+    let is_alone = |query| !visit::depends_on_outside(query) && !visit::is_volatile_query(query);
     visit::subquery(expression).is_some_and(is_alone)
 }
 

@@ -36,12 +36,13 @@ impl Renderer<'_> {
     pub(super) fn items(&mut self, items: &[From]) -> Result<String> {
         let mut beside = BTreeSet::new();
         let separator = first_item(items)
-            .filter(|it| self.sorted.contains(it))
+            .filter(|relation| self.sorted.contains(relation))
             .map_or(", ", |_| " CROSS JOIN ");
         let mut sql = String::new();
         for item in items {
             let first = sql.is_empty();
-            let in_list = relation_of(item).is_some_and(|it| self.side_by_side.contains_key(&it));
+            let in_list =
+                relation_of(item).is_some_and(|relation| self.side_by_side.contains_key(&relation));
             sql.push_str(match (first, in_list && self.is_volatile) {
                 (true, _) => " FROM ",
                 // A function of the select list runs for each row, so it must be the innermost loop.
@@ -92,9 +93,9 @@ impl Renderer<'_> {
                 let rows = match *lateral && !names.is_disjoint(beside) {
                     _ if self.hashed.contains(relation) => self.hashed_rows(query)?,
                     true => self.lateral(query)?,
-                    false if self.is_merged(*relation) => {
-                        self.at(Schedule::Later, |it| it.derived(*relation, query))?
-                    }
+                    false if self.is_merged(*relation) => self.at(Schedule::Later, |renderer| {
+                        renderer.derived(*relation, query)
+                    })?,
                     false => self.derived(*relation, query)?,
                 };
                 self.relations.insert(*relation, ColumnNaming::Derived);
@@ -141,7 +142,7 @@ impl Renderer<'_> {
 
     /// Whether SQLite may move conditions into a subquery, which a hash table would prevent.
     fn is_merged(&self, subquery: RelationId) -> bool {
-        self.plans.is_some_and(|it| it.is_merged(subquery))
+        self.plans.is_some_and(|plans| plans.is_merged(subquery))
     }
 
     /// Renders a subquery in FROM. SQLite merges many subqueries into the outer
@@ -195,8 +196,8 @@ impl Renderer<'_> {
         beside: &mut BTreeSet<RelationId>,
     ) -> Result<String> {
         let sides = [left, right];
-        let keeps_order =
-            first_item(std::slice::from_ref(left)).is_some_and(|it| self.sorted.contains(&it));
+        let keeps_order = first_item(std::slice::from_ref(left))
+            .is_some_and(|relation| self.sorted.contains(&relation));
         let left = self.item(left, beside)?;
         let rendered = self.item(right, beside)?;
         let right = match right {

@@ -21,8 +21,12 @@ pub(super) fn depends_on_order(query: &Query) -> bool {
         _ => std::ptr::null()..std::ptr::null(),
     };
     let mut found = false;
-    visit::expressions(query, &mut |it| {
-        found = found || has_guarded_part(it, results.contains(&std::ptr::from_ref(it)));
+    visit::expressions(query, &mut |expression| {
+        found = found
+            || has_guarded_part(
+                expression,
+                results.contains(&std::ptr::from_ref(expression)),
+            );
     });
     found
 }
@@ -36,7 +40,7 @@ pub(super) fn needs_pushdown(query: &Query) -> bool {
 
 /// Whether the terms around a subquery can reach its rows, but not by merging the two queries.
 fn accepts_only_copies(query: &Query) -> bool {
-    let has_guarded_column = |it: &Query| walk::columns_call(it, needs_guard);
+    let has_guarded_column = |query: &Query| walk::columns_call(query, needs_guard);
     query.limit.is_none()
         && query.offset.is_none()
         && match &query.body {
@@ -62,27 +66,34 @@ fn filters_subquery(query: &Query) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    let computed = all_terms(select).into_iter().filter(|it| may_fail(it));
-    let used = Vec::from_iter(computed.filter_map(relations).filter(|it| it.len() == 1));
+    let computed = all_terms(select).into_iter().filter(|term| may_fail(term));
+    let used = Vec::from_iter(
+        computed
+            .filter_map(relations)
+            .filter(|used| used.len() == 1),
+    );
     leaves(&select.from).into_iter().any(|item| {
         matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
-            if used.iter().any(|it| it.contains(relation)))
+            if used.iter().any(|relations| relations.contains(relation)))
     })
 }
 
 /// Whether a query inside this one, at any depth, passes the test.
 fn any_inner(query: &Query, test: fn(&Query) -> bool) -> bool {
-    let passes = |it: &Query| test(it) || any_inner(it, test);
-    let mut found = query.with.iter().any(|it| passes(&it.query))
+    let passes = |inner: &Query| test(inner) || any_inner(inner, test);
+    let mut found = query.with.iter().any(|common| passes(&common.query))
         || match &query.body {
             Body::Select(select) => leaves(&select.from)
                 .into_iter()
-                .any(|it| matches!(it, From::Subquery { query, .. } if passes(query))),
+                .any(|leaf| matches!(leaf, From::Subquery { query, .. } if passes(query))),
             Body::SetOperation { left, right, .. } => passes(left) || passes(right),
             Body::Values(_) => false,
         };
-    visit::own_expressions(query, &mut |it| {
-        found = found || visit::any(it, &mut |part| visit::subquery(part).is_some_and(passes));
+    visit::own_expressions(query, &mut |expression| {
+        found = found
+            || visit::any(expression, &mut |part| {
+                visit::subquery(part).is_some_and(passes)
+            });
     });
     found
 }
@@ -94,7 +105,7 @@ fn has_guarded_part(part: &Expression, is_after_where: bool) -> bool {
         || visit::subquery(part).is_some_and(depends_on_order)
         || children(part)
             .into_iter()
-            .any(|it| has_guarded_part(it, is_after_where))
+            .any(|child| has_guarded_part(child, is_after_where))
 }
 
 /// Whether an operation is defined for only some values, so that queries guard it by another term.

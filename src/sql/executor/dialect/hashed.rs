@@ -62,7 +62,7 @@ impl Renderer<'_> {
         }
         if let Body::Select(select) = &query.body
             && may_be_hashed(select, self.schedule)
-            && is_worth_hashing(query, select, self.plan_of(select).map(|it| it.0))
+            && is_worth_hashing(query, select, self.plan_of(select).map(|planned| planned.0))
         {
             let (split, groups) = self.split_groups(query, select);
             // A single group needs no hash table, unless threads have to merge theirs.
@@ -87,24 +87,29 @@ impl Renderer<'_> {
         let schedule = divided
             .as_ref()
             .map_or(Schedule::First, |_| Schedule::Shared);
-        let (from, filter) = self.at(schedule, |it| it.source_rows(select))?;
+        let (from, filter) = self.at(schedule, |renderer| renderer.source_rows(select))?;
         let mut carried: Vec<&Expression> = select.group_by.iter().collect();
-        let is_other = |it: &&Expression| !walk::is_aggregate(it) && !select.group_by.contains(it);
+        let is_other = |expression: &&Expression| {
+            !walk::is_aggregate(expression) && !select.group_by.contains(expression)
+        };
         carried.extend(select.projection.iter().filter(is_other));
-        let arguments = carried.iter().map(|it| self.expression(it));
+        let arguments = carried.iter().map(|expression| self.expression(expression));
         let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
         let mut aggregates = Vec::new();
         let mut columns = Vec::new();
         for (position, column) in select.projection.iter().enumerate() {
             let ExpressionKind::Aggregate(aggregate) = &column.kind else {
-                let at = carried.iter().take_while(|it| **it != column).count();
+                let at = carried.iter().take_while(|other| **other != column).count();
                 columns.push(format!("c{at} AS c{position}"));
                 continue;
             };
             let result = format!("c{}", carried.len() + aggregates.len());
             let result = counted(aggregate.function, result);
             columns.push(format!("{result} AS c{position}"));
-            let filter = aggregate.filter.as_ref().map(|it| self.expression(it));
+            let filter = aggregate
+                .filter
+                .as_ref()
+                .map(|filter| self.expression(filter));
             let filter = filter.transpose()?;
             let has_filter = filter.is_some();
             arguments.extend(filter.clone());
@@ -126,7 +131,10 @@ impl Renderer<'_> {
         let width = carried.len() + aggregates.len();
         let number = self.source(FunctionSource::Groups(HashGrouping {
             keys: select.group_by.len(),
-            carried: carried.iter().map(|it| it.ty.clone()).collect(),
+            carried: carried
+                .iter()
+                .map(|expression| expression.ty.clone())
+                .collect(),
             aggregates,
         }));
         let grouped = call("pyql_group", number, &arguments);
@@ -160,28 +168,28 @@ fn may_be_hashed(select: &Select, schedule: Schedule) -> bool {
 
 /// Whether the SELECT only counts all rows of a table, which SQLite does without reading them.
 fn only_counts(select: &Select) -> bool {
-    let reads_rows = |part: &Expression| matches!(&part.kind, ExpressionKind::Aggregate(it) if !it.arguments.is_empty() || it.filter.is_some());
+    let reads_rows = |part: &Expression| matches!(&part.kind, ExpressionKind::Aggregate(aggregate) if !aggregate.arguments.is_empty() || aggregate.filter.is_some());
     matches!(select.from[..], [From::Table { .. }])
         && select.filter.is_none()
         && !select
             .projection
             .iter()
-            .any(|it| walk::any(it, &reads_rows))
+            .any(|expression| walk::any(expression, &reads_rows))
 }
 
 /// Whether a SELECT reads its FROM once, and has no condition that SQLite could move into it.
 fn passes_all_rows(select: &Select) -> bool {
-    let has_set_call = |it: &Expression| walk::any(it, &Expression::is_set_call);
+    let has_set_call = |expression: &Expression| walk::any(expression, &Expression::is_set_call);
     select.filter.is_none() && !select.projection.iter().any(has_set_call)
 }
 
 fn is_worth_hashing(query: &Query, select: &Select, plan: Option<&JoinPlan>) -> bool {
     let mut parts = 0;
-    let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
-    visit::own_expressions(query, &mut |it| {
-        parts += visit::size(it);
-        is_possible &= !walk::any(it, &Expression::is_set_call);
-        is_possible &= !visit::part_within(it, &mut needs_all_rows);
+    let mut is_possible = select.group_by.iter().all(|key| aggregate_class(&key.ty));
+    visit::own_expressions(query, &mut |expression| {
+        parts += visit::size(expression);
+        is_possible &= !walk::any(expression, &Expression::is_set_call);
+        is_possible &= !visit::part_within(expression, &mut needs_all_rows);
     });
     let has_order = |key| match plan {
         Some(plan) => {
@@ -200,7 +208,7 @@ fn needs_all_rows(part: &Expression) -> bool {
     !matches!(aggregate.function.body, FunctionBody::Aggregate(_))
         || !aggregate.order_by.is_empty()
         || aggregate.distinct && !aggregate.function.is(Intrinsic::Count)
-        || walk::any(part, &|it| visit::subquery(it).is_some())
+        || walk::any(part, &|inner| visit::subquery(inner).is_some())
 }
 
 /// Whether a key is the first column of the B-tree that a plan reads first.
@@ -216,10 +224,10 @@ fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
     let Some((table, column)) = stored_column(key, &select.from) else {
         return false;
     };
-    let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {
+    let mut sorted = query.order_by.iter().filter_map(|key| match &key.by {
         SortBy::Column(position) => select.projection.get(*position),
         SortBy::Expression(by) => Some(by),
     });
-    let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
+    let ends_early = query.limit.is_some() && sorted.all(|key| select.group_by.contains(key));
     table.key_positions().first() == Some(&column) || ends_early && table.leads_index(column)
 }

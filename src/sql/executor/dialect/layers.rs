@@ -146,7 +146,8 @@ impl Renderer<'_> {
         let (with, limit) = (std::mem::take(&mut below.with), below.limit.take());
         let offset = below.offset.replace(no_offset());
         let columns = query.columns.iter().enumerate();
-        let columns = columns.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+        let columns =
+            columns.map(|(at, column)| Expression::column(relation, at, column.ty.clone()));
         let upper = plain(columns.collect(), vec![subquery(relation, below)], None);
         Query {
             with,
@@ -437,8 +438,10 @@ fn sort_keys<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &
 
 /// Whether OFFSET may skip rows whose columns have side effects.
 fn skips_calls(query: &Query) -> bool {
-    let is_zero = |it: &Expression| it.kind == ExpressionKind::Constant(Value::Int(0));
-    query.offset.as_ref().is_some_and(|it| !is_zero(it)) && walk::columns_call(query, is_observable)
+    let is_zero =
+        |expression: &Expression| expression.kind == ExpressionKind::Constant(Value::Int(0));
+    query.offset.as_ref().is_some_and(|offset| !is_zero(offset))
+        && walk::columns_call(query, is_observable)
 }
 
 fn expands_after_distinct(select: &Select, query: &Query) -> bool {
@@ -469,7 +472,7 @@ fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
     let sets_wait = select
         .projection
         .iter()
-        .any(|it| has_set_call(it) && is_volatile_after_grouping(it))
+        .any(|expression| has_set_call(expression) && is_volatile_after_grouping(expression))
         && !sort_keys(select, query).any(has_set_call);
     let columns = select.projection.iter().take(query.columns.len());
     let waits = |(position, column): (usize, &Expression)| {
@@ -512,7 +515,7 @@ fn sorted_arguments(select: &Select, query: &Query) -> Vec<Expression> {
             if let ExpressionKind::Aggregate(aggregate) = &part.kind {
                 let keys = aggregate.order_by.iter().map(|(key, ..)| key);
                 found.extend(volatile(
-                    keys.filter(|it| aggregate.arguments.contains(*it)),
+                    keys.filter(|key| aggregate.arguments.contains(*key)),
                 ));
             }
             false

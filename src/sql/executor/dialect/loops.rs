@@ -70,7 +70,7 @@ impl Loops {
             JoinKind::Cross | JoinKind::Inner => {
                 // In WHERE, such a term would also be evaluated for the rows of the other items.
                 let own = relations_of(from);
-                if !is_whole && terms.iter().any(|it| is_join_filter(it, &own)) {
+                if !is_whole && terms.iter().any(|term| is_join_filter(term, &own)) {
                     return self.push(from, None);
                 }
                 self.add(left, false);
@@ -92,7 +92,7 @@ impl Loops {
     pub(super) fn relations(&self) -> BTreeSet<RelationId> {
         self.items
             .iter()
-            .flat_map(|it| relations_of(&it.from))
+            .flat_map(|item| relations_of(&item.from))
             .collect()
     }
 
@@ -166,9 +166,14 @@ impl Loops {
         let own = self.relations();
         let (terms, others) = std::mem::take(&mut self.terms)
             .into_iter()
-            .partition(|it| self.used_by(it).is_subset(group) && !is_join_filter(it, &own));
+            .partition(|term| self.used_by(term).is_subset(group) && !is_join_filter(term, &own));
         self.terms = others;
-        let mut items = Vec::from_iter(group.iter().rev().map(|it| self.items.remove(*it)));
+        let mut items = Vec::from_iter(
+            group
+                .iter()
+                .rev()
+                .map(|position| self.items.remove(*position)),
+        );
         items.reverse();
         InnerLoops {
             loops: Loops { items, terms },
@@ -204,7 +209,8 @@ impl Loops {
     /// columns of its items that the rest of the query uses.
     pub(super) fn around(mut self, inner: InnerLoops, relation: RelationId, query: Query) -> Query {
         let (moved, beside) = (inner.loops.relations(), self.relations());
-        let is_lateral = |it: &LoopItem| !walk::named_relations(&it.from).is_disjoint(&beside);
+        let is_lateral =
+            |loop_item: &LoopItem| !walk::named_relations(&loop_item.from).is_disjoint(&beside);
         // The subquery stays empty until the references to its items have been replaced.
         let from = From::Subquery {
             relation,
@@ -221,7 +227,7 @@ impl Loops {
         visit::each_expression_mut(&mut query, &mut |part| {
             if matches!(&part.kind, ExpressionKind::Column { relation, .. } if moved.contains(relation))
             {
-                let known = columns.iter().position(|it| it == part);
+                let known = columns.iter().position(|column| column == part);
                 let column = known.unwrap_or(columns.len());
                 columns.extend(known.is_none().then(|| part.clone()));
                 part.kind = ExpressionKind::Column { relation, column };

@@ -284,15 +284,16 @@ fn render_with(
     // A hash table is rendered before the uses of its columns.
     match render(HashMap::new())? {
         (rendered, used) if used.is_empty() => Ok(rendered),
-        (_, used) => render(used).map(|it| it.0),
+        (_, used) => render(used).map(|rendered| rendered.0),
     }
 }
 
 /// Renders a query with hash tables, and if it has any, also without them.
 fn with_sorting(render: impl Fn(bool) -> Result<Rendered>) -> Result<Rendered> {
     let mut rendered = render(true)?;
-    let is_hashed =
-        |it: &FunctionSource| matches!(it, FunctionSource::Groups(_) | FunctionSource::Keys(_));
+    let is_hashed = |source: &FunctionSource| {
+        matches!(source, FunctionSource::Groups(_) | FunctionSource::Keys(_))
+    };
     if rendered.sources.iter().any(is_hashed) {
         rendered.sorting = Some(Arc::new(render(false)?));
     }
@@ -342,7 +343,7 @@ fn render_as(
     let (rewritten, marks) = unplanned::rewrite(query, setting)?;
     let mut renderer = Renderer {
         out: Rendered {
-            holds_rows: form.plans.is_some_and(|it| it.holds_rows),
+            holds_rows: form.plans.is_some_and(|plans| plans.holds_rows),
             ..Rendered::default()
         },
         overlaid,
@@ -395,7 +396,9 @@ pub fn tables(query: &Query) -> Vec<TableId> {
 /// The definitions of the tables that a query reads, including those in subqueries.
 pub fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
     let mut found = BTreeMap::new();
-    walk::each_table(query, &mut |it| drop(found.insert(it.id, it.clone())));
+    walk::each_table(query, &mut |table| {
+        drop(found.insert(table.id, table.clone()))
+    });
     found
 }
 

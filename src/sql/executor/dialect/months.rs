@@ -39,8 +39,8 @@ pub(super) fn without_months(window: &Window, result: &Type) -> Result<Option<Ex
     }
     let mut wide = window.clone();
     wide.frame = Some(Frame {
-        start: offsets[0].map_or(frame.start.clone(), |it| widened(it, -1)),
-        end: offsets[1].map_or(frame.end.clone(), |it| widened(it, 1)),
+        start: offsets[0].map_or(frame.start.clone(), |offset| widened(offset, -1)),
+        end: offsets[1].map_or(frame.end.clone(), |offset| widened(offset, 1)),
         ..frame.clone()
     });
     if !uses_frame(window.function) {
@@ -66,7 +66,7 @@ pub(super) fn without_months(window: &Window, result: &Type) -> Result<Option<Ex
     let fields = wide
         .arguments
         .iter()
-        .map(|it| (String::new(), it.ty.clone()));
+        .map(|argument| (String::new(), argument.ty.clone()));
     let rows = Type::Array(Box::new(Type::Row(fields.collect())));
     let mut arguments = vec![
         Expression::constant(Value::text(window.function.sql_id.as_str()), Type::Text),

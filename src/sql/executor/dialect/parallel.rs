@@ -60,7 +60,7 @@ impl Renderer<'_> {
         // SQLite may turn a LEFT JOIN into an inner one and run it first, but ranges are read only once.
         let keeps_order = loops
             .iter()
-            .all(|it| it.item.on.is_none() || it.step.is_hashed);
+            .all(|join_loop| join_loop.item.on.is_none() || join_loop.step.is_hashed);
         if !keeps_order {
             return None;
         }
@@ -108,16 +108,16 @@ impl Renderer<'_> {
             && is_nearest_search(query, select)
             && self
                 .plan_of(select)
-                .is_some_and(|it| it.0.steps.iter().all(|step| !step.is_hashed));
+                .is_some_and(|planned| planned.0.steps.iter().all(|step| !step.is_hashed));
         let divided = is_possible
             .then(|| self.scanned_table(query, select))
             .flatten();
         let Some(divided) =
-            divided.filter(|it| it.key.is_none() || it.table.key_positions().len() == 1)
+            divided.filter(|scan| scan.key.is_none() || scan.table.key_positions().len() == 1)
         else {
             return Ok(None);
         };
-        let (from, filter) = self.at(Schedule::Shared, |it| it.source_rows(select))?;
+        let (from, filter) = self.at(Schedule::Shared, |renderer| renderer.source_rows(select))?;
         let key = format!("{}.{}", alias(divided.relation), divided.key_name());
         let mut order = Vec::new();
         for sort in &query.order_by {
@@ -173,22 +173,22 @@ impl Renderer<'_> {
 fn is_nearest_search(query: &Query, select: &Select) -> bool {
     let is_distance = |part: &Expression| {
         part.as_binary_call()
-            .is_some_and(|it| matches!(it.0.intrinsic, Some(Intrinsic::Distance(_))))
+            .is_some_and(|call| matches!(call.0.intrinsic, Some(Intrinsic::Distance(_))))
     };
     let sorted = || {
         query
             .order_by
             .iter()
-            .flat_map(|it| sort_expression(it, Some(select)))
+            .flat_map(|key| sort_expression(key, Some(select)))
     };
     if !query.limit.as_ref().is_some_and(walk::is_fixed)
-        || !sorted().any(|it| walk::any(it, &is_distance))
+        || !sorted().any(|key| walk::any(key, &is_distance))
     {
         return false;
     }
     let mut is_plain = !select.grouped && select.distinct == Distinct::No && query.offset.is_none();
-    visit::own_expressions(query, &mut |it| {
-        is_plain &= !walk::any(it, &walk::needs_engine)
+    visit::own_expressions(query, &mut |expression| {
+        is_plain &= !walk::any(expression, &walk::needs_engine)
     });
     is_plain && !sorted().any(walk::is_fixed)
 }

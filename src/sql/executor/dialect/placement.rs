@@ -59,7 +59,7 @@ impl Renderer<'_> {
         let lateral = loops
             .items
             .iter()
-            .position(|it| is_observable_lateral(&it.from, &own))?;
+            .position(|item| is_observable_lateral(&item.from, &own))?;
         let mut group = lateral_group(loops, lateral);
         let required = loops.with_required(Positions::from([lateral]));
         if let Some(has_match) = self.semi_join(loops, &required, &group, lateral) {
@@ -88,7 +88,7 @@ impl Renderer<'_> {
         let terms = loops
             .terms
             .iter()
-            .filter(|it| loops.used_by(it).is_subset(&tables));
+            .filter(|term| loops.used_by(term).is_subset(&tables));
         let mut filter = all_of(terms.cloned());
         if group == required || relations(&filter).is_none() {
             return None;
@@ -110,7 +110,9 @@ impl Renderer<'_> {
             visit::rename_relation(&mut filter, *relation, copy);
             from.push(from_table(table, copy));
             if required.contains(position) {
-                for column in Some(table.key_positions()).filter(|it| !it.is_empty())? {
+                for column in
+                    Some(table.key_positions()).filter(|positions| !positions.is_empty())?
+                {
                     let ty = &table.columns[column].ty;
                     keys.push(Expression::column(*relation, column, ty.clone()));
                     copied_keys.push(Expression::column(copy, column, ty.clone()));
@@ -127,7 +129,9 @@ impl Renderer<'_> {
             return;
         }
         let mut items = leaves(&select.from);
-        items.retain(|it| relation_of(it).is_some_and(|it| !self.side_by_side.contains_key(&it)));
+        items.retain(|leaf| {
+            relation_of(leaf).is_some_and(|relation| !self.side_by_side.contains_key(&relation))
+        });
         if items.len() < 2 {
             return;
         }
@@ -178,7 +182,8 @@ impl Renderer<'_> {
         }
         for position in 0..loops.items.len() {
             let item = &loops.items[position].from;
-            let is_own = |it| is_row_filter(it) && loops.used_by(it) == Positions::from([position]);
+            let is_own =
+                |term| is_row_filter(term) && loops.used_by(term) == Positions::from([position]);
             if !loops.terms_for(position).iter().any(is_own)
                 || !loops.positions_of(&walk::named_relations(item)).is_empty()
             {
@@ -227,12 +232,13 @@ fn needs_own_loops(query: &Query) -> bool {
         Body::Select(select) if has_volatile_source(select) => {
             let loops = Loops::of(select);
             let own = loops.relations();
-            let on = loops.items.iter().flat_map(|it| it.on.iter().flatten());
-            on.chain(&loops.terms).any(|it| is_join_filter(it, &own))
+            let on = loops.items.iter().flat_map(|item| item.on.iter().flatten());
+            on.chain(&loops.terms)
+                .any(|term| is_join_filter(term, &own))
                 || loops
                     .items
                     .iter()
-                    .any(|it| is_observable_lateral(&it.from, &own))
+                    .any(|item| is_observable_lateral(&item.from, &own))
         }
         Body::SetOperation { left, right, .. } => needs_own_loops(left) || needs_own_loops(right),
         Body::Select(_) | Body::Values(_) => false,
@@ -244,15 +250,15 @@ fn has_volatile_source(select: &Select) -> bool {
         || select
             .from
             .iter()
-            .any(|it| item_calls(it, visit::is_volatile_call));
+            .any(|source| item_calls(source, visit::is_volatile_call));
     is_volatile && leaves(&select.from).len() <= ITEMS_MAX
 }
 
 /// Takes a volatile join that is one item among others, so that the rules can take it apart.
 fn nested_join(loops: &mut Loops) -> Option<InnerLoops> {
-    let position = loops.items.iter().position(|it| {
-        matches!(&it.from, From::Join { kind, .. } if *kind != JoinKind::Full)
-            && item_calls(&it.from, visit::is_volatile_call)
+    let position = loops.items.iter().position(|item| {
+        matches!(&item.from, From::Join { kind, .. } if *kind != JoinKind::Full)
+            && item_calls(&item.from, visit::is_volatile_call)
     })?;
     Some(loops.take_item(position, false))
 }
@@ -268,7 +274,11 @@ fn may_be_searched(loops: &Loops, position: usize) -> bool {
         From::Common { .. } | From::Join { .. } => true,
     };
     let mut restricted = Vec::new();
-    for term in loops.terms.iter().filter(|it| loops.used_by(it).len() == 1) {
+    for term in loops
+        .terms
+        .iter()
+        .filter(|term| loops.used_by(term).len() == 1)
+    {
         visit::columns(term, &mut |relation, column| {
             restricted.push((relation, column))
         });
@@ -295,14 +305,16 @@ fn lateral_group(loops: &Loops, lateral: usize) -> Positions {
     let used = loops
         .terms
         .iter()
-        .map(|it| loops.with_required(loops.used_by(it)));
-    let used = Vec::from_iter(used.filter(|it| !it.contains(&lateral)));
-    let may_precede = |it: &usize| *it < lateral || used.contains(&Positions::from([*it]));
+        .map(|term| loops.with_required(loops.used_by(term)));
+    let used = Vec::from_iter(used.filter(|positions| !positions.contains(&lateral)));
+    let may_precede =
+        |position: &usize| *position < lateral || used.contains(&Positions::from([*position]));
     let mut group = loops.with_required(Positions::from([lateral]));
-    while let Some(joined) = used
-        .iter()
-        .find(|it| !it.is_disjoint(&group) && !it.is_subset(&group) && it.iter().all(may_precede))
-    {
+    while let Some(joined) = used.iter().find(|positions| {
+        !positions.is_disjoint(&group)
+            && !positions.is_subset(&group)
+            && positions.iter().all(may_precede)
+    }) {
         group.extend(joined);
     }
     group
@@ -312,16 +324,16 @@ fn lateral_group(loops: &Loops, lateral: usize) -> Positions {
 /// of SQLite's loops.
 fn filtered_join(loops: &mut Loops, select: &Select) -> Option<InnerLoops> {
     let own = loops.relations();
-    if !loops.terms.iter().any(|it| is_join_filter(it, &own)) {
+    if !loops.terms.iter().any(|term| is_join_filter(term, &own)) {
         return None;
     }
     let has_hidden_loop = if loops.items.is_empty() {
         select
             .projection
             .iter()
-            .any(|it| walk::any(it, &Expression::is_set_call))
+            .any(|expression| walk::any(expression, &Expression::is_set_call))
     } else {
-        !loops.items.iter().all(|it| is_one_loop(&it.from))
+        !loops.items.iter().all(|item| is_one_loop(&item.from))
     };
     has_hidden_loop.then(|| loops.take_group(&(0..loops.items.len()).collect()))
 }
@@ -378,14 +390,17 @@ fn accepts(query: &Query, subquery: RelationId, term: &Expression) -> bool {
         || select.grouped && select.group_by.is_empty()
         || visit::has_window(query);
     let room = PASSED_PARTS_MAX / visit::size(term);
-    let is_late =
-        |it: &Expression| walk::needs_engine(it) || visit::is_volatile_call(it) || it.is_set_call();
+    let is_late = |expression: &Expression| {
+        walk::needs_engine(expression)
+            || visit::is_volatile_call(expression)
+            || expression.is_set_call()
+    };
     !needs_all_rows
         && !walk::any(term, &|part| match part.kind {
             ExpressionKind::Column { relation, column } if relation == subquery => {
                 let value = select.projection.get(column);
-                value.is_none_or(|it| {
-                    it.ty != part.ty || walk::any(it, &is_late) || visit::size(it) > room
+                value.is_none_or(|value| {
+                    value.ty != part.ty || walk::any(value, &is_late) || visit::size(value) > room
                 })
             }
             _ => false,

@@ -29,7 +29,7 @@ impl<'a> Renderer<'a> {
 
     /// When a subquery in an expression or the operands of a set operation run.
     pub(super) fn schedule_of(&self, query: &Query) -> Schedule {
-        if self.plans.is_some_and(|it| it.is_early(query)) {
+        if self.plans.is_some_and(|plans| plans.is_early(query)) {
             Schedule::First
         } else {
             Schedule::Later
@@ -42,7 +42,7 @@ impl<'a> Renderer<'a> {
         select: &'s Select,
     ) -> Option<(&'a JoinPlan, Vec<Loop<'a, 's>>)> {
         let (plan, loops) = self.plans?.of(select)?;
-        (self.schedule < Schedule::Later || !plan.steps.iter().any(|it| it.is_hashed))
+        (self.schedule < Schedule::Later || !plan.steps.iter().any(|step| step.is_hashed))
             .then_some((plan, loops))
     }
 
@@ -103,7 +103,11 @@ impl<'a> Renderer<'a> {
                 terms.extend(matching);
             }
             for term in &current.after {
-                if plan.steps_of(term).last().is_some_and(|it| *it < position) {
+                if plan
+                    .steps_of(term)
+                    .last()
+                    .is_some_and(|last| *last < position)
+                {
                     // SQLite evaluates a term in the last loop that it mentions.
                     let anchor = self.column(item.relation, 0)?;
                     postponed.push(format!(
@@ -127,7 +131,7 @@ impl<'a> Renderer<'a> {
     /// Under EXPLAIN ANALYZE, another term that counts the rows of an item. SQLite evaluates a
     /// correlated subquery after all terms before it.
     fn measuring_term(&mut self, relation: RelationId, is_hashed: bool) -> Result<String> {
-        if !self.plans.is_some_and(|it| it.is_measured) {
+        if !self.plans.is_some_and(|plans| plans.is_measured) {
             return Ok(String::new());
         }
         let count = format!("pyql_measure({}, {})", relation.0, u8::from(is_hashed));
@@ -160,9 +164,9 @@ impl<'a> Renderer<'a> {
         }
         let mut others = conjuncts(on);
         let keys = others
-            .extract_if(.., |it| hash_key(it, relation).is_some())
+            .extract_if(.., |term| hash_key(term, relation).is_some())
             .take(KEYS_MAX);
-        let keys = Vec::from_iter(keys.filter_map(|it| hash_key(it, relation)));
+        let keys = Vec::from_iter(keys.filter_map(|term| hash_key(term, relation)));
         if keys.is_empty() || self.schedule != Schedule::First {
             return Ok(None);
         }
@@ -171,8 +175,11 @@ impl<'a> Renderer<'a> {
         } else {
             Schedule::Later
         };
-        let side =
-            |this: &mut Self, side| this.at(schedule, |it| it.item(side, &mut BTreeSet::new()));
+        let side = |this: &mut Self, side| {
+            this.at(schedule, |renderer| {
+                renderer.item(side, &mut BTreeSet::new())
+            })
+        };
         let left = self
             .hashed_full_join(left, false)?
             .map_or_else(|| side(self, left), Ok)?;
@@ -182,7 +189,7 @@ impl<'a> Renderer<'a> {
         let alias = alias(relation);
         let probes = (1..)
             .zip(probes)
-            .map(|(at, it)| format!("{alias}.a{at} = {it} AND "));
+            .map(|(at, probe)| format!("{alias}.a{at} = {probe} AND "));
         let on = String::from_iter(probes) + &self.conjunction(&others)?;
         Ok(Some(format!(
             "{left} FULL JOIN {function}({table}) AS {alias} ON {on}"
@@ -235,7 +242,7 @@ impl<'a> Renderer<'a> {
         let columns = self.hashed_columns.entry(relation).or_default();
         columns
             .iter()
-            .position(|it| *it == column)
+            .position(|other| *other == column)
             .unwrap_or_else(|| {
                 columns.push(column);
                 columns.len() - 1

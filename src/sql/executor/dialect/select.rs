@@ -42,9 +42,9 @@ impl Renderer<'_> {
                 let values = self.values(rows, false)?;
                 values + &self.order_by(&query.order_by, query, None)?
             }
-            Body::SetOperation { .. } => {
-                self.at(self.schedule_of(query), |it| it.set_query(query))?
-            }
+            Body::SetOperation { .. } => self.at(self.schedule_of(query), |renderer| {
+                renderer.set_query(query)
+            })?,
         };
         if query.limit.iter().chain(&query.offset).any(is_correlated) {
             return Ok(with + &self.counted_rows(query, &body)?);
@@ -115,15 +115,15 @@ impl Renderer<'_> {
             let columns: Vec<String> = (0..common.query.columns.len().max(1))
                 .map(|position| format!("c{position}"))
                 .collect();
-            let query = self.at(schedule, |it| {
+            let query = self.at(schedule, |renderer| {
                 if common.recursive && walk::names_common(&common.query, common.id) {
-                    return it.recursive(common);
+                    return renderer.recursive(common);
                 }
-                let mut query = it.with_inner_groups(&common.query);
+                let mut query = renderer.with_inner_groups(&common.query);
                 if is_lazy {
                     query.to_mut().offset.get_or_insert_with(no_offset);
                 }
-                it.query(&query)
+                renderer.query(&query)
             })?;
             let id = common.id.0;
             let columns = columns.join(", ");
@@ -245,7 +245,9 @@ impl Renderer<'_> {
 
     pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
         let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
-        if let Some(rendered) = self.at(Schedule::Later, |it| it.endless_join(select))? {
+        if let Some(rendered) =
+            self.at(Schedule::Later, |renderer| renderer.endless_join(select))?
+        {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
@@ -264,7 +266,7 @@ impl Renderer<'_> {
         } else {
             Schedule::First
         };
-        let from = self.at(schedule, |it| it.items(&select.from))?;
+        let from = self.at(schedule, |renderer| renderer.items(&select.from))?;
         Ok((from, self.filter(select)?))
     }
 

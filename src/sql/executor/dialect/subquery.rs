@@ -25,17 +25,23 @@ impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
         if let ExpressionKind::Exists { query, negated } = &expression.kind
             && let Body::Select(select) = &query.body
-            && let Some((plan, loops)) = self.plan_of(select).filter(|it| it.0.is_semi_join())
+            && let Some((plan, loops)) = self
+                .plan_of(select)
+                .filter(|planned| planned.0.is_semi_join())
         {
-            let (from, filter) = self.at(Schedule::Later, |it| it.planned_join(plan, &loops))?;
+            let (from, filter) = self.at(Schedule::Later, |renderer| {
+                renderer.planned_join(plan, &loops)
+            })?;
             // SQLite could turn an EXISTS into a loop of the outer query.
             return Ok(format!("((SELECT 1{from}{filter}) IS{} 1)", not(*negated)));
         }
         let schedule =
-            visit::subquery(expression).map_or(Schedule::Later, |it| self.schedule_of(it));
-        let sql = self.at(schedule, |it| it.subquery_here(expression))?;
+            visit::subquery(expression).map_or(Schedule::Later, |query| self.schedule_of(query));
+        let sql = self.at(schedule, |renderer| renderer.subquery_here(expression))?;
         let has_operands = matches!(expression.kind, ExpressionKind::AnyQuery { .. });
-        if !has_operands && visit::subquery(expression).is_some_and(|it| self.must_run_once(it)) {
+        if !has_operands
+            && visit::subquery(expression).is_some_and(|query| self.must_run_once(query))
+        {
             return Ok(self.fenced(&format!("SELECT {sql}"), "MATERIALIZED ", 1));
         }
         Ok(sql)
@@ -118,8 +124,7 @@ impl Renderer<'_> {
     /// Lets a correlated subquery of an optimized query run [once for equal values](crate::memo),
     /// unless it only looks up a row.
     fn remembered(&mut self, query: &Query, sql: String) -> Result<String> {
-        let is_lookup =
-            matches!(&query.body, Body::Select(it) if !it.grouped && self.plan_of(it).is_some());
+        let is_lookup = matches!(&query.body, Body::Select(select) if !select.grouped && self.plan_of(select).is_some());
         let Some(columns) = (self.plans.is_some() && !is_lookup)
             .then(|| outer_columns(query))
             .flatten()
@@ -150,9 +155,11 @@ impl Renderer<'_> {
         let argument = query.columns.first().map(|c| c.ty.clone());
         let element = ty.element().clone();
         // Arrays become the rows of an array with one more dimension.
-        let stacking = registry::named("array_agg").find(|it| {
-            argument.as_ref().is_some_and(|it| it.same_base(ty))
-                && it.arguments == [Parameter::AnyArray]
+        let stacking = registry::named("array_agg").find(|function| {
+            argument
+                .as_ref()
+                .is_some_and(|argument| argument.same_base(ty))
+                && function.arguments == [Parameter::AnyArray]
         });
         let number = self.out.aggregates.len();
         self.out.aggregates.push(AggregateCall {
@@ -250,7 +257,7 @@ impl Renderer<'_> {
         let rows = alias(relation);
         let with = format!("WITH {rows}(c0) AS MATERIALIZED ({inner})");
         // This form ends at the first row that decides. It has each part twice, so it must not nest.
-        let mut is_subquery = |it: &Expression| visit::subquery(it).is_some();
+        let mut is_subquery = |expression: &Expression| visit::subquery(expression).is_some();
         if !is_volatile
             && !visit::depends_on_outside(query)
             && !visit::any(operand, &mut is_subquery)
@@ -282,9 +289,9 @@ fn without_values(query: &Query) -> Option<Query> {
     let Body::Select(select) = &query.body else {
         return None;
     };
-    let is_computed = |it: &Expression| {
+    let is_computed = |expression: &Expression| {
         !matches!(
-            it.kind,
+            expression.kind,
             ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
         )
     };
@@ -294,7 +301,7 @@ fn without_values(query: &Query) -> Option<Query> {
         || !columns.iter().any(is_computed)
         || columns
             .iter()
-            .any(|it| visit::any(it, &mut Expression::is_set_call))
+            .any(|column| visit::any(column, &mut Expression::is_set_call))
     {
         return None;
     }

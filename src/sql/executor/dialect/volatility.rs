@@ -43,7 +43,7 @@ fn calls_each_time(expression: &Expression, mut is_call: fn(&Expression) -> bool
     visit::any(expression, &mut |part| {
         is_call(part)
             || visit::subquery(part)
-                .is_some_and(|it| visit::any_within(it, &mut is_call) && is_correlated(it))
+                .is_some_and(|query| visit::any_within(query, &mut is_call) && is_correlated(query))
     })
 }
 
@@ -55,11 +55,13 @@ pub(super) fn is_row_filter(term: &Expression) -> bool {
 /// Whether one of the ordered `terms` may read what an earlier term changes for each row, as
 /// `currval` does after `nextval`. After `set_config`, even a stable call may.
 pub(super) fn reads_earlier_effect(term: &Expression, terms: &[&Expression]) -> bool {
-    let mut earlier = terms.iter().take_while(|it| !std::ptr::eq(**it, term));
+    let mut earlier = terms
+        .iter()
+        .take_while(|other| !std::ptr::eq(**other, term));
     if calls_each_time(term, may_vary) {
-        earlier.any(|it| is_row_filter(it))
+        earlier.any(|other| is_row_filter(other))
     } else {
-        !walk::is_fixed(term) && earlier.any(|it| calls_each_time(it, changes_setting))
+        !walk::is_fixed(term) && earlier.any(|other| calls_each_time(other, changes_setting))
     }
 }
 
@@ -89,7 +91,7 @@ pub(super) fn item_calls(item: &From, mut is_call: fn(&Expression) -> bool) -> b
 /// Whether an expression has a subquery with a volatile call.
 pub(super) fn has_volatile_subquery(expression: &Expression) -> bool {
     walk::any(expression, &|part| {
-        visit::subquery(part).is_some_and(|it| visit::any_within(it, &mut may_vary))
+        visit::subquery(part).is_some_and(|query| visit::any_within(query, &mut may_vary))
     })
 }
 
@@ -108,7 +110,7 @@ pub(super) fn limited_common(query: &Query) -> Option<CommonTableId> {
 /// subquery with a LIMIT. Such a subquery runs once, and computes only the rows that it reads.
 /// Returns `None` if nothing moves.
 pub(super) fn with_commons_in_readers(query: &Query) -> Option<Query> {
-    let is_volatile = |it: &CommonTable| visit::any_within(&it.query, &mut is_observable);
+    let is_volatile = |common: &CommonTable| visit::any_within(&common.query, &mut is_observable);
     if query.with.len() > MOVED_COMMONS_MAX || !query.with.iter().any(is_volatile) {
         return None;
     }
@@ -128,11 +130,11 @@ pub(super) fn with_commons_in_readers(query: &Query) -> Option<Query> {
             }
         }
         if needed.is_empty() && own.iter().any(is_volatile) {
-            moved.extend(own.iter().map(|it| it.id));
+            moved.extend(own.iter().map(|common| common.id));
             own.append(&mut reader.with);
             reader.with = own;
         }
     });
-    changed.with.retain(|it| !moved.contains(&it.id));
+    changed.with.retain(|common| !moved.contains(&common.id));
     (!moved.is_empty()).then_some(changed)
 }

@@ -96,7 +96,10 @@ impl Renderer<'_> {
     /// same names. Also returns the count, if the result must be NULL where that is.
     fn window_function(&mut self, window: &Window) -> Result<(String, Option<String>)> {
         let mut name = window.function.name;
-        let arguments = window.arguments.iter().map(|it| self.expression(it));
+        let arguments = window
+            .arguments
+            .iter()
+            .map(|argument| self.expression(argument));
         let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
         let mut nullable = None;
         if let Some(position) = nullable_count(window) {
@@ -281,10 +284,10 @@ fn nullable_count(window: &Window) -> Option<usize> {
     };
     let count = &window.arguments[position];
     let is_known = matches!(count.kind, ExpressionKind::Constant(Value::Int(_)));
-    let has_subquery = walk::any(count, &|it| visit::subquery(it).is_some());
+    let has_subquery = walk::any(count, &|part| visit::subquery(part).is_some());
     (!is_known && !has_subquery && !visit::is_volatile(count)).then_some(position)
 }
 
 fn is_infinite(offset: &Expression) -> bool {
-    matches!(&offset.kind, ExpressionKind::Constant(Value::Float(it)) if *it == f64::INFINITY)
+    matches!(&offset.kind, ExpressionKind::Constant(Value::Float(float)) if *float == f64::INFINITY)
 }

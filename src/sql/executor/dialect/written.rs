@@ -31,13 +31,15 @@ impl Renderer<'_> {
         let mut used = own
             .iter()
             .chain(joining)
-            .filter_map(|it| relations(it))
+            .filter_map(|term| relations(term))
             .flatten();
-        self.overlaid.get(&table.id).is_some_and(|it| !it.is_whole)
+        self.overlaid
+            .get(&table.id)
+            .is_some_and(|overlay| !overlay.is_whole)
             && !self.parts.contains_key(&step.relation)
             && !step.is_hashed
             && matches!(step.access, Access::Index(_) | Access::SeveralIndexes)
-            && used.any(|it| it != step.relation)
+            && used.any(|relation| relation != step.relation)
     }
 
     /// Returns the three items of FROM, and the condition that keeps only their real rows.

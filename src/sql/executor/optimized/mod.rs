@@ -24,13 +24,15 @@ const METHOD_SETTINGS: [&str; 3] = ["enable_seqscan", "enable_nestloop", "enable
 
 /// Whether the session has turned a method off, so that short queries are optimized too.
 pub(super) fn is_forced(context: &Context) -> bool {
-    !METHOD_SETTINGS.iter().all(|it| is_on(context, it))
+    !METHOD_SETTINGS
+        .iter()
+        .all(|setting| is_on(context, setting))
 }
 
 /// The request for the measured plan of a query, under EXPLAIN ANALYZE.
 pub(super) fn measured<'a>(query: &Query, context: &'a Context) -> Option<&'a MeasuredPlan> {
     let wanted = context.calling.measured.as_deref();
-    wanted.filter(|it| it.query.downcast_ref() == Some(query))
+    wanted.filter(|measured| measured.query.downcast_ref() == Some(query))
 }
 
 fn is_on(context: &Context, setting: &str) -> bool {
@@ -78,7 +80,11 @@ impl LongQuery<'_> {
     /// The plan as EXPLAIN shows it.
     pub(super) fn explain(&self) -> Vec<String> {
         let as_written = || pyql_optimizer::as_written(self.query, &self.written.parameters);
-        match self.optimize().map(|it| it.0).or_else(as_written) {
+        match self
+            .optimize()
+            .map(|optimized| optimized.0)
+            .or_else(as_written)
+        {
             Some(optimized) => {
                 pyql_optimizer::explain(optimized, &self.written.context.schema, None)
             }
@@ -102,7 +108,8 @@ impl LongQuery<'_> {
             context,
             ..
         } = &**self.written;
-        let [scans, nested_loops, hash_joins] = METHOD_SETTINGS.map(|it| is_on(context, it));
+        let [scans, nested_loops, hash_joins] =
+            METHOD_SETTINGS.map(|setting| is_on(context, setting));
         let methods = Methods {
             scans,
             nested_loops,
@@ -112,7 +119,7 @@ impl LongQuery<'_> {
         let mut optimized =
             pyql_optimizer::optimize(self.query, parameters, context, methods, statistics)?;
         let is_measured = measured(self.query, context).is_some();
-        (optimized.plans.iter_mut()).for_each(|it| it.is_measured = is_measured);
+        (optimized.plans.iter_mut()).for_each(|plans| plans.is_measured = is_measured);
         let overlaid = plans::overlaid(self.query, self.written.overlay.as_deref());
         // This form may exceed a limit that the written one keeps.
         let mut rendered = dialect::render_optimized(&optimized, &overlaid).ok()?;

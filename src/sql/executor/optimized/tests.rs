@@ -49,17 +49,17 @@ impl Database {
         let schema = &database.context.schema;
         let entry_tables = schema
             .visible_tables()
-            .flat_map(|it| EntryTable::all(it, schema, &pyql_binder::Stored).unwrap());
+            .flat_map(|table| EntryTable::all(table, schema, &pyql_binder::Stored).unwrap());
         for table in &Vec::from_iter(
             schema
                 .visible_tables()
                 .cloned()
-                .chain(entry_tables.map(|it| it.table)),
+                .chain(entry_tables.map(|entries| entries.table)),
         ) {
             let indexes = table
                 .indexes
                 .iter()
-                .filter_map(|it| create_index(table, it));
+                .filter_map(|index| create_index(table, index));
             for sql in std::iter::once(create_table(table, schema, &table.storage_name(), None))
                 .chain(indexes)
             {
@@ -80,7 +80,10 @@ impl Database {
     /// Adds the rows of a query, and their entries. The row with the id `marked` gets markers.
     fn insert(&self, table: &str, query: &str, marked: i64) {
         let schema = &self.context.schema;
-        let table = schema.visible_tables().find(|it| it.name == table).unwrap();
+        let table = schema
+            .visible_tables()
+            .find(|candidate| candidate.name == table)
+            .unwrap();
         let add = |table: &Table, row: &[Value]| {
             let sql = format!(
                 "INSERT INTO {} VALUES ({})",
@@ -93,8 +96,8 @@ impl Database {
                 .unwrap();
         };
         let entry_tables = EntryTable::all(table, schema, &pyql_binder::Stored).unwrap();
-        for row in self.with_query(query, |it| {
-            collect(&self.connection, it.written).expect(query)
+        for row in self.with_query(query, |long_query| {
+            collect(&self.connection, long_query.written).expect(query)
         }) {
             add(table, &row);
             for entries in &entry_tables {
@@ -102,7 +105,7 @@ impl Database {
                     add(&entries.table, &entries.marker_entry(&row));
                 } else {
                     let all = entries.entries(&row, &self.context).unwrap();
-                    all.iter().for_each(|it| add(&entries.table, it));
+                    all.iter().for_each(|entry| add(&entries.table, entry));
                 }
             }
         }
@@ -111,9 +114,12 @@ impl Database {
     /// Makes the rows of a query those that a transaction has written. It has deleted every third.
     fn write(&mut self, table: &str, query: &str) {
         let schema = &self.context.schema;
-        let table = schema.visible_tables().find(|it| it.name == table).unwrap();
-        let rows = self.with_query(query, |it| {
-            collect(&self.connection, it.written).expect(query)
+        let table = schema
+            .visible_tables()
+            .find(|candidate| candidate.name == table)
+            .unwrap();
+        let rows = self.with_query(query, |long_query| {
+            collect(&self.connection, long_query.written).expect(query)
         });
         let rows = rows.into_iter().zip(1..).map(|(row, number)| {
             let key = Vec::from_iter(table.key_positions().iter().map(|at| row[*at].clone()));
@@ -165,7 +171,7 @@ impl Database {
             collect(&self.connection, execution)
                 .expect(sql)
                 .iter()
-                .map(|it| format!("{it:?}")),
+                .map(|row| format!("{row:?}")),
         );
         rows.sort();
         (
@@ -235,11 +241,11 @@ fn indexes_over_expressions_and_inverted_ones_take_few_steps() {
 
 #[test]
 fn partial_indexes_unions_and_written_tables_take_few_steps() {
-    let definitions = ["jobs", "old", "own"].map(|it| {
+    let definitions = ["jobs", "old", "own"].map(|table| {
         format!(
-            "CREATE TABLE {it} (id int PRIMARY KEY, queue int, state text, rank int, name text);
-             CREATE INDEX {it}_open ON {it} (id) WHERE state = 'open'; CREATE INDEX {it}_next ON {it} (queue, rank) WHERE state <> 'done';
-             CREATE INDEX {it}_rank ON {it} (rank); CREATE INDEX {it}_name ON {it} (lower(name))"
+            "CREATE TABLE {table} (id int PRIMARY KEY, queue int, state text, rank int, name text);
+             CREATE INDEX {table}_open ON {table} (id) WHERE state = 'open'; CREATE INDEX {table}_next ON {table} (queue, rank) WHERE state <> 'done';
+             CREATE INDEX {table}_rank ON {table} (rank); CREATE INDEX {table}_name ON {table} (lower(name))"
         )
     });
     let mut database = Database::new(&definitions.join(";"));
@@ -261,7 +267,9 @@ fn check_plans(database: &Database, cases: &str) {
         let (sql, expected) = case.split_once('\n').unwrap();
         let (steps_max, part) = expected.split_once(' ').unwrap();
         database.with_query(sql, |long| {
-            let execution = long.run(|it| Ok::<_, ()>(it.clone())).unwrap();
+            let execution = long
+                .run(|execution| Ok::<_, ()>(execution.clone()))
+                .unwrap();
             let (rows, steps) = database.run(&execution);
             assert_eq!(rows, database.run(long.written).0, "{sql}");
             let plan = long.explain().join("\n");
@@ -279,7 +287,9 @@ fn check_plans(database: &Database, cases: &str) {
 #[test]
 fn a_planned_search_does_not_change_to_a_scan() {
     let sql = "SELECT id FROM accounts a WHERE id < 3 AND EXISTS (SELECT FROM tags WHERE event = a.id AND weight > 1)";
-    let may_scan = |it: &Arc<Execution>| Ok::<_, ()>(it.rendered.sql.contains("pyql_should_scan"));
+    let may_scan = |execution: &Arc<Execution>| {
+        Ok::<_, ()>(execution.rendered.sql.contains("pyql_should_scan"))
+    };
     let found = events().with_query(sql, |long| [may_scan(long.written), long.run(may_scan)]);
     assert_eq!(found, [Ok(true), Ok(false)]);
 }
@@ -287,7 +297,11 @@ fn a_planned_search_does_not_change_to_a_scan() {
 #[test]
 fn statistics_follow_a_table_that_grows() {
     let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, a int)");
-    let plan = || database.with_query("SELECT * FROM t WHERE a = 0", |it| it.explain().remove(0));
+    let plan = || {
+        database.with_query("SELECT * FROM t WHERE a = 0", |long_query| {
+            long_query.explain().remove(0)
+        })
+    };
     database.fill("t", 100, "g, g % 10");
     assert!(plan().ends_with("rows=10)"), "{}", plan());
     database.fill("t", 800, "100 + g, 0");
@@ -310,7 +324,8 @@ fn a_measured_plan_has_the_rows_of_each_step() {
             context: Arc::new(context),
             ..Execution::clone(long.written)
         });
-        let ran = LongQuery { written, ..long }.run(|it| Ok::<_, ()>(database.run(it).0));
+        let ran =
+            LongQuery { written, ..long }.run(|execution| Ok::<_, ()>(database.run(execution).0));
         assert_eq!(ran.unwrap().len(), 50);
         wanted.lines.lock().take().unwrap().join("\n")
     });
@@ -346,7 +361,7 @@ struct Dice(Cell<u64>);
 impl Dice {
     fn below(&self, end: usize) -> usize {
         self.0
-            .update(|it| xxhash_rust::xxh3::xxh3_64(&it.to_le_bytes()));
+            .update(|state| xxhash_rust::xxh3::xxh3_64(&state.to_le_bytes()));
         self.0.get() as usize % end
     }
 
@@ -469,12 +484,12 @@ impl Statistics for Exaggerated<'_> {
 
 fn compare_random_queries(seed: u64) {
     let dice = Dice(seed.into());
-    let tables = (0..3).map(|it| {
-        let [key, index] = ["id|id, b|b, id", "a|b|a, b|b DESC, a"].map(|it| dice.pick(it));
+    let tables = (0..3).map(|number| {
+        let [key, index] = ["id|id, b|b, id", "a|b|a, b|b DESC, a"].map(|choices| dice.pick(choices));
         let computed = dice.pick("(a)|(b DESC, id)|((a + 1))|(b, (id + 1) DESC)|(coalesce(a, 1), b)|((b + 1), a)| USING gin ((ARRAY[a, b]))| USING gin ((ARRAY[a, b]), id)");
         let predicate = dice.complete(dice.pick("||WHERE a ~ ?|WHERE b IS NOT NULL|WHERE a = ? OR b ~ ?"), 0);
         format!(
-            "CREATE TABLE t{it} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{it} ({index}); CREATE INDEX ON t{it} {computed} {predicate}"
+            "CREATE TABLE t{number} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{number} ({index}); CREATE INDEX ON t{number} {computed} {predicate}"
         )
     });
     let mut database = Database::new(&format!(

@@ -509,7 +509,7 @@ impl StreamingQuery {
             }
         };
         let mut take = |row: Row| {
-            (execution.rendered.measuring.iter()).for_each(|it| it.add_result_row());
+            (execution.rendered.measuring.iter()).for_each(|measuring| measuring.add_result_row());
             bytes += row_bytes(&row);
             batch.push(row);
             if batch.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {

@@ -49,7 +49,7 @@ impl SourceConnection {
             run(connection.connection(), snapshot, &mut take).map(|()| snapshot)
         });
         match outcome.transpose() {
-            Ok(snapshot) => Ok(snapshot.map(|it| (it, rows))),
+            Ok(snapshot) => Ok(snapshot.map(|snapshot| (snapshot, rows))),
             Err(ReadFailure::Statement(error)) if is_interruption(&error) => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -68,7 +68,8 @@ impl SourceConnection {
                     Ok(connection) => connection,
                     Err(failure) => return Some(Err(tell(failure))),
                 };
-                let opened = connection.on_kept_snapshot(*applied, |it| Ok(body(&connection, it)));
+                let opened = connection
+                    .on_kept_snapshot(*applied, |snapshot| Ok(body(&connection, snapshot)));
                 let outcome = opened.map_err(tell).flatten();
                 if matches!(outcome, Err(ReadFailure::Database(_))) {
                     connection.discard();

@@ -40,11 +40,11 @@ struct IndexPart {
 pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees> {
     let (listed, is_heap) = list(connection, table)?;
     // The optimizer does not know their conditions, and its plans would forbid them.
-    if listed.iter().any(|it| it.is_partial) {
+    if listed.iter().any(|index| index.is_partial) {
         return None;
     }
     // A primary key without an index is the rowid.
-    let rowid = if listed.iter().any(|it| it.is_primary_key) {
+    let rowid = if listed.iter().any(|index| index.is_primary_key) {
         None
     } else {
         table.key_positions().first().copied()
@@ -66,37 +66,37 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
     };
     for index in listed {
         let parts = pragma(connection, "index_xinfo", &index.name, index_part)?;
-        let has_rows = index.is_primary_key && parts.iter().all(|it| it.number != ROWID);
-        let sorting = parts.iter().filter(|it| it.is_key || !has_rows);
-        let columns = sorting.clone().map_while(|it| {
-            if it.number == ROWID {
+        let has_rows = index.is_primary_key && parts.iter().all(|part| part.number != ROWID);
+        let sorting = parts.iter().filter(|part| part.is_key || !has_rows);
+        let columns = sorting.clone().map_while(|part| {
+            if part.number == ROWID {
                 rowid
             } else {
-                searchable(table, it)
+                searchable(table, part)
             }
         });
         let defined = table
             .indexes
             .iter()
-            .find(|it| index_name(it.id) == index.name);
+            .find(|definition| index_name(definition.id) == index.name);
         let name = if index.is_primary_key {
             key_name
         } else {
-            defined.map_or(&index.name, |it| &it.name)
+            defined.map_or(&index.name, |definition| &definition.name)
         };
         let tree = Arc::new(StoredIndex {
             name: name.clone(),
             columns: columns.collect(),
             unique_prefix: index
                 .is_unique
-                .then(|| parts.iter().filter(|it| it.is_key).count()),
+                .then(|| parts.iter().filter(|part| part.is_key).count()),
             stored_name: Some(index.name),
             is_heap: false,
         });
         if has_rows {
             trees.primary = tree;
             trees.key = sorting
-                .filter_map(|it| it.name.as_deref().map(quoted))
+                .filter_map(|part| part.name.as_deref().map(quoted))
                 .collect();
         } else {
             trees.secondary.push(tree);
@@ -121,7 +121,7 @@ fn list(connection: &Connection, table: &Table) -> Option<(Vec<ListedIndex>, boo
 /// A name of the rowid that no column hides.
 fn rowid_name(table: &Table, is_heap: bool) -> Option<&'static str> {
     let mut names = ["rowid", "_rowid_", "oid"].into_iter();
-    let free = names.find(|it| position_of(table, it).is_none());
+    let free = names.find(|name| position_of(table, name).is_none());
     is_heap.then_some(ROW_NUMBER).or(free)
 }
 
@@ -156,7 +156,7 @@ fn position_of(table: &Table, stored_name: &str) -> Option<usize> {
     table
         .columns
         .iter()
-        .position(|it| it.storage_name().eq_ignore_ascii_case(stored_name))
+        .position(|column| column.storage_name().eq_ignore_ascii_case(stored_name))
 }
 
 fn pragma<T>(
@@ -167,7 +167,9 @@ fn pragma<T>(
 ) -> Option<Vec<T>> {
     let mut rows = Vec::new();
     connection
-        .pragma(None, name, of, |row| read(row).map(|it| rows.push(it)))
+        .pragma(None, name, of, |row| {
+            read(row).map(|parsed| rows.push(parsed))
+        })
         .ok()?;
     Some(rows)
 }

@@ -137,9 +137,10 @@ struct Sampler<'a> {
 impl Statistics for Sampler<'_> {
     fn table(&self, table: &Arc<Table>) -> Option<Arc<TableStatistics>> {
         // The number of spilled rows is not known.
-        let is_elsewhere = |it: &Overlay| {
-            it.table(table.id)
-                .is_some_and(|has_all| has_all || it.spilled.is_some())
+        let is_elsewhere = |overlay: &Overlay| {
+            overlay
+                .table(table.id)
+                .is_some_and(|has_all| has_all || overlay.spilled.is_some())
         };
         if self.overlay.is_some_and(is_elsewhere) || table.namespace.is_system() {
             return None;
@@ -147,14 +148,16 @@ impl Statistics for Sampler<'_> {
         let mut used = self.used.borrow_mut();
         if !used.contains_key(&table.id) && used.len() < TABLES_MAX {
             let known = self.samples.0.lock().get(&table.id).cloned();
-            let fresh = known.filter(|it| it.rows.table == *table && self.is_fresh(&it.rows));
-            let indexed = used.values().find(|it| {
-                it.rows
+            let fresh = known
+                .filter(|sampled| sampled.rows.table == *table && self.is_fresh(&sampled.rows));
+            let indexed = used.values().find(|sampled| {
+                sampled
+                    .rows
                     .entry_tables
                     .iter()
-                    .any(|it| it.table.id == table.id)
+                    .any(|entries| entries.table.id == table.id)
             });
-            let source = indexed.map_or(table.id, |it| it.rows.table.id);
+            let source = indexed.map_or(table.id, |sampled| sampled.rows.table.id);
             used.insert(
                 table.id,
                 fresh.or_else(|| self.sample_table(table, source))?,
@@ -168,9 +171,11 @@ impl Statistics for Sampler<'_> {
         let mut used = self.used.borrow_mut();
         let sampled = used.get_mut(&table.id)?;
         if !sampled.columns.contains_key(&position) && self.new_columns.get() < COLUMNS_MAX {
-            self.new_columns.update(|it| it + 1);
+            self.new_columns.update(|count| count + 1);
             let column = sampled.rows.column(self.connection, position).ok()?;
-            sampled.bytes += column.as_ref().map_or(0, |it| row_bytes(&it.values));
+            sampled.bytes += column
+                .as_ref()
+                .map_or(0, |sample| row_bytes(&sample.values));
             sampled.columns.insert(position, column.map(Arc::new));
             self.samples.0.lock().insert(table.id, sampled.clone());
         }
@@ -182,7 +187,7 @@ impl Statistics for Sampler<'_> {
             .table(table)
             .map(|_| self.used.borrow()[&table.id].rows.clone());
         sampled
-            .map(|it| it.entry_tables.clone())
+            .map(|sampled| sampled.entry_tables.clone())
             .unwrap_or_default()
     }
 
@@ -247,7 +252,7 @@ impl Sampler<'_> {
                 .connection
                 .prepare_cached("SELECT 1 FROM sqlite_schema WHERE sql = ?");
             found
-                .and_then(|mut it| it.exists([definition]))
+                .and_then(|mut statement| statement.exists([definition]))
                 .unwrap_or(false)
         };
         let all = EntryTable::all(table, self.schema, &pyql_binder::Stored).unwrap_or_default();
@@ -281,7 +286,8 @@ impl Sampler<'_> {
                 }),
                 entry_tables: self.stored_entry_tables(table),
                 keys: tree.keys,
-                search: Vec::from_iter(key.iter().map(|it| format!("{it} = ?"))).join(" AND "),
+                search: Vec::from_iter(key.iter().map(|column| format!("{column} = ?")))
+                    .join(" AND "),
                 root,
                 schema_cookie: self.schema_cookie()?,
                 applied: self.applied,
@@ -317,18 +323,19 @@ impl SampledRows {
         // A sample misses most repetitions in a column with many values, but an index has them.
         if let Some(sample) = sample
             .as_mut()
-            .filter(|it| it.distinct > SAMPLE_ROWS as f64)
+            .filter(|sample| sample.distinct > SAMPLE_ROWS as f64)
             && self
                 .statistics
                 .indexes()
-                .any(|it| it.columns.first() == Some(&position))
+                .any(|index| index.columns.first() == Some(&position))
         {
             let mut count = connection.prepare(&format!("SELECT 1.0 / max(count(*), 1) FROM (SELECT 1 FROM {table} WHERE {name} = ? LIMIT {COUNT_MAX})"))?;
             let counted = sample
                 .values
                 .iter()
                 .step_by(sample.values.len().div_ceil(COUNTED_VALUES));
-            let shares = counted.map(|it| count.query_row([values::encode(it)], |row| row.get(0)));
+            let shares =
+                counted.map(|value| count.query_row([values::encode(value)], |row| row.get(0)));
             let shares: Vec<f64> = shares.collect::<rusqlite::Result<_>>()?;
             let mean = shares.iter().sum::<f64>() / shares.len() as f64;
             // If nearly all counts have stopped, they are only a bound.

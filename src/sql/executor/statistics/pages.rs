@@ -42,7 +42,7 @@ pub(crate) fn sample(
                 found.rows += weight * f64::from(cells);
             }
             if kind == INDEX_LEAF {
-                let overflowing = (0..cells).filter(|it| page.overflows(*it, usable_size));
+                let overflowing = (0..cells).filter(|cell| page.overflows(*cell, usable_size));
                 found.overflowing_rows += weight * overflowing.count() as f64;
             }
             match kind {
@@ -70,7 +70,7 @@ pub(crate) fn sample(
 fn spread<T: Copy>(items: &[T], count: usize) -> Vec<T> {
     let count = count.min(items.len());
     let choose = |part: usize| {
-        let [start, end] = [part, part + 1].map(|it| it * items.len() / count);
+        let [start, end] = [part, part + 1].map(|boundary| boundary * items.len() / count);
         let random = xxhash_rust::xxh3::xxh3_64_with_seed(&part.to_le_bytes(), items.len() as u64);
         items[start + random as usize % (end - start)]
     };
@@ -108,8 +108,8 @@ mod tests {
             };
             let numbers: Vec<i64> = found.keys.iter().map(number).collect();
             assert_eq!(numbers.len(), 400);
-            assert!((85..115).contains(&numbers.iter().filter(|it| **it > 15_000).count()));
-            assert!((75..125).contains(&numbers.iter().filter(|it| *it % 4 == 0).count()));
+            assert!((85..115).contains(&numbers.iter().filter(|number| **number > 15_000).count()));
+            assert!((75..125).contains(&numbers.iter().filter(|number| *number % 4 == 0).count()));
         }
     }
 }

@@ -21,7 +21,7 @@ impl Deparser<'_> {
         } else {
             None
         };
-        let mut names = Vec::from_iter(column.map(|it| identifier(&it.0)));
+        let mut names = Vec::from_iter(column.map(|column| identifier(&column.0)));
         let mut parts = Vec::new();
         for argument in arguments.iter().skip(1 + names.len()) {
             let start = self.out.len();
@@ -41,7 +41,7 @@ impl Deparser<'_> {
             }
             parts.push(self.out.split_off(start));
         }
-        let returning = column.map_or(ty, |it| &it.1).to_string();
+        let returning = column.map_or(ty, |column| &column.1).to_string();
         let text = form.print(&parts, &names, Some(&returning));
         self.push(&if form.kind.is_test() {
             format!("({text})")

@@ -68,7 +68,11 @@ pub fn over_rows(
 ) -> String {
     let mut deparser = Deparser::new(schema);
     for (relation, alias) in rows {
-        let columns = table.columns.iter().map(|it| it.name.clone()).collect();
+        let columns = table
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .collect();
         deparser.relations.insert(
             *relation,
             RelationNames {
@@ -445,7 +449,7 @@ impl<'a> Deparser<'a> {
         let is_variadic = self
             .schema
             .routine_with(oid)
-            .is_some_and(|it| it.is_variadic());
+            .is_some_and(|routine| routine.is_variadic());
         self.push(&routine::stored_name(ObjectId(oid as u32)));
         self.push("(");
         for (at, argument) in arguments.iter().enumerate() {
@@ -628,7 +632,7 @@ impl<'a> Deparser<'a> {
                 object_name(*oid, ty, self.schema).map(|name| format!("{}::{ty}", literal(&name)))
             }
             (Value::Text(text), Type::Unknown) => Some(literal(text)),
-            (Value::Packed(..), _) => analyzer::own_oid(value).map(|it| format!("'{it}'::{ty}")),
+            (Value::Packed(..), _) => analyzer::own_oid(value).map(|oid| format!("'{oid}'::{ty}")),
             _ => None,
         };
         if let Some(plain) = plain {
@@ -664,7 +668,7 @@ fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
             let found = schema
                 .created_namespaces
                 .iter()
-                .find(|it| it.oid() == oid)?;
+                .find(|namespace| namespace.oid() == oid)?;
             Some(identifier(found.name()).to_string())
         }
         _ => None,

@@ -38,7 +38,7 @@ impl<'a> QueryPrinter<'a> {
         self.0
             .relations
             .get(&relation)
-            .and_then(|it| it.alias.as_deref())
+            .and_then(|naming| naming.alias.as_deref())
             .unwrap_or_default()
     }
 }

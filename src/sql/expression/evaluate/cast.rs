@@ -183,7 +183,10 @@ pub(crate) fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
         Type::Regoperator => names::or_number(built_in::operator_name(oid, context), oid),
         Type::Regdictionary => {
             let found = Dictionary::with_oid(oid, &context.schema);
-            names::or_number(found.map(|it| it.display_name(context)), oid)
+            names::or_number(
+                found.map(|dictionary| dictionary.display_name(context)),
+                oid,
+            )
         }
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
         _ => routine_name::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
@@ -241,7 +244,7 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
             Date | Time(_) | Timestamp(_) | Timestamptz(_) | Interval(_) | Bytea | Float4 | Float8
         ) || ty
             .kind()
-            .is_some_and(|it| it.subtype().is_some() || it == Kind::Regconfig)
+            .is_some_and(|kind| kind.subtype().is_some() || kind == Kind::Regconfig)
     };
     let stable = match (from, to) {
         (Array(from), Array(to)) => return volatility(from, to),

@@ -59,7 +59,7 @@ impl TypeConstraints {
                     array
                         .values
                         .iter()
-                        .try_for_each(|it| guard.check_parts(it, context))?;
+                        .try_for_each(|element| guard.check_parts(element, context))?;
                 }
                 (TypeConstraint::Field(position, guard), Value::Record(fields)) => {
                     guard.check_parts(fields.get(*position).unwrap_or(&Value::Null), context)?;

@@ -539,7 +539,7 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
             None => None,
         };
         // PostgreSQL drops the comparisons with a constant NULL, and so the errors of their values.
-        let is_null = scope.as_ref().is_some_and(|it| it.operand.is_null());
+        let is_null = scope.as_ref().is_some_and(|scope| scope.operand.is_null());
         let matches_nothing = is_null && !operand.is_some_and(walk::names_outside);
         for (condition, result) in branches {
             let holds = match &scope {
@@ -652,8 +652,8 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
             Type::Array(element) => (**element).clone(),
             _ => return Err(Error::internal("an array's type is no array")),
         };
-        let is_nested = elements.first().is_some_and(|it| {
-            matches!(it.ty, Type::Array(_)) && !it.ty.same_base(element.by_itself())
+        let is_nested = elements.first().is_some_and(|first| {
+            matches!(first.ty, Type::Array(_)) && !first.ty.same_base(element.by_itself())
         });
         if is_nested {
             return subscript::stack(element, values);

@@ -44,5 +44,6 @@ pub fn evaluate_all(
 ) -> Result<Vec<Value>> {
     let mut total = Total::default();
     let all = expressions.iter();
-    all.map(|it| total.evaluate(it, scope, context)).collect()
+    all.map(|expression| total.evaluate(expression, scope, context))
+        .collect()
 }

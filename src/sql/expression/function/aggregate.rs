@@ -238,7 +238,7 @@ impl Accumulator for NumericSum {
     }
 
     fn add(&mut self, value: ShortDecimal) -> bool {
-        let sum = self.short.map_or(Some(value), |it| it.checked_add(value));
+        let sum = self.short.map_or(Some(value), |sum| sum.checked_add(value));
         if sum.is_some() {
             self.short = sum;
             self.count += 1;
@@ -249,7 +249,7 @@ impl Accumulator for NumericSum {
     fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
         let other = downcast::<Self>(other)?;
         let count = self.count + other.count;
-        let long = other.short.filter(|it| !self.add(*it)).map(Numeric::from);
+        let long = other.short.filter(|sum| !self.add(*sum)).map(Numeric::from);
         for sum in other.sum.into_iter().chain(long) {
             self.step(&[Value::Numeric(sum)])?;
         }

@@ -232,7 +232,9 @@ fn dimension(array: &Array, wanted: i64, tell: fn(i32, i32) -> i64) -> Result<Va
     let found = usize::try_from(wanted - 1)
         .ok()
         .and_then(|index| array.dimensions.get(index));
-    Ok(found.map_or(Value::Null, |it| Value::Int(tell(it.0, it.1))))
+    Ok(found.map_or(Value::Null, |dimension| {
+        Value::Int(tell(dimension.0, dimension.1))
+    }))
 }
 
 fn dimensions(array: &Array) -> Result<Option<Arc<str>>> {

@@ -22,7 +22,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     aggregate!("bit_xor", fn(bit) -> bit, |_| reduce::by(xor)),
     scalar!("bitnot", fn(bit) -> bit, |bits| {
         let bits = Bits::of(bits);
-        value(bits.length(), bits.iter().map(|it| !it))
+        value(bits.length(), bits.iter().map(|bit| !bit))
     }).operator("~"),
     scalar!("bitshiftleft", fn(bit, int4) -> bit, shifted).operator("<<"),
     scalar!("bitshiftright", fn(bit, int4) -> bit, |bits, count| shifted(bits, -count))
@@ -36,7 +36,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("octet_length", fn(bit) -> int4, |bits| Ok(Bits::of(bits).length().div_ceil(8) as i64))
         .intrinsic(Intrinsic::OctetLength),
     scalar!("bit_count", fn(bit) -> int8, |bits| {
-        Ok(listed(bits)?.iter().filter(|it| **it).count() as i64)
+        Ok(listed(bits)?.iter().filter(|bit| **bit).count() as i64)
     }),
     scalar!("substring", fn(bit, int4, optional<int4>) -> bit, substring)
         .intrinsic(Intrinsic::Substring),
@@ -96,7 +96,7 @@ fn shifted(bits: &Value, left: i64) -> Result<Value> {
 
 /// The bits from a position up to another, which both count from 1 and may be outside.
 fn between(bits: &[bool], from: i64, to: i64) -> &[bool] {
-    let offset = |it: i64| (it - 1).clamp(0, bits.len() as i64) as usize;
+    let offset = |position: i64| (position - 1).clamp(0, bits.len() as i64) as usize;
     bits.get(offset(from)..offset(to)).unwrap_or_default()
 }
 
@@ -104,7 +104,7 @@ fn substring(bits: &Value, from: i64, length: Option<i64>) -> Result<Value> {
     let bits = listed(bits)?;
     let part = match length {
         Some(..0) => return Err(negative_length()),
-        count => between(&bits, from, count.map_or(i64::MAX, |it| from + it)),
+        count => between(&bits, from, count.map_or(i64::MAX, |count| from + count)),
     };
     value(part.len(), part.iter().copied())
 }

@@ -24,12 +24,13 @@ pub struct Types {
 impl Types {
     /// Looks up the oids for a function. The oid of `citext` depends on the schema.
     pub fn of(function: &Function, schema: &Schema) -> Types {
-        let parameter = |it: &Parameter| match it {
+        let parameter = |parameter: &Parameter| match parameter {
             Parameter::Of(ty) => ty.oid(),
             Parameter::Citext => {
                 let namespace = schema.namespace_of(Some(CITEXT));
-                let found = namespace.and_then(|it| schema.user_type_named(it, CITEXT));
-                found.map_or(0, |it| it.defined.oid)
+                let found =
+                    namespace.and_then(|namespace| schema.user_type_named(namespace, CITEXT));
+                found.map_or(0, |user_type| user_type.defined.oid)
             }
             other => type_oid(&other.to_string()),
         };
@@ -50,8 +51,8 @@ impl Types {
         let result = match (&function.result, function.arguments.first()) {
             (Returns::Of(ty), _) => ty.oid(),
             (Returns::Columns(columns), _) => Returns::row_type(columns).oid(),
-            (Returns::Element, Some(it @ (Parameter::Citext | Parameter::AnyEnum))) => {
-                parameter(it)
+            (Returns::Element, Some(argument @ (Parameter::Citext | Parameter::AnyEnum))) => {
+                parameter(argument)
             }
             (Returns::Element, _) => parameter(&Parameter::AnyElement),
             (Returns::Array, _) => parameter(&Parameter::AnyArray),
@@ -77,8 +78,12 @@ impl Types {
     }
 
     fn with_oid(oid: i64, schema: &Schema) -> Option<Types> {
-        let named = || oids::support().iter().find(|it| i64::from(it.oid) == oid);
-        let implemented = oids::function(oid).map(|it| Types::of(&it, schema));
+        let named = || {
+            oids::support()
+                .iter()
+                .find(|function| i64::from(function.oid) == oid)
+        };
+        let implemented = oids::function(oid).map(|function| Types::of(&function, schema));
         implemented.or_else(|| named().map(Types::of_support))
     }
 
@@ -94,7 +99,7 @@ impl Types {
 
 /// The oid of a built-in type by its name in a signature; 0 if there is none.
 pub fn type_oid(name: &str) -> u32 {
-    let plain = || Type::named(name.trim_matches('"')).map(|it| it.oid());
+    let plain = || Type::named(name.trim_matches('"')).map(|ty| ty.oid());
     let found = names::pseudo_type_oid(name).or_else(plain);
     found.unwrap_or_else(|| names::type_oid(name).unwrap_or(0))
 }
@@ -114,7 +119,7 @@ pub(super) fn arguments(oid: i64, context: &Context) -> Option<String> {
     if let (Some(last), Some(_)) = (shown.last_mut(), types.variadic) {
         last.insert_str(0, "VARIADIC ");
     }
-    let names: &[&str] = match oids::function(oid).map(|it| it.0.name) {
+    let names: &[&str] = match oids::function(oid).map(|function| function.0.name) {
         Some("string_agg") => &["value ", "delimiter "],
         Some(name) if name.contains("_object_agg") => &["key ", "value "],
         _ => &[],
@@ -123,7 +128,7 @@ pub(super) fn arguments(oid: i64, context: &Context) -> Option<String> {
         parameter.insert_str(0, name);
     }
     // The last parameter of an ordered-set aggregate is that of WITHIN GROUP.
-    if oids::function(oid).is_some_and(|it| it.is_ordered_set()) {
+    if oids::function(oid).is_some_and(|function| function.is_ordered_set()) {
         let key = shown.pop()?;
         return Some(
             format!("{} ORDER BY {key}", shown.join(", "))
@@ -139,26 +144,32 @@ pub(super) fn result(oid: i64, context: &Context) -> Option<String> {
     let function = oids::function(oid);
     let types = Types::with_oid(oid, &context.schema)?;
     let name = type_names::of_oid(types.result.into(), context);
-    Some(match function.map(|it| (it.is_set(), &it.0.result)) {
-        Some((_, Returns::Columns(columns))) if columns.len() > 1 => {
-            let columns = columns.iter().map(|(name, ty)| format!("{name} {ty}"));
-            format!("TABLE({})", columns.collect::<Vec<_>>().join(", "))
-        }
-        Some((true, _)) => format!("SETOF {name}"),
-        _ => name,
-    })
+    Some(
+        match function.map(|function| (function.is_set(), &function.0.result)) {
+            Some((_, Returns::Columns(columns))) if columns.len() > 1 => {
+                let columns = columns.iter().map(|(name, ty)| format!("{name} {ty}"));
+                format!("TABLE({})", columns.collect::<Vec<_>>().join(", "))
+            }
+            Some((true, _)) => format!("SETOF {name}"),
+            _ => name,
+        },
+    )
 }
 
 /// A function or procedure as regprocedure prints it.
 pub fn function_name(oid: i64, context: &Context) -> Option<String> {
     let mut procedures = Procedure::ALL.into_iter();
-    let (name, arguments) = match procedures.find(|it| i64::from(it.oid()) == oid) {
-        Some(it) => (
-            names::full_name(Namespace::Pyql, it.name()),
-            it.parameters().iter().map(|it| it.ty.oid()).collect(),
+    let (name, arguments) = match procedures.find(|procedure| i64::from(procedure.oid()) == oid) {
+        Some(procedure) => (
+            names::full_name(Namespace::Pyql, procedure.name()),
+            procedure
+                .parameters()
+                .iter()
+                .map(|parameter| parameter.ty.oid())
+                .collect(),
         ),
         None => {
-            let extension = oids::function(oid).and_then(|it| it.extension);
+            let extension = oids::function(oid).and_then(|function| function.extension);
             let name = quote_identifier(oids::name(u32::try_from(oid).ok()?)?);
             (
                 names::extension_prefix(extension, context) + &name,
@@ -195,9 +206,10 @@ pub(crate) fn function_oid(text: &str, context: &Context) -> Result<u32> {
     let schema = path.pop();
     let found = oids::named(&name).into_iter().find(|oid| {
         let oid = i64::from(*oid);
-        let extension = oids::function(oid).and_then(|it| it.extension);
+        let extension = oids::function(oid).and_then(|function| function.extension);
         is_found(extension, schema.as_deref(), context)
-            && Types::with_oid(oid, &context.schema).is_some_and(|it| it.arguments == types)
+            && Types::with_oid(oid, &context.schema)
+                .is_some_and(|signature| signature.arguments == types)
     });
     found.ok_or_else(|| names::unknown_function(text))
 }
@@ -212,14 +224,16 @@ pub(crate) fn operator_oid(text: &str, context: &Context) -> Result<u32> {
         Some((schema, symbol)) => (names::split_name(schema)?.pop(), symbol),
         None => (None, name),
     };
-    let found = registry::operators(symbol.trim()).find(|it| {
-        is_found(it.extension, schema.as_deref(), context)
-            && Types::of(it, &context.schema).operands() == types[..]
+    let found = registry::operators(symbol.trim()).find(|operator| {
+        is_found(operator.extension, schema.as_deref(), context)
+            && Types::of(operator, &context.schema).operands() == types[..]
     });
-    found.map(|it| oids::operator(&it)).ok_or_else(|| {
-        let message = format!("operator does not exist: {text}");
-        Error::new(SqlState::UNDEFINED_FUNCTION, message).caused_by(ErrorCause::NoOperator)
-    })
+    found
+        .map(|operator| oids::operator(&operator))
+        .ok_or_else(|| {
+            let message = format!("operator does not exist: {text}");
+            Error::new(SqlState::UNDEFINED_FUNCTION, message).caused_by(ErrorCause::NoOperator)
+        })
 }
 
 fn number(text: &str) -> Option<u32> {
@@ -238,11 +252,14 @@ fn is_found(extension: Option<&str>, schema: Option<&str>, context: &Context) ->
 /// Splits `name(type, …)`. The type NONE is 0.
 fn split_signature<'a>(text: &'a str, context: &Context) -> Result<(&'a str, Vec<u32>)> {
     let call = text.trim().strip_suffix(')');
-    let Some((name, types)) = call.and_then(|it| it.split_once('(')) else {
+    let Some((name, types)) = call.and_then(|call| call.split_once('(')) else {
         let message = "expected a left parenthesis";
         return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
     };
-    let types = types.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let types = types
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
     let oid = |name: &str| {
         if name.eq_ignore_ascii_case("none") {
             Ok(0)

@@ -39,7 +39,8 @@ fn body(name: &str) -> Option<FunctionBody> {
         .flatten()
         .copied()
         .flatten();
-    all.find(|it| it.name == name).map(|it| it.body)
+    all.find(|function| function.name == name)
+        .map(|function| function.body)
 }
 
 fn of_text(name: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -90,7 +91,7 @@ fn flagged(arguments: &[Value], index: usize) -> Result<Vec<Value>> {
         .get(index)
         .map(text)
         .transpose()?
-        .map_or("", |it| it);
+        .map_or("", |flags| flags);
     let mut all = vec![
         Value::Text(text(&arguments[0])?.clone()),
         pattern(arguments)?,
@@ -111,11 +112,12 @@ fn lower(value: &str, source: &Value) -> Result<Value> {
 
 /// A regular expression that matches exactly this text.
 fn escaped(value: &str) -> Result<Value> {
-    let each = |it: char| {
-        it.is_ascii_punctuation()
+    let each = |character: char| {
+        character
+            .is_ascii_punctuation()
             .then_some('\\')
             .into_iter()
-            .chain([it])
+            .chain([character])
     };
     Ok(Value::text(
         value.chars().flat_map(each).collect::<String>(),

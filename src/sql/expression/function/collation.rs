@@ -21,7 +21,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(a[0].clone())
     })),
     internal(Kind::SortKey, untyped!(Kind::SortKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
-        map_json(&a[0], &|it| collation::sort_key(it, text(&a[1])?))
+        map_json(&a[0], &|string| collation::sort_key(string, text(&a[1])?))
     })),
     internal(Kind::EqualityKey, untyped!(Kind::EqualityKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
         collation::equality_key(&a[0], text(&a[1])?)
@@ -51,13 +51,13 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })),
     internal(Kind::ServerKey, untyped!(Kind::ServerKey.name(), fn(anyelement, text, oid) -> anyelement, |call, a| {
         let collation = with_oid(int(&a[2])?).unwrap_or_default();
-        map_json(&a[0], &|it| crate::text_order::key(it, text(&a[1])?, collation, call.context))
+        map_json(&a[0], &|string| crate::text_order::key(string, text(&a[1])?, collation, call.context))
     })).stable(),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
     }).stable(),
     scalar!("pg_collation_is_visible", fn(Call, oid) -> bool, |call, oid| {
-        Ok(with_oid(oid).and_then(|it| is_visible(it, call.context)))
+        Ok(with_oid(oid).and_then(|collation| is_visible(collation, call.context)))
     }).stable(),
 ]];
 
@@ -89,7 +89,7 @@ fn map_json(value: &Value, map: &dyn Fn(&Value) -> Result<Value>) -> Result<Valu
                 *string = text(&map(&Value::text(string.as_str()))?)?.to_string()
             }
             Json::Array(elements) => parts.extend(elements),
-            Json::Object(pairs) => parts.extend(pairs.iter_mut().map(|it| &mut it.1)),
+            Json::Object(pairs) => parts.extend(pairs.iter_mut().map(|pair| &mut pair.1)),
             Json::Null | Json::Bool(_) | Json::Number(_) => {}
         }
     }

@@ -62,15 +62,15 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .context
                 .schema
                 .all_extensions()
-                .find(|(_, it)| it.id.0 == oid);
+                .find(|(_, extension)| extension.id.0 == oid);
             found
-                .and_then(|(_, it)| it.comment)
+                .and_then(|(_, extension)| extension.comment)
                 .map_or(Value::Null, Value::text)
         }
         "pg_proc" => {
             let routine = call.context.schema.routines.get(&ObjectId(oid));
             routine
-                .and_then(|it| it.comment.as_deref())
+                .and_then(|routine| routine.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
         "pg_trigger" => {
@@ -78,9 +78,9 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .context
                 .schema
                 .all_triggers()
-                .find(|(_, it)| it.id.0 == oid);
+                .find(|(_, trigger)| trigger.id.0 == oid);
             found
-                .and_then(|(_, it)| it.comment.as_deref())
+                .and_then(|(_, trigger)| trigger.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
         "pg_policy" => {
@@ -89,10 +89,10 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .schema
                 .privileges
                 .values()
-                .flat_map(|it| &it.policies);
-            let found = policies.find(|it| it.id.0 == oid);
+                .flat_map(|privileges| &privileges.policies);
+            let found = policies.find(|policy| policy.id.0 == oid);
             found
-                .and_then(|it| it.comment.as_deref())
+                .and_then(|policy| policy.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
         "pg_type" => comment(call, CommentTarget::Type(ObjectId(oid))),
@@ -106,9 +106,9 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
         },
         _ => {
             let object = call.context.schema.objects.get(&ObjectId(oid));
-            let object = object.filter(|it| it.kind().catalog().0 == catalog);
+            let object = object.filter(|object| object.kind().catalog().0 == catalog);
             object
-                .and_then(|it| it.comment.as_deref())
+                .and_then(|object| object.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
     })

@@ -42,7 +42,7 @@ const ROUND_UNITS: usize = 1 << 14;
 fn new_salt(call: &Call<'_>, method: &str, cost: Option<i64>) -> Result<Arc<str>> {
     if ["des", "xdes", "md5"]
         .iter()
-        .any(|it| it.eq_ignore_ascii_case(method))
+        .any(|name| name.eq_ignore_ascii_case(method))
     {
         return Err(other_method());
     }
@@ -77,7 +77,9 @@ fn crypt(password: &str, stored: &str) -> Result<Arc<str>> {
         [*b"cryD", *b"oubt"],
     ];
     let words = blocks.into_iter().flat_map(|block| {
-        (0..64).fold(block.map(u32::from_be_bytes), |it, _| cipher.bc_encrypt(it))
+        (0..64).fold(block.map(u32::from_be_bytes), |block, _| {
+            cipher.bc_encrypt(block)
+        })
     });
     let hash: Vec<u8> = words.flat_map(u32::to_be_bytes).take(HASH_BYTES).collect();
     Ok(Arc::from(setting(cost, &salt) + &BASE64.encode(hash)))
@@ -94,7 +96,7 @@ fn read_setting(text: &str) -> Option<(i64, Vec<u8>)> {
     let cost = digits
         .parse()
         .ok()
-        .filter(|it| COSTS.contains(it) && !digits.starts_with('+'))?;
+        .filter(|cost| COSTS.contains(cost) && !digits.starts_with('+'))?;
     let salt = BASE64
         .decode(rest.strip_prefix('$')?.get(..SALT_CHARACTERS)?)
         .ok()?;

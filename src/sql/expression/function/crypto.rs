@@ -51,7 +51,7 @@ fn digest(message: &Value, algorithm: &str) -> Result<Arc<[u8]>> {
 /// Hashes a message with the algorithm of this name.
 pub(super) fn hash(algorithm: &str, message: &[u8]) -> Result<Vec<u8>> {
     fn with<D: sha2::Digest>(message: &[u8]) -> Result<Vec<u8>> {
-        Ok(fed(D::new(), message, |it, part| it.update(part))?
+        Ok(fed(D::new(), message, |hasher, part| hasher.update(part))?
             .finalize()
             .to_vec())
     }

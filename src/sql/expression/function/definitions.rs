@@ -73,8 +73,8 @@ pub(super) const DEFAULTS: &[Definition] = &[
     scalar!("pg_get_function_arg_default", fn(Call, oid, int4) -> text, |call, oid, number| {
         let routine = call.context.schema.routine_with(oid);
         let position = (number as usize).wrapping_sub(1);
-        let parameter = routine.and_then(|it| it.parameters.get(position));
-        Ok(parameter.and_then(|it| routine_text::default(it, call.context)))
+        let parameter = routine.and_then(|routine| routine.parameters.get(position));
+        Ok(parameter.and_then(|parameter| routine_text::default(parameter, call.context)))
     }).stable(),
 ];
 
@@ -151,7 +151,7 @@ fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value>
     }
     let oid = int(oid)?;
     let mut procedures = Procedure::ALL.into_iter();
-    let shown = match procedures.find(|it| i64::from(it.oid()) == oid) {
+    let shown = match procedures.find(|procedure| i64::from(procedure.oid()) == oid) {
         Some(procedure) => Some(procedure.format_parameters(with_defaults)),
         None => built_in::arguments(oid, call.context),
     };
@@ -271,7 +271,9 @@ fn show<'a>(
     });
     let method = index.options.method;
     let class = |chosen: &ChosenClass| {
-        let extension = method.class_named(&chosen.name).and_then(|it| it.extension);
+        let extension = method
+            .class_named(&chosen.name)
+            .and_then(|class| class.extension);
         let prefix = names::extension_prefix(extension, context);
         format!(
             " {prefix}{}{}",
@@ -290,9 +292,13 @@ fn show<'a>(
             .get(at)
             .copied()
             .flatten()
-            .filter(|it| *it != inherited.unwrap_or(Collation::Default));
-        let collate =
-            named.map(|it| format!(" COLLATE {}", super::collation::display_name(it, context)));
+            .filter(|collation| *collation != inherited.unwrap_or(Collation::Default));
+        let collate = named.map(|collation| {
+            format!(
+                " COLLATE {}",
+                super::collation::display_name(collation, context)
+            )
+        });
         let chosen = index.options.classes.get(at).and_then(Option::as_ref);
         collate.into_iter().chain(chosen.map(class)).collect()
     });
@@ -365,7 +371,10 @@ impl IndexDefinition<'_> {
                     prefix => format!("{column} WITH OPERATOR({prefix}{symbol})"),
                 }
             });
-        let predicate = self.predicate.as_ref().map(|it| format!(" WHERE ({it})"));
+        let predicate = self
+            .predicate
+            .as_ref()
+            .map(|predicate| format!(" WHERE ({predicate})"));
         format!(
             "EXCLUDE USING {} ({}){}{}{}",
             self.method.name(),
@@ -414,7 +423,11 @@ fn constraint_definition(
 ) -> Result<Option<Arc<str>>> {
     let is_pretty = is_pretty.unwrap_or(false);
     for domain in call.context.schema.types.values() {
-        if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
+        if let Some(check) = domain
+            .checks
+            .iter()
+            .find(|check| i64::from(check.id.0) == oid)
+        {
             let definition = deparse_stored::definition(
                 &check.expression,
                 Some(&domain.value_table()),

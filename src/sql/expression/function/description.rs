@@ -60,24 +60,24 @@ fn describe(
             built_in::operator_name(number, context).as_deref(),
         ),
         "pg_opclass" => OperatorClass::all()
-            .find(|it| it.oid == oid)
-            .map(|it| of_method("class", it.name, it, context)),
+            .find(|class| class.oid == oid)
+            .map(|class| of_method("class", class.name, class, context)),
         "pg_opfamily" => OperatorClass::all()
-            .find(|it| it.family == oid)
-            .map(|it| of_method("family", it.family_name, it, context)),
+            .find(|class| class.family == oid)
+            .map(|class| of_method("family", class.family_name, class, context)),
         "pg_language" => {
             let mut all = [Language::Sql, Language::PlPgSql].into_iter();
             named(
                 "language",
-                all.find(|it| it.oid() == oid).map(Language::name),
+                all.find(|kind| kind.oid() == oid).map(Language::name),
             )
         }
         "pg_extension" => named(
             "extension",
             schema
                 .all_extensions()
-                .find(|it| it.1.id.0 == oid)
-                .map(|it| it.0.name),
+                .find(|extension| extension.1.id.0 == oid)
+                .map(|extension| extension.0.name),
         ),
         "pg_authid" => named("role", names::role_name(oid, &context.catalog.users)),
         "pg_rewrite" => rule(oid, context),
@@ -98,7 +98,13 @@ fn relation(oid: u32, context: &Context) -> Option<String> {
         // Of PostgreSQL's relations, the catalogs have the lower oids.
         Namespace::PgCatalog if oid < FIRST_SYSTEM_VIEW => "table",
         namespace if namespace.is_system() => "view",
-        _ if schema.types.values().any(|it| it.relation() == Some(oid)) => "composite type",
+        _ if schema
+            .types
+            .values()
+            .any(|user_type| user_type.relation() == Some(oid)) =>
+        {
+            "composite type"
+        }
         _ => schema.kind_of(oid),
     };
     Some(format!(
@@ -114,7 +120,7 @@ fn column_of(oid: u32, number: u16, context: &Context) -> Option<String> {
     let table = context
         .schemas()
         .into_iter()
-        .find_map(|it| it.heading(TableId(oid)));
+        .find_map(|schema| schema.heading(TableId(oid)));
     let name = match table {
         Some(table) => table.column(ColumnId(number))?.name.as_str(),
         None => {
@@ -122,8 +128,11 @@ fn column_of(oid: u32, number: u16, context: &Context) -> Option<String> {
                 .schema
                 .types
                 .values()
-                .find(|it| it.relation() == Some(oid))?;
-            user.defined.attributes().find(|it| it.0 == number)?.1
+                .find(|user_type| user_type.relation() == Some(oid))?;
+            user.defined
+                .attributes()
+                .find(|attribute| attribute.0 == number)?
+                .1
         }
     };
     Some(format!("column {name} of {}", relation(oid, context)?))
@@ -135,12 +144,19 @@ fn part(kind: &str, name: &str, of: u32, context: &Context) -> Option<String> {
 }
 
 fn rule(oid: u32, context: &Context) -> Option<String> {
-    let view = context.schema.views.values().find(|it| it.rule.0 == oid)?;
+    let view = context
+        .schema
+        .views
+        .values()
+        .find(|view| view.rule.0 == oid)?;
     part("rule", "_RETURN", view.id.0, context)
 }
 
 fn trigger(oid: u32, context: &Context) -> Option<String> {
-    let (table, trigger) = context.schema.all_triggers().find(|it| it.1.id.0 == oid)?;
+    let (table, trigger) = context
+        .schema
+        .all_triggers()
+        .find(|entry| entry.1.id.0 == oid)?;
     part("trigger", &trigger.name, table.id.0, context)
 }
 
@@ -150,7 +166,10 @@ fn policy(oid: u32, context: &Context) -> Option<String> {
         .privileges
         .iter()
         .find_map(|(table, privileges)| {
-            let policy = privileges.policies.iter().find(|it| it.id.0 == oid)?;
+            let policy = privileges
+                .policies
+                .iter()
+                .find(|policy| policy.id.0 == oid)?;
             part("policy", &policy.name, *table, context)
         })
 }
@@ -164,29 +183,41 @@ fn default(oid: u32, context: &Context) -> Option<String> {
         let column = table
             .columns
             .iter()
-            .find(|it| oids::of_default(table.id, it.id) == oid)?;
+            .find(|column| oids::of_default(table.id, column.id) == oid)?;
         column_of(table.id.0, column.id.0, context)
     });
     Some(format!("default value for {}", column?))
 }
 
 fn constraint(id: ObjectId, context: &Context) -> Option<String> {
-    let mut of_domains = context.schema.types.values().flat_map(|it| &it.checks);
-    if let Some(check) = of_domains.find(|it| it.id == id) {
+    let mut of_domains = context
+        .schema
+        .types
+        .values()
+        .flat_map(|user_type| &user_type.checks);
+    if let Some(check) = of_domains.find(|check| check.id == id) {
         return Some(format!("constraint {}", check.name));
     }
     context.schema.visible_tables().find_map(|table| {
-        let mut all = (table.checks.iter().map(|it| (it.id.0, it.name.as_str())))
-            .chain(
-                table
-                    .foreign_keys
-                    .iter()
-                    .map(|it| (it.id.0, it.name.as_str())),
-            )
-            .chain(table.relations().skip(1).map(|it| (it.oid, it.name)));
+        let mut all = (table
+            .checks
+            .iter()
+            .map(|check| (check.id.0, check.name.as_str())))
+        .chain(
+            table
+                .foreign_keys
+                .iter()
+                .map(|key| (key.id.0, key.name.as_str())),
+        )
+        .chain(
+            table
+                .relations()
+                .skip(1)
+                .map(|relation| (relation.oid, relation.name)),
+        );
         part(
             "constraint",
-            all.find(|it| it.0 == id.0)?.1,
+            all.find(|constraint| constraint.0 == id.0)?.1,
             table.id.0,
             context,
         )
@@ -205,9 +236,9 @@ fn default_privileges(id: ObjectId, context: &Context) -> Option<String> {
     let role = names::role_name(roles::oid(owner), &context.catalog.users)?;
     let namespace = defaults
         .namespace
-        .and_then(|it| names::namespace_with(it.into(), context));
+        .and_then(|oid| names::namespace_with(oid.into(), context));
     let place = namespace
-        .map(|it| format!(" in schema {}", it.name()))
+        .map(|namespace| format!(" in schema {}", namespace.name()))
         .unwrap_or_default();
     Some(format!(
         "default privileges on new {objects} belonging to role {role}{place}"

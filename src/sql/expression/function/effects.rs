@@ -29,12 +29,12 @@ const OTHERS: &[Definition] = &[
         call.effects()?.unlock_all().map(void)
     }).acts_on_session(),
     scalar!("pg_notify", fn(Call, raw<text>, raw<text>) -> void, |call, channel, payload| {
-        let [channel, payload] = [channel, payload].map(|it| optional(it).unwrap_or_default());
+        let [channel, payload] = [channel, payload].map(|argument| optional(argument).unwrap_or_default());
         call.effects()?.notify(channel, payload).map(void)
     }).non_strict().acts_on_session(),
     rows!("pg_listening_channels", fn(Call) -> text, |call| {
         let channels = call.effects()?.channels().into_iter();
-        Ok(channels.map(|it| vec![Value::text(it)]).collect())
+        Ok(channels.map(|channel| vec![Value::text(channel)]).collect())
     }).volatile(),
     untyped!("set_config", fn(text, text, bool) -> text, set_config)
         .non_strict().acts_on_session().outward().intrinsic(Intrinsic::SetConfig),
@@ -108,7 +108,7 @@ fn number<const ASSIGNS: bool>(call: &Call<'_>) -> Result<Option<i64>> {
 }
 
 fn optional(value: &Value) -> Option<&str> {
-    text(value).ok().map(|it| &**it)
+    text(value).ok().map(|string| &**string)
 }
 
 fn void<T>(_: T) -> Value {

@@ -34,13 +34,16 @@ fn values(call: &Call<'_>) -> impl DoubleEndedIterator<Item = Value> {
         Type::Defined(defined) => defined.labels(),
         _ => &[],
     };
-    labels.iter().map(|it| Value::Enum(Arc::clone(&it.value)))
+    labels
+        .iter()
+        .map(|label| Value::Enum(Arc::clone(&label.value)))
 }
 
 /// The values between two bounds. NULL stands for the first or last one.
 fn range(call: &Call<'_>, first: &Value, last: &Value) -> Value {
-    let within =
-        |it: &Value| (first.is_null() || compare(first, it).is_le()) && compare(it, last).is_le();
+    let within = |label: &Value| {
+        (first.is_null() || compare(first, label).is_le()) && compare(label, last).is_le()
+    };
     one_dimensional(
         call.argument_type(0).clone(),
         values(call).filter(within).collect(),

@@ -108,10 +108,10 @@ fn of_arrays(keys: &Value, values: &Value) -> Result<Value> {
     };
     let values = match values {
         _ if keys.dimensions.len() > 1 => return refused("wrong number of array subscripts"),
-        Value::Array(it) if it.dimensions != keys.dimensions => {
+        Value::Array(array) if array.dimensions != keys.dimensions => {
             return refused("arrays must have same bounds");
         }
-        Value::Array(it) => it.values.as_slice(),
+        Value::Array(array) => array.values.as_slice(),
         _ => &[],
     };
     let pairs = keys
@@ -181,7 +181,7 @@ fn fetch_all(store: &Value, keys: &Value) -> Result<Value> {
 
 /// The keys that are not NULL.
 fn key_set(keys: &[Value]) -> Result<HashSet<&str>> {
-    let keys = keys.iter().filter(|it| !it.is_null());
+    let keys = keys.iter().filter(|key| !key.is_null());
     keys.map(|key| {
         spend(size_of::<Value>() + key.heap_bytes())?;
         Ok(&**text(key)?)
@@ -195,7 +195,7 @@ fn by_keys(store: &Value, keys: &[Value], keeps: bool) -> Result<Value> {
     value(
         read(store)?
             .pairs()
-            .filter(|it| keys.contains(it.0.as_str()) == keeps),
+            .filter(|pair| keys.contains(pair.0.as_str()) == keeps),
     )
 }
 

@@ -84,7 +84,9 @@ fn behind_domain(call: &Call<'_>, rows: [&Value; 2], fields: [&str; 2]) -> Resul
     let field = |at: usize, name: &str, ty: &Type| {
         let mut all = call.argument_type(at).fields()?.iter();
         match rows[at] {
-            Value::Record(values) => values.get(all.position(|it| it.0 == name && it.1 == *ty)?),
+            Value::Record(values) => {
+                values.get(all.position(|field| field.0 == name && field.1 == *ty)?)
+            }
             _ => None,
         }
     };
@@ -142,7 +144,7 @@ pub fn limits_of(ty: &Type) -> [Option<i64>; 6] {
         | Type::Timetz(digits)
         | Type::Timestamp(digits)
         | Type::Timestamptz(digits) => of_seconds(*digits),
-        Type::Interval(modifier) => of_seconds(modifier.and_then(|it| it.precision())),
+        Type::Interval(modifier) => of_seconds(modifier.and_then(|modifier| modifier.precision())),
         _ => [None; 6],
     }
 }

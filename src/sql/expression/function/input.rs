@@ -88,16 +88,16 @@ fn refusal(call: &Call<'_>, text: &str, ty: &str) -> Result<Option<Error>> {
 
 fn error_info(call: &Call<'_>, text: &str, ty: &str) -> Result<Vec<Row>> {
     let error = refusal(call, text, ty)?;
-    let fields = error.as_ref().map(Error::report).map(|it| {
+    let fields = error.as_ref().map(Error::report).map(|report| {
         [
-            Some(it.message.as_str()),
-            it.detail.as_deref(),
-            it.hint.as_deref(),
-            Some(it.state.as_str()),
+            Some(report.message.as_str()),
+            report.detail.as_deref(),
+            report.hint.as_deref(),
+            Some(report.state.as_str()),
         ]
     });
     let row = fields
         .unwrap_or_default()
-        .map(|it| it.map_or(Value::Null, Value::text));
+        .map(|field| field.map_or(Value::Null, Value::text));
     Ok(vec![row.to_vec()])
 }

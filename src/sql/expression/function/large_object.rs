@@ -91,7 +91,7 @@ static ROUTINES: LazyLock<Vec<(Operation, Arc<Routine>)>> = LazyLock::new(|| {
     by_oid
         .into_iter()
         .chain(by_descriptor)
-        .map(|it| (it, Arc::new(routine(it))))
+        .map(|operation| (operation, Arc::new(routine(operation))))
         .collect()
 });
 
@@ -134,13 +134,13 @@ impl Operation {
     pub fn of(invocation: &Invocation) -> Option<Operation> {
         let found = ROUTINES
             .iter()
-            .find(|it| Arc::ptr_eq(&it.1, &invocation.routine));
-        found.map(|it| it.0)
+            .find(|entry| Arc::ptr_eq(&entry.1, &invocation.routine));
+        found.map(|domain| domain.0)
     }
 }
 
 fn request(call: &Call<'_>, arguments: &[Value], operation: Operation) -> Result<Value> {
-    let routine = ROUTINES.iter().find(|it| it.0 == operation);
+    let routine = ROUTINES.iter().find(|entry| entry.0 == operation);
     let Some((replay, (_, routine))) = call.context.calling.replay.as_ref().zip(routine) else {
         return Err(Error::unsupported(
             "a function for large objects at this place",
@@ -149,7 +149,7 @@ fn request(call: &Call<'_>, arguments: &[Value], operation: Operation) -> Result
     let typed = arguments
         .iter()
         .enumerate()
-        .map(|(at, it)| (it.clone(), call.argument_type(at).clone()));
+        .map(|(at, argument)| (argument.clone(), call.argument_type(at).clone()));
     let invocation = Invocation {
         collation: Collation::Default,
         routine: routine.clone(),
@@ -159,6 +159,6 @@ fn request(call: &Call<'_>, arguments: &[Value], operation: Operation) -> Result
     };
     let values = replay.result(invocation, Repetition::Changing)?;
     Ok(values
-        .and_then(|it| it.first().cloned())
+        .and_then(|values| values.first().cloned())
         .unwrap_or(Value::Null))
 }

@@ -248,7 +248,11 @@ mod tests {
         let mut at = 0;
         while all[at].len() < 4 {
             let word = all[at].clone();
-            all.extend(letters.chars().map(|it| [&word[..], &[it]].concat()));
+            all.extend(
+                letters
+                    .chars()
+                    .map(|letter| [&word[..], &[letter]].concat()),
+            );
             at += 1;
         }
         all

@@ -52,7 +52,7 @@ pub(super) const TABLE: &[Definition] = &[
     scalar!("ltxtq_rexec", fn(ltxtquery, ltree) -> bool, is_matched_by).operator("@"),
     scalar!("_ltxtq_rexec", fn(ltxtquery, raw<[ltree]>) -> bool, is_matched_by).operator("@"),
     scalar!("_ltree_extract_isparent", fn(raw<[ltree]>, ltree) -> ltree, |paths, below| {
-        first(paths, &|it| matches(below, it))
+        first(paths, &|path| matches(below, path))
     }).operator("?@>"),
     scalar!("_ltree_extract_risparent", fn(raw<[ltree]>, ltree) -> ltree, first_match).operator("?<@"),
     scalar!("_ltq_extract_regex", fn(raw<[ltree]>, lquery) -> ltree, first_match).operator("?~"),
@@ -90,19 +90,22 @@ fn first_match(paths: &Value, pattern: &Value) -> Result<Option<Value>> {
     match pattern.kind() {
         Some(Kind::Lquery) => {
             let query = Lquery::of(pattern)?;
-            first(paths, &|it| query.matches(&labels(it)))
+            first(paths, &|path| query.matches(&labels(path)))
         }
         Some(Kind::Ltxtquery) => {
             let query = Ltxtquery::of(pattern)?;
-            first(paths, &|it| query.matches(&labels(it)))
+            first(paths, &|path| query.matches(&labels(path)))
         }
-        _ => first(paths, &|it| Ok(key(it).starts_with(key(pattern)))),
+        _ => first(paths, &|path| Ok(key(path).starts_with(key(pattern)))),
     }
 }
 
 /// Whether any of the paths matches any of the patterns.
 fn matches(paths: &Value, patterns: &Value) -> Result<bool> {
-    Ok(first(patterns, &|it| Ok(first_match(paths, it)?.is_some()))?.is_some())
+    Ok(first(patterns, &|pattern| {
+        Ok(first_match(paths, pattern)?.is_some())
+    })?
+    .is_some())
 }
 
 fn is_matched_by(patterns: &Value, paths: &Value) -> Result<bool> {
@@ -130,7 +133,9 @@ fn subpath(path: &Value, offset: i64, length: Option<i64>) -> Result<Value> {
     let from_end = |at: i64| if at < 0 { at + count } else { at };
     // PostgreSQL counts from the end a second time if the offset lies before the start.
     let start = from_end(from_end(offset));
-    let end = length.map_or(count, |it| it + if it < 0 { count } else { start });
+    let end = length.map_or(count, |length| {
+        length + if length < 0 { count } else { start }
+    });
     between(path, start, end)
 }
 
@@ -162,11 +167,11 @@ fn common_ancestor(paths: &[Value]) -> Result<Option<Value>> {
             let shared = parent
                 .iter()
                 .zip(common)
-                .take_while(|it| it.0 == it.1)
+                .take_while(|pair| pair.0 == pair.1)
                 .count();
             parent.truncate(shared);
         }
         common = Some(parent);
     }
-    common.map(|it| pack(&it)).transpose()
+    common.map(|labels| pack(&labels)).transpose()
 }

@@ -27,7 +27,7 @@ const SESSIONS: &[Definition] = &[
         .acts_on_session().outward(),
     scalar!("pg_blocking_pids", fn(Call, int4) -> [int4], |call, process| {
         let blockers = monitor(call)?.blockers(process as i32).into_iter();
-        let blockers = blockers.map(|it| Value::Int(it.into()));
+        let blockers = blockers.map(|blocker| Value::Int(blocker.into()));
         Ok(one_dimensional(Type::Int4, blockers.collect()))
     }).volatile(),
     scalar!("pg_postmaster_start_time", fn(Call) -> timestamptz, started_at).volatile(),
@@ -56,12 +56,14 @@ const CONNECTION: &[Definition] = &[
 
 /// The host of an address as an inet.
 pub fn host(address: Option<SocketAddr>) -> Value {
-    address.map_or(Value::Null, |it| Network::from(it.ip()).pack(Kind::Inet))
+    address.map_or(Value::Null, |address| {
+        Network::from(address.ip()).pack(Kind::Inet)
+    })
 }
 
 /// The port of an address as an integer; NULL without an address.
 pub fn port(address: Option<SocketAddr>) -> Value {
-    address.map_or(Value::Null, |it| Value::Int(it.port().into()))
+    address.map_or(Value::Null, |address| Value::Int(address.port().into()))
 }
 
 /// The functions of the extension `pg_stat_statements`.
@@ -193,13 +195,17 @@ fn relation_size(call: &Call<'_>, oid: &Value, parts: &[Part]) -> Result<Option<
         return Ok(None);
     }
     let oid = number as u32;
-    let table: Option<&Table> = call.context.schema.table(TableId(oid)).map(|it| &**it);
+    let table: Option<&Table> = call
+        .context
+        .schema
+        .table(TableId(oid))
+        .map(|table| &**table);
     let stored = parts.iter().flat_map(|part| match (part, table) {
         (Part::Own, Some(table)) => vec![Stored::Table(table.id)],
         (Part::Own, None) => vec![Stored::Index(ObjectId(oid))],
         (Part::Indexes, table) => {
-            let indexes = table.iter().flat_map(|it| &it.indexes);
-            indexes.map(|it| Stored::Index(it.id)).collect()
+            let indexes = table.iter().flat_map(|table| &table.indexes);
+            indexes.map(|index| Stored::Index(index.id)).collect()
         }
     });
     sum(call, stored)
@@ -212,9 +218,13 @@ fn database_size(call: &Call<'_>, name: &str) -> Result<Option<i64>> {
     }
     let catalog = &context.catalog;
     let system = catalog.system_definition();
-    let all = catalog.clusters.values().map(|it| &**it).chain(&system);
+    let all = catalog
+        .clusters
+        .values()
+        .map(|cluster| &**cluster)
+        .chain(&system);
     let user = catalog.user_named(&context.actor.login);
-    let is_named = |it: &&_| user.is_some_and(|user| catalog.name_for(it, user) == *name);
+    let is_named = |cluster: &&_| user.is_some_and(|user| catalog.name_for(cluster, user) == *name);
     match all.into_iter().find(is_named) {
         Some(cluster) => sum(call, [Stored::Database(cluster.id.oid())]),
         None => Err(Error::new(
@@ -233,9 +243,9 @@ fn tablespace_size(call: &Call<'_>, tablespace: &Value) -> Result<Option<i64>> {
     let catalog = &call.context.catalog;
     let user = catalog.user_named(&call.context.actor.login);
     let clusters = catalog.clusters.values();
-    let seen = clusters.filter(|it| user.is_some_and(|user| it.is_visible_to(user)));
+    let seen = clusters.filter(|cluster| user.is_some_and(|user| cluster.is_visible_to(user)));
     match (found, tablespace) {
-        (Some(0), _) => sum(call, seen.map(|it| Stored::Database(it.id.oid()))),
+        (Some(0), _) => sum(call, seen.map(|cluster| Stored::Database(cluster.id.oid()))),
         (Some(_), _) => Ok(Some(0)),
         (None, Value::Text(name)) => Err(Error::new(
             SqlState::UNDEFINED_OBJECT,
@@ -249,7 +259,7 @@ fn sum(call: &Call<'_>, all: impl IntoIterator<Item = Stored>) -> Result<Option<
     let monitor = monitor(call)?;
     let sizes = all
         .into_iter()
-        .map(|it| monitor.size(it, &call.context.calling.authors));
+        .map(|stored| monitor.size(stored, &call.context.calling.authors));
     let bytes = sizes.sum::<Result<Option<u64>>>()?;
-    Ok(bytes.map(|it| it as i64))
+    Ok(bytes.map(|bytes| bytes as i64))
 }

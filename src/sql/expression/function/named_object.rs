@@ -41,5 +41,5 @@ pub(super) fn is_visible_with(kind: ObjectKind, oid: i64, context: &Context) -> 
 fn is_visible(object: &NamedObject, schema: &Schema, context: &Context) -> bool {
     let searched = names::searched_in(schema, context);
     let found = schema.find_object(object.kind(), &searched, &object.name);
-    found.is_some_and(|it| it.id == object.id)
+    found.is_some_and(|other| other.id == object.id)
 }

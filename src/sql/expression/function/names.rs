@@ -42,8 +42,8 @@ pub fn role_name(oid: u32, users: &BTreeMap<UserId, Arc<User>>) -> Option<&str> 
         _ => {
             let all = users.values().map(|user| (user.name.as_str(), user.id));
             all.chain(PREDEFINED)
-                .find(|it| it.1.oid() == oid)
-                .map(|it| it.0)
+                .find(|role| role.1.oid() == oid)
+                .map(|role| role.0)
         }
     }
 }
@@ -58,7 +58,9 @@ pub const STORED_PATH: [Namespace; 2] = [Namespace::PgCatalog, Namespace::Public
 /// one has the name. Some tools set an empty `search_path`, so that all names are printed
 /// with their schema.
 pub fn is_visible(namespace: Namespace, name: &str, context: &Context) -> bool {
-    let finds = |it: &Namespace| *it == namespace || find_relation(context, *it, name).is_some();
+    let finds = |candidate: &Namespace| {
+        *candidate == namespace || find_relation(context, *candidate, name).is_some()
+    };
     searched(context).into_iter().find(finds) == Some(namespace)
 }
 
@@ -246,7 +248,9 @@ fn find_relation(context: &Context, namespace: Namespace, name: &str) -> Option<
     } else {
         &context.schema
     };
-    schema.relation_named(namespace, name).map(|it| it.oid)
+    schema
+        .relation_named(namespace, name)
+        .map(|relation| relation.oid)
 }
 
 /// The error `undefined_table` (42P01) for a possibly qualified name.
@@ -284,7 +288,7 @@ pub(super) fn namespace_with(oid: i64, context: &Context) -> Option<Namespace> {
     context
         .schema
         .namespaces()
-        .find(|it| i64::from(it.oid()) == oid)
+        .find(|namespace| i64::from(namespace.oid()) == oid)
 }
 
 /// Prints a `regnamespace`: the name, or the number if there is no such schema.
@@ -297,13 +301,13 @@ pub fn schema_name(oid: i64, context: &Context) -> String {
 pub(crate) fn is_routine_visible(routine: &Routine, context: &Context) -> bool {
     let searched: Vec<_> = search_path(context)
         .into_iter()
-        .filter(|it| *it != Namespace::Temporary)
+        .filter(|namespace| *namespace != Namespace::Temporary)
         .collect();
     context
         .schema
         .routines_named(&searched, &routine.name)
         .iter()
-        .any(|it| it.id == routine.id)
+        .any(|other| other.id == routine.id)
 }
 
 /// The schema and a dot, unless the routine is found without them.
@@ -372,7 +376,7 @@ pub(crate) fn role_oid(text: &str, users: &BTreeMap<UserId, Arc<User>>) -> Resul
         (SYSTEM_ROLE_NAME, None) => Ok(SYSTEM_ROLE),
         (DATABASE_OWNER_NAME, None) => Ok(DATABASE_OWNER_ROLE),
         _ => predefined_named(&name)
-            .map(|it| it.oid())
+            .map(|role| role.oid())
             .ok_or_else(|| super::roles::unknown(&name)),
     }
 }
@@ -403,7 +407,7 @@ pub(super) fn unknown_function(text: &str) -> Error {
 /// there is no such function.
 pub fn function_name(oid: i64) -> String {
     let found = u32::try_from(oid).ok().and_then(oids::name);
-    let is_member = oids::function(oid).is_some_and(|it| it.extension.is_some());
+    let is_member = oids::function(oid).is_some_and(|function| function.extension.is_some());
     let shown = |name| {
         if !is_member && oids::is_overloaded(name) {
             full_name(Namespace::PgCatalog, name)
@@ -465,8 +469,8 @@ pub fn type_named(text: &str) -> Option<Type> {
 
 /// Returns all supported types, including array types.
 fn all_types() -> impl Iterator<Item = Type> {
-    let arrays = Type::built_in().filter(|it| it.array_oid() != 0);
-    Type::built_in().chain(arrays.map(|it| Type::Array(Box::new(it))))
+    let arrays = Type::built_in().filter(|ty| ty.array_oid() != 0);
+    Type::built_in().chain(arrays.map(|element| Type::Array(Box::new(element))))
 }
 
 /// Returns the name of a type as in PostgreSQL's messages and regtype.
@@ -502,7 +506,8 @@ const CATALOG_TYPES: [(u32, &str); 9] = [
 /// Returns the name of a type that has no values here, such as a pseudo-type.
 pub(super) fn valueless_name(oid: i64) -> Option<&'static str> {
     let mut all = PSEUDO_TYPES.iter().chain(&CATALOG_TYPES);
-    all.find(|it| i64::from(it.0) == oid).map(|it| it.1)
+    all.find(|entry| i64::from(entry.0) == oid)
+        .map(|entry| entry.1)
 }
 
 /// Returns the oid of the pseudo-type that a regtype literal names.
@@ -514,10 +519,10 @@ pub fn pseudo_type_oid(text: &str) -> Option<u32> {
         _ => return None,
     };
     let mut all = PSEUDO_TYPES.iter().chain(&CATALOG_TYPES);
-    let found = all.find(|it| it.1.trim_matches('"') == name);
+    let found = all.find(|entry| entry.1.trim_matches('"') == name);
     found
-        .map(|it| it.0)
-        .filter(|it| !STORED_IN_INDEXES.contains(it))
+        .map(|domain| domain.0)
+        .filter(|oid| !STORED_IN_INDEXES.contains(oid))
 }
 
 /// The [`CATALOG_TYPES`] that are not pseudo-types. Operator classes refer to them.
@@ -528,7 +533,7 @@ pub fn type_oid(text: &str) -> Result<u32> {
     if let Ok(oid) = text.trim().parse() {
         return Ok(oid);
     }
-    let found = type_named(text).map(|it| it.oid());
+    let found = type_named(text).map(|ty| ty.oid());
     found.or_else(|| pseudo_type_oid(text)).ok_or_else(|| {
         let message = format!("type \"{}\" does not exist", text.trim());
         Error::new(SqlState::UNDEFINED_OBJECT, message)
@@ -567,8 +572,8 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
 /// a dot. The text is empty if the search path finds it.
 pub(crate) fn extension_prefix(extension: Option<&str>, context: &Context) -> String {
     let namespace = context.schema.namespace_of(extension);
-    let hidden = namespace.filter(|it| !searched(context).contains(it));
-    hidden.map_or_else(String::new, |it| {
-        format!("{}.", quote_identifier(it.name()))
+    let hidden = namespace.filter(|namespace| !searched(context).contains(namespace));
+    hidden.map_or_else(String::new, |namespace| {
+        format!("{}.", quote_identifier(namespace.name()))
     })
 }

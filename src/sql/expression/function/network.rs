@@ -56,7 +56,7 @@ const OPERATORS: &[Definition] = &[
         test(left, right, |a, b| contains(a, b) || contains(b, a))
     }).operator("&&"),
     scalar!("inetnot", fn(inet) -> inet, |address| {
-        changed(address, |it| it.with_address(it.address ^ it.ones()))
+        changed(address, |network| network.with_address(network.address ^ network.ones()))
     }).operator("~"),
     scalar!("inetand", fn(inet, inet) -> inet, |left, right| {
         bitwise(left, right, "AND", |a, b| a & b)
@@ -99,17 +99,17 @@ const FUNCTIONS: &[Definition] = &[
     scalar!("network", fn(inet) -> cidr, network),
     scalar!("cidr", fn(inet) -> cidr, network),
     scalar!("broadcast", fn(inet) -> inet, |address| {
-        changed(address, |it| it.with_address(it.address | it.host_mask()))
+        changed(address, |network| network.with_address(network.address | network.host_mask()))
     }),
     scalar!("netmask", fn(inet) -> inet, |address| {
-        changed(address, |it| {
-            it.with_address(it.ones() ^ it.host_mask())
-                .with_prefix(it.width)
+        changed(address, |network| {
+            network.with_address(network.ones() ^ network.host_mask())
+                .with_prefix(network.width)
         })
     }),
     scalar!("hostmask", fn(inet) -> inet, |address| {
-        changed(address, |it| {
-            it.with_address(it.host_mask()).with_prefix(it.width)
+        changed(address, |network| {
+            network.with_address(network.host_mask()).with_prefix(network.width)
         })
     }),
     scalar!("set_masklen", fn(inet, int4) -> inet, |address, length| {
@@ -180,7 +180,7 @@ fn moved(value: &Value, by: i128) -> Result<Value> {
     let address = old
         .address
         .checked_add_signed(by)
-        .filter(|it| *it <= old.ones());
+        .filter(|address| *address <= old.ones());
     Ok(old
         .with_address(address.ok_or_else(out_of_range)?)
         .pack(Kind::Inet))
@@ -208,12 +208,17 @@ fn abbreviated(network: Network) -> String {
     }
     let all = std::net::Ipv6Addr::from(network.address).segments();
     let groups = &all[..prefix.div_ceil(16).max(2)];
-    let zeros = |start: &usize| groups[*start..].iter().take_while(|it| **it == 0).count();
+    let zeros = |start: &usize| {
+        groups[*start..]
+            .iter()
+            .take_while(|group| **group == 0)
+            .count()
+    };
     let start = (0..groups.len()).rev().max_by_key(zeros).unwrap_or(0);
     let joined = |groups: &[u16]| {
         groups
             .iter()
-            .map(|it| format!("{it:x}"))
+            .map(|group| format!("{group:x}"))
             .collect::<Vec<_>>()
             .join(":")
     };

@@ -105,7 +105,7 @@ pub fn named(name: &str) -> Vec<u32> {
 
 /// Whether several of the functions that PostgreSQL has too have this name.
 pub(crate) fn is_overloaded(name: &str) -> bool {
-    named(name).iter().filter(|it| **it < FIRST_OWN).count() > 1
+    named(name).iter().filter(|oid| **oid < FIRST_OWN).count() > 1
 }
 
 fn named_in(signature: &str) -> &str {

@@ -19,7 +19,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("pg_get_partition_constraintdef", fn(Call, oid) -> raw<text>, |call, oid| {
         let context = call.context;
         let id = TableId(oid as u32);
-        let table = context.schema.table(id).map(|it| &**it);
+        let table = context.schema.table(id).map(|table| &**table);
         let shown =
             |text: String| Value::text(deparse_stored::expression(&text, table, context, false).text);
         Ok(condition_text(&context.schema, id).map_or(Value::Null, shown))
@@ -30,7 +30,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     }).stable(),
     rows!("pg_partition_ancestors", fn(Call, regclass) -> (relid: regclass), |call, oid| {
         let all = lineage(&call.context.schema, oid);
-        Ok(all.into_iter().map(|it| vec![it.oid()]).collect())
+        Ok(all.into_iter().map(|member| vec![member.oid()]).collect())
     }).stable(),
     rows!(
         "pg_partition_tree",
@@ -50,7 +50,7 @@ struct Member {
 
 impl Member {
     fn oid(self) -> Value {
-        Value::Int(self.index.map_or(self.table.0, |it| it.0).into())
+        Value::Int(self.index.map_or(self.table.0, |index| index.0).into())
     }
 
     fn lineage(self, schema: &Schema) -> Vec<Member> {
@@ -97,8 +97,12 @@ fn lineage(schema: &Schema, oid: i64) -> Vec<Member> {
         .partitioning
         .keys()
         .filter_map(|id| schema.table(*id));
-    let table = tables.find(|table| table.relations().any(|it| i64::from(it.oid) == oid));
-    let Some(table) = table.map(|it| it.id) else {
+    let table = tables.find(|table| {
+        table
+            .relations()
+            .any(|relation| i64::from(relation.oid) == oid)
+    });
+    let Some(table) = table.map(|table| table.id) else {
         return Vec::new();
     };
     let index = (i64::from(table.0) != oid).then_some(ObjectId(oid as u32));
@@ -120,14 +124,17 @@ fn tree(call: &Call<'_>, oid: i64) -> Result<Vec<Row>> {
         let indexes = schema
             .table(table)
             .into_iter()
-            .flat_map(|it| it.relations().skip(1));
-        let indexes = indexes.map(|it| Some(ObjectId(it.oid)));
+            .flat_map(|table| table.relations().skip(1));
+        let indexes = indexes.map(|index| Some(ObjectId(index.oid)));
         for index in [None].into_iter().chain(indexes) {
             let above = Member { table, index }.lineage(schema);
-            if let Some(level) = above.iter().position(|it| it.oid() == top.oid()) {
+            if let Some(level) = above
+                .iter()
+                .position(|ancestor| ancestor.oid() == top.oid())
+            {
                 rows.push(vec![
                     above[0].oid(),
-                    above.get(1).map_or(Value::Null, |it| it.oid()),
+                    above.get(1).map_or(Value::Null, |parent| parent.oid()),
                     Value::Bool(!schema.is_partitioned(table)),
                     Value::Int(level as i64),
                 ]);

@@ -42,7 +42,7 @@ pub fn is_hashable(ty: &Type) -> bool {
 /// The hash of a key, whose remainder selects a partition.
 pub fn of_key(key: &[Value]) -> Result<u64> {
     let mut all = 0_u64;
-    for value in key.iter().filter(|it| !it.is_null()) {
+    for value in key.iter().filter(|value| !value.is_null()) {
         let own = (of_value(value)? as u64).wrapping_add(SPREAD);
         all ^= own.wrapping_add(all << 54).wrapping_add(all >> 7);
     }
@@ -88,16 +88,16 @@ fn of_numeric(number: &Numeric) -> Result<i64> {
     let group = |digits: &[u8; 4]| {
         digits
             .iter()
-            .fold(0, |sum, it| sum * 10 + u16::from(it - b'0'))
+            .fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
     };
     let groups: Vec<u16> = padded.as_bytes().as_chunks().0.iter().map(group).collect();
-    let first = groups.iter().position(|it| *it != 0);
-    let Some((first, last)) = first.zip(groups.iter().rposition(|it| *it != 0)) else {
+    let first = groups.iter().position(|group| *group != 0);
+    let Some((first, last)) = first.zip(groups.iter().rposition(|group| *group != 0)) else {
         return Ok(SEED - 1);
     };
     let bytes: Vec<u8> = groups[first..=last]
         .iter()
-        .flat_map(|it| it.to_le_bytes())
+        .flat_map(|group| group.to_le_bytes())
         .collect();
     Ok(hash(&bytes, SEED)? ^ (whole_groups as i64 - 1 - first as i64))
 }
@@ -118,13 +118,17 @@ fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let id = TableId(oid as u32);
     let key = schema
         .partition_key(id)
-        .filter(|it| it.strategy == Strategy::Hash);
+        .filter(|key| key.strategy == Strategy::Hash);
     let Some((key, table)) = key.zip(schema.table(id)) else {
         return invalid(format!(
             "relation with OID {oid} is not a hash partitioned table"
         ));
     };
-    let types: Vec<_> = key.parts.iter().map(|it| table.type_of_part(it)).collect();
+    let types: Vec<_> = key
+        .parts
+        .iter()
+        .map(|part| table.type_of_part(part))
+        .collect();
     let fits = |(at, ty): (usize, &&Type)| {
         let given = call.argument_type(3 + at);
         values[at].is_null() || given.same_base(ty) || given.is_string() && ty.is_string()
@@ -138,7 +142,7 @@ fn satisfies(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let key: Vec<_> = values
         .iter()
         .zip(types)
-        .map(|(it, ty)| as_key(it.clone(), ty))
+        .map(|(value, ty)| as_key(value.clone(), ty))
         .collect();
     Ok(Value::Bool(
         of_key(&key)? % modulus as u64 == remainder as u64,

@@ -15,7 +15,9 @@ use crate::stored;
 /// A part of a key as canonical text over the columns of its table.
 pub fn part_text(table: &Table, part: &KeyPart, schema: &Schema) -> String {
     match part {
-        KeyPart::Column(id) => quote_identifier(table.column(*id).map_or("?", |it| &it.name)),
+        KeyPart::Column(id) => {
+            quote_identifier(table.column(*id).map_or("?", |column| &column.name))
+        }
         KeyPart::Expression(sql, _) => stored::text(sql, Some(table), schema),
     }
 }
@@ -37,7 +39,10 @@ pub fn bound_text(schema: &Schema, table: TableId, io: Io<'_>) -> Option<String>
     Some(match bound {
         Bound::Default => "DEFAULT".to_owned(),
         Bound::List(values) => {
-            let values: Vec<_> = values.iter().map(|it| parts[0].literal(it, io)).collect();
+            let values: Vec<_> = values
+                .iter()
+                .map(|value| parts[0].literal(value, io))
+                .collect();
             format!("FOR VALUES IN ({})", values.join(", "))
         }
         Bound::Range(from, to) => format!("FOR VALUES FROM ({}) TO ({})", limits(from), limits(to)),
@@ -79,7 +84,7 @@ fn own_terms(schema: &Schema, table: TableId) -> Option<Vec<String>> {
         Bound::List(values) => return Some(parts[0].is_listed(values)),
         Bound::Range(from, to) => terms.extend(in_range(&parts, from, to)),
         Bound::Hash { modulus, remainder } => {
-            let key: Vec<_> = parts.iter().map(|it| it.text.as_str()).collect();
+            let key: Vec<_> = parts.iter().map(|part| part.text.as_str()).collect();
             let oid = parent.0;
             let key = key.join(", ");
             terms = vec![format!(
@@ -168,11 +173,11 @@ impl Part<'_> {
     }
 
     fn is_listed(&self, list: &[Value]) -> Vec<String> {
-        let values: Vec<_> = list.iter().filter(|it| !it.is_null()).collect();
+        let values: Vec<_> = list.iter().filter(|value| !value.is_null()).collect();
         let is_equal = match values[..] {
             [] => None,
             [_, _, ..] if !matches!(self.ty, Type::Array(_)) => {
-                let items: Vec<_> = values.iter().map(|it| self.constant(it)).collect();
+                let items: Vec<_> = values.iter().map(|value| self.constant(value)).collect();
                 Some(format!(
                     "({} = ANY (ARRAY[{}]))",
                     self.operand(),
@@ -180,7 +185,10 @@ impl Part<'_> {
                 ))
             }
             _ => Some(joined(
-                values.iter().map(|it| self.compared("=", it)).collect(),
+                values
+                    .iter()
+                    .map(|value| self.compared("=", value))
+                    .collect(),
                 "OR",
             )),
         };

@@ -57,7 +57,7 @@ fn ranges(subscripts: &[Value], each: usize) -> Result<Vec<Bounds>> {
     };
     subscripts
         .chunks(each)
-        .map(|it| Ok((bound(it.first())?, bound(it.last())?)))
+        .map(|bounds| Ok((bound(bounds.first())?, bound(bounds.last())?)))
         .collect()
 }
 
@@ -86,12 +86,12 @@ fn assign(call: &Call<'_>, old: &Value, ranges: &[Bounds], source: &[Value]) -> 
         [] => part.clone(),
         [only] => part
             .iter()
-            .map(|it| it.start.min(only.start)..it.end.max(only.end))
+            .map(|range| range.start.min(only.start)..range.end.max(only.end))
             .collect(),
         all if all
             .iter()
             .zip(&part)
-            .all(|(all, it)| all.start <= it.start && it.end <= all.end) =>
+            .all(|(all, range)| all.start <= range.start && range.end <= all.end) =>
         {
             before.clone()
         }
@@ -113,7 +113,7 @@ fn assign(call: &Call<'_>, old: &Value, ranges: &[Bounds], source: &[Value]) -> 
     }
     let dimensions = whole
         .iter()
-        .map(|it| (length(it) as i32, it.start as i32))
+        .map(|range| (length(range) as i32, range.start as i32))
         .collect();
     Ok(Value::Array(
         checked(call.result_type.element().clone(), dimensions, values)?.into(),
@@ -126,8 +126,8 @@ fn completed(ranges: &[Bounds], array: &[Range<i64>]) -> Result<Vec<Range<i64>>>
         let (first, last) = ranges.get(index).copied().unwrap_or_default();
         let own = array.get(index);
         match (
-            first.or(own.map(|it| it.start)),
-            last.or(own.map(|it| it.end - 1)),
+            first.or(own.map(|range| range.start)),
+            last.or(own.map(|range| range.end - 1)),
         ) {
             (Some(first), Some(last)) if first <= last => Ok(first..last + 1),
             (Some(_), Some(_)) => Err(refused("upper bound cannot be less than lower bound")),
@@ -164,7 +164,7 @@ fn set_field(call: &Call<'_>, record: &Value, new: &Value, number: &Value) -> Re
     let index = int(number)? as usize;
     let mut values = match record {
         Value::Record(values) => values.to_vec(),
-        _ => vec![Value::Null; ty.fields().map_or(0, |it| it.len())],
+        _ => vec![Value::Null; ty.fields().map_or(0, |fields| fields.len())],
     };
     let fits = ty
         .field(index)

@@ -53,7 +53,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         test(left, right, |a, b| is_near(a.x, b.x))
     }).operator("?|"),
     scalar!("pyql_coordinate", fn(point, int4) -> float8, |point, index| {
-        Ok(coordinate(&mut Point::of(point), index).map(|it| *it))
+        Ok(coordinate(&mut Point::of(point), index).map(|coordinate| *coordinate))
     }).unlisted(),
     untyped!("pyql_set_coordinate", fn(point, float8, int4) -> point, set_coordinate)
         .non_strict().unlisted(),
@@ -115,7 +115,11 @@ fn checked(
     let a = Point::of(left);
     let b = Point::of(right);
     let (x, y) = compute(a, b);
-    if [a.x, a.y, b.x, b.y].iter().all(|it| it.is_finite()) && !(x.is_finite() && y.is_finite()) {
+    if [a.x, a.y, b.x, b.y]
+        .iter()
+        .all(|coordinate| coordinate.is_finite())
+        && !(x.is_finite() && y.is_finite())
+    {
         Err(Error::new(
             SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
             "value out of range: overflow",

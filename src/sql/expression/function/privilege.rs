@@ -143,7 +143,7 @@ fn answer(held: Option<Held>, privileges: &str, known: Privileges) -> Result<Val
         let wanted = match plain.unwrap_or(&upper) {
             // PostgreSQL 8.2 and later accept it for tables, but nobody has it.
             "RULE" if known == Privileges::OF_TABLE => Some(Privileges::NONE),
-            word => Privileges::named(word).filter(|it| known.contains(*it)),
+            word => Privileges::named(word).filter(|privilege| known.contains(*privilege)),
         };
         let wanted = wanted.ok_or_else(|| unrecognized(part))?;
         let held = held.unwrap_or_default();
@@ -208,7 +208,7 @@ fn on_column(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut schemas = call.context.schemas().into_iter();
     let table = schemas.find_map(|schema| schema.heading(TableId(u32::try_from(oid).ok()?)));
     let column = table
-        .map(|it| column(it, &object[1]))
+        .map(|table| column(table, &object[1]))
         .transpose()?
         .flatten();
     let held = column.and_then(|column| {
@@ -221,9 +221,9 @@ fn on_column(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Finds the column with this number or name. Fails if there is none with this name.
 fn column(table: &Table, column: &Value) -> Result<Option<ColumnId>> {
-    let mut ids = table.visible().map(|it| it.1.id);
+    let mut ids = table.visible().map(|column| column.1.id);
     let name = match column {
-        Value::Int(number) => return Ok(ids.find(|it| i64::from(it.0) == *number)),
+        Value::Int(number) => return Ok(ids.find(|id| i64::from(id.0) == *number)),
         name => text(name)?,
     };
     match table.column_named(name) {
@@ -312,14 +312,18 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Value::Int(oid) => {
             let oid = u32::try_from(*oid).unwrap_or_default();
             let is_system = catalog.system_cluster.is_some_and(|id| id.oid() == oid);
-            let cluster = catalog.cluster_with_oid(oid).filter(|it| is_seen(it));
-            cluster.map(|it| on(it.id)).or(is_system.then_some(system))
+            let cluster = catalog
+                .cluster_with_oid(oid)
+                .filter(|cluster| is_seen(cluster));
+            cluster
+                .map(|cluster| on(cluster.id))
+                .or(is_system.then_some(system))
         }
         name => {
             let name = &**text(name)?;
             let found = own.map(|user| catalog.clusters_named(name, user));
             let mut found = found.unwrap_or_default();
-            found.retain(|it| is_seen(it));
+            found.retain(|cluster| is_seen(cluster));
             match found.as_slice() {
                 [cluster] => Some(on(cluster.id)),
                 [] if SYSTEM_NAMES.contains(&name) => Some(system),
@@ -434,9 +438,13 @@ fn has_role(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let plain = options.iter().find_map(|option| upper.strip_suffix(option));
         let inherits = grantee.is_superuser || role != Role::Public && grantee.acts_as(role);
         granted |= match (plain.unwrap_or(&upper), plain) {
-            ("USAGE" | "MEMBER" | "SET", Some(_)) => user.is_some_and(|it| grantee.administers(it)),
+            ("USAGE" | "MEMBER" | "SET", Some(_)) => {
+                user.is_some_and(|user| grantee.administers(user))
+            }
             ("USAGE", _) => inherits,
-            ("MEMBER" | "SET", _) => inherits || user.is_some_and(|it| grantee.is_member_of(it.id)),
+            ("MEMBER" | "SET", _) => {
+                inherits || user.is_some_and(|user| grantee.is_member_of(user.id))
+            }
             _ => return Err(unrecognized(part)),
         };
     }

@@ -44,10 +44,10 @@ macro_rules! common {
     ($name:literal, $ty:ident) => {
         &[
             scalar!("lower", fn($ty) -> anyelement, |range| {
-                Ok(lower(range).map_or(Value::Null, |it| it.value))
+                Ok(lower(range).map_or(Value::Null, |bound| bound.value))
             }),
             scalar!("upper", fn($ty) -> anyelement, |range| {
-                Ok(upper(range).map_or(Value::Null, |it| it.value))
+                Ok(upper(range).map_or(Value::Null, |bound| bound.value))
             }),
             scalar!("isempty", fn($ty) -> bool, |range| Ok(lower(range).is_none())),
             scalar!("lower_inc", fn($ty) -> bool, |range| Ok(is_included(lower(range)))),
@@ -117,8 +117,8 @@ const CONVERSIONS: &[Definition] = &[
         spend(value.heap_bytes())?;
         let ranges = spans(value)
             .into_iter()
-            .map(|it| pack(result_kind(call), [it]));
-        Ok(ranges.map(|it| vec![it]).collect())
+            .map(|span| pack(result_kind(call), [span]));
+        Ok(ranges.map(|range| vec![range]).collect())
     }).intrinsic(Intrinsic::Unnest),
 ];
 
@@ -217,19 +217,19 @@ fn has(range: &Value, element: &Value) -> Result<bool> {
 }
 
 fn lower(range: &Value) -> Option<Bound> {
-    hull(&spans(range)).map(|it| it.lower)
+    hull(&spans(range)).map(|span| span.lower)
 }
 
 fn upper(range: &Value) -> Option<Bound> {
-    hull(&spans(range)).map(|it| it.upper)
+    hull(&spans(range)).map(|span| span.upper)
 }
 
 fn is_included(bound: Option<Bound>) -> bool {
-    bound.is_some_and(|it| it.is_included)
+    bound.is_some_and(|bound| bound.is_included)
 }
 
 fn is_unbounded(bound: Option<Bound>) -> bool {
-    bound.is_some_and(|it| it.value.is_null())
+    bound.is_some_and(|bound| bound.value.is_null())
 }
 
 /// The union or the intersection of a group.
@@ -256,13 +256,13 @@ impl Accumulator for Gathered {
         match &mut self.spans {
             None => self.spans = Some(new),
             Some(all) if self.intersects => *all = intersection(all, &new)?,
-            Some(all) => new.into_iter().try_for_each(|it| push(all, it))?,
+            Some(all) => new.into_iter().try_for_each(|span| push(all, span))?,
         }
         Ok(())
     }
 
     fn finish(&mut self) -> Result<Value> {
         let all = self.spans.take().map(union).transpose()?;
-        Ok(all.map_or(Value::Null, |it| pack(self.kind, it)))
+        Ok(all.map_or(Value::Null, |spans| pack(self.kind, spans)))
     }
 }

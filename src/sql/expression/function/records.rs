@@ -119,11 +119,11 @@ fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
     let mut dimensions = Vec::new();
     while let Some(first) = level
         .first()
-        .filter(|it| navigate::kind(it) == JsonKind::Array)
+        .filter(|first| navigate::kind(first) == JsonKind::Array)
     {
         let length = navigate::elements(first).count();
-        if !level.iter().all(|it| {
-            navigate::kind(it) == JsonKind::Array && navigate::elements(it).count() == length
+        if !level.iter().all(|json| {
+            navigate::kind(json) == JsonKind::Array && navigate::elements(json).count() == length
         }) {
             return Err(Error::new(
                 SqlState::INVALID_TEXT_REPRESENTATION,
@@ -138,7 +138,7 @@ fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
     dimensions.retain(|_| !level.is_empty());
     let values = level
         .iter()
-        .map(|it| converted(call, it, element))
+        .map(|json| converted(call, json, element))
         .collect::<Result<_>>()?;
     Ok(Value::Array(
         checked(element.clone(), dimensions, values)?.into(),
@@ -213,6 +213,6 @@ fn populate_set(call: &Call<'_>, base: &Value, json: &Value) -> Result<Vec<Row>>
         ));
     }
     navigate::elements(source)
-        .map(|it| Ok(vec![composite(call, it, call.argument_type(0), base)?]))
+        .map(|element| Ok(vec![composite(call, element, call.argument_type(0), base)?]))
         .collect()
 }

@@ -35,8 +35,8 @@ pub fn specified(name: &str, context: &Context) -> Result<Role> {
         "session_user" => named(&session_user(context), context),
         USUAL_OWNER => {
             // A stranger who has this name must not get the objects of a dump.
-            let user = context.catalog.user_named(name).map(|it| it.id);
-            let user = user.filter(|it| is_trusted(*it, context));
+            let user = context.catalog.user_named(name).map(|user| user.id);
+            let user = user.filter(|user| is_trusted(*user, context));
             Ok(Role::User(user.unwrap_or(context.actor.roles.owner)))
         }
         name => named(name, context),
@@ -78,11 +78,11 @@ pub fn session_user(context: &Context) -> String {
 
 /// Finds a role by its oid.
 pub fn with_oid(oid: i64, roles: &Roles) -> Option<Role> {
-    let users = roles.users.keys().map(|it| Role::User(*it));
+    let users = roles.users.keys().map(|id| Role::User(*id));
     let mut all = users
-        .chain(PREDEFINED.map(|it| Role::User(it.1)))
+        .chain(PREDEFINED.map(|predefined| Role::User(predefined.1)))
         .chain([Role::DatabaseOwner]);
-    all.find(|it| i64::from(self::oid(*it)) == oid)
+    all.find(|role| i64::from(self::oid(*role)) == oid)
 }
 
 /// The oid of a role; 0 for PUBLIC.

@@ -79,7 +79,7 @@ impl RoutineCall {
 /// Runs a routine that needs no session.
 fn alone(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let replay = call.context.calling.replay.as_ref();
-    if arguments.iter().any(Value::is_null) && replay.is_some_and(|it| it.is_guessing()) {
+    if arguments.iter().any(Value::is_null) && replay.is_some_and(|replay| replay.is_guessing()) {
         return Ok(Value::Null);
     }
     match invocation(call, arguments)? {
@@ -91,13 +91,13 @@ fn alone(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn value(call: &Call<'_>, arguments: &[Value], repetition: Repetition) -> Result<Value> {
     let values = replayed(call, arguments, repetition)?;
     Ok(values
-        .and_then(|it| it.first().cloned())
+        .and_then(|values| values.first().cloned())
         .unwrap_or(Value::Null))
 }
 
 fn set(call: &Call<'_>, arguments: &[Value], repetition: Repetition) -> Result<Vec<Row>> {
     let values = replayed(call, arguments, repetition)?.unwrap_or_default();
-    Ok(values.iter().map(|it| vec![it.clone()]).collect())
+    Ok(values.iter().map(|value| vec![value.clone()]).collect())
 }
 
 fn replayed(
@@ -124,7 +124,7 @@ fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>
         .context
         .schema
         .routine_with(oid)
-        .filter(|it| it.inputs().count() == values.len());
+        .filter(|routine| routine.inputs().count() == values.len());
     let missing = || {
         Error::new(
             SqlState::UNDEFINED_FUNCTION,

@@ -10,11 +10,16 @@ pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
     let (name, types) = match text
         .trim()
         .strip_suffix(')')
-        .and_then(|it| it.split_once('('))
+        .and_then(|call| call.split_once('('))
     {
         Some((name, types)) => (
             name,
-            Some(types.split(',').map(str::trim).filter(|it| !it.is_empty())),
+            Some(
+                types
+                    .split(',')
+                    .map(str::trim)
+                    .filter(|name| !name.is_empty()),
+            ),
         ),
         None => (text, None),
     };
@@ -32,14 +37,14 @@ pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
     {
         let oid = |name| type_names::oid(name, context);
         let types = types.map(oid).collect::<Result<Vec<_>>>()?;
-        found.retain(|it| it.signature() == types);
+        found.retain(|routine| routine.signature() == types);
     }
     match found[..] {
         [_, _, ..] => Err(Error::new(
             SqlState::AMBIGUOUS_FUNCTION,
             format!("more than one function named \"{text}\""),
         )),
-        _ => Ok(found.first().map(|it| it.id.0)),
+        _ => Ok(found.first().map(|routine| routine.id.0)),
     }
 }
 

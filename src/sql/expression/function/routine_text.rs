@@ -20,19 +20,19 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("pg_get_functiondef", fn(Call, oid) -> text, |call, oid| {
         let routine = call.context.schema.routine_with(oid);
         match routine {
-            Some(it) if it.aggregate.is_some() => Err(is_aggregate(it)),
-            _ => Ok(routine.map(|it| definition(it, call.context))),
+            Some(routine) if routine.aggregate.is_some() => Err(is_aggregate(routine)),
+            _ => Ok(routine.map(|routine| definition(routine, call.context))),
         }
     }).stable(),
     scalar!("pg_function_is_visible", fn(Call, oid) -> bool, |call, oid| {
         let context = call.context;
         Ok(match context.schema.routine_with(oid) {
             Some(routine) => names::is_routine_visible(routine, context),
-            None if Procedure::ALL.iter().any(|it| i64::from(it.oid()) == oid) => {
+            None if Procedure::ALL.iter().any(|procedure| i64::from(procedure.oid()) == oid) => {
                 names::search_path(context).contains(&Namespace::Pyql)
             }
             None => {
-                let extension = oids::function(oid).and_then(|it| it.extension);
+                let extension = oids::function(oid).and_then(|function| function.extension);
                 names::extension_prefix(extension, context).is_empty()
             }
         })
@@ -53,12 +53,14 @@ pub(super) fn parameters(routine: &Routine, with_defaults: bool, context: &Conte
     let listed = routine
         .parameters
         .iter()
-        .filter(|it| it.mode != Mode::Table);
+        .filter(|parameter| parameter.mode != Mode::Table);
     listed
-        .map(|it| match parameter(it, with_defaults, context) {
-            text if routine.is_procedure && it.mode == Mode::In => format!("IN {text}"),
-            text => text,
-        })
+        .map(
+            |declared| match parameter(declared, with_defaults, context) {
+                text if routine.is_procedure && declared.mode == Mode::In => format!("IN {text}"),
+                text => text,
+            },
+        )
         .collect::<Vec<_>>()
         .join(", ")
 }
@@ -95,8 +97,10 @@ pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
     let columns = routine
         .parameters
         .iter()
-        .filter(|it| it.mode == Mode::Table);
-    let columns: Vec<_> = columns.map(|it| parameter(it, false, context)).collect();
+        .filter(|parameter| parameter.mode == Mode::Table);
+    let columns: Vec<_> = columns
+        .map(|column| parameter(column, false, context))
+        .collect();
     let set = if routine.returns_set { "SETOF " } else { "" };
     let name = type_names::of_oid(routine.result.into(), context);
     (!routine.is_procedure).then(|| {
@@ -115,7 +119,7 @@ pub fn definition(routine: &Routine, context: &Context) -> String {
         routine.word().to_uppercase(),
         names::full_name(routine.namespace, &routine.name),
         parameters(routine, true, context),
-        result(routine, context).map_or_else(String::new, |it| format!(" RETURNS {it}\n")),
+        result(routine, context).map_or_else(String::new, |result| format!(" RETURNS {result}\n")),
         routine.language.name()
     );
     let options = &routine.options;
@@ -139,7 +143,7 @@ pub fn definition(routine: &Routine, context: &Context) -> String {
         let _ = writeln!(text, " {}", words.join(" "));
     }
     for (name, values) in &options.settings {
-        let values: Vec<_> = values.iter().map(|it| quote_literal(it)).collect();
+        let values: Vec<_> = values.iter().map(|value| quote_literal(value)).collect();
         let _ = writeln!(
             text,
             " SET {} TO {}",
@@ -167,7 +171,7 @@ fn trigger_definition(
     let Some((table, trigger)) = context
         .schema
         .all_triggers()
-        .find(|(_, it)| i64::from(it.id.0) == oid)
+        .find(|(_, trigger)| i64::from(trigger.id.0) == oid)
     else {
         return Ok(None);
     };
@@ -186,9 +190,9 @@ pub fn trigger_text(
         .iter()
         .filter_map(|id| Some(quote_identifier(&table.column(*id)?.name)))
         .collect();
-    let events = trigger.events.iter().map(|it| match it {
+    let events = trigger.events.iter().map(|event| match event {
         Event::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
-        _ => it.name().to_owned(),
+        _ => event.name().to_owned(),
     });
     format!(
         "CREATE {}TRIGGER {} {} {} ON {} {}FOR EACH {} {}{}",
@@ -208,7 +212,7 @@ pub fn trigger_text(
         trigger_options(trigger),
         trigger.level(),
         condition(trigger, table, context, is_pretty)
-            .map(|it| format!("WHEN ({it}) "))
+            .map(|condition| format!("WHEN ({condition}) "))
             .unwrap_or_default(),
         action(trigger, context),
     )
@@ -224,7 +228,7 @@ fn trigger_options(Trigger { options, .. }: &Trigger) -> String {
         (true, true) => "DEFERRABLE INITIALLY DEFERRED ",
     });
     for (age, name) in ["OLD", "NEW"].into_iter().zip(options.transition_tables()) {
-        text.extend(name.map(|it| format!("{age} TABLE AS {} ", quote_identifier(it))));
+        text.extend(name.map(|name| format!("{age} TABLE AS {} ", quote_identifier(name))));
     }
     text
 }
@@ -248,11 +252,11 @@ pub fn action(trigger: &Trigger, context: &Context) -> String {
         .schema
         .routines
         .get(&trigger.routine)
-        .map(|it| names::routine_name(it, context));
+        .map(|routine| names::routine_name(routine, context));
     let arguments: Vec<_> = trigger
         .arguments
         .iter()
-        .map(|it| format!("'{}'", it.replace('\'', "''")))
+        .map(|argument| format!("'{}'", argument.replace('\'', "''")))
         .collect();
     format!(
         "EXECUTE FUNCTION {}{}({})",

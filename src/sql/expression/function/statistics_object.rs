@@ -19,12 +19,12 @@ pub(super) const TABLE: &[Definition] = &[
     }).stable(),
     scalar!("pg_get_statisticsobjdef", fn(Call, oid) -> text, |call, oid| Ok(statement(oid, call.context))).stable(),
     scalar!("pg_get_statisticsobjdef_columns", fn(Call, oid) -> text, |call, oid| {
-        Ok(statistics_with(oid, call.context).map(|it| keys(it.1, call.context)))
+        Ok(statistics_with(oid, call.context).map(|entry| keys(entry.1, call.context)))
     }).stable(),
     scalar!("pg_get_statisticsobjdef_expressions", fn(Call, oid) -> [text], |call, oid| {
-        let found = statistics_with(oid, call.context).filter(|it| !it.1.expressions.is_empty());
-        Ok(found.map_or(Value::Null, |(_, it)| {
-            let texts = expressions(it, call.context, false).map(|it| Value::text(it.0));
+        let found = statistics_with(oid, call.context).filter(|entry| !entry.1.expressions.is_empty());
+        Ok(found.map_or(Value::Null, |(_, statistics)| {
+            let texts = expressions(statistics, call.context, false).map(|expression| Value::text(expression.0));
             one_dimensional(Type::Text, texts.collect())
         }))
     }).stable(),
@@ -40,8 +40,8 @@ pub fn statement(oid: i64, context: &Context) -> Option<String> {
     statistics_with(oid, context).map(|(object, statistics)| {
         let chosen = Statistics::KINDS
             .iter()
-            .filter(|it| statistics.kinds.contains(it.1));
-        let chosen = Vec::from_iter(chosen.map(|it| it.0));
+            .filter(|kind| statistics.kinds.contains(kind.1));
+        let chosen = Vec::from_iter(chosen.map(|kind| kind.0));
         let kinds = if chosen.is_empty() || chosen.len() == Statistics::KINDS.len() {
             String::new()
         } else {
@@ -65,7 +65,12 @@ fn keys(statistics: &Statistics, context: &Context) -> String {
         .filter_map(|id| table?.column(*id));
     let computed = expressions(statistics, context, true)
         .map(|(text, is_call)| if is_call { text } else { format!("({text})") });
-    Vec::from_iter(columns.map(|it| quote_identifier(&it.name)).chain(computed)).join(", ")
+    Vec::from_iter(
+        columns
+            .map(|column| quote_identifier(&column.name))
+            .chain(computed),
+    )
+    .join(", ")
 }
 
 /// The text of each expression, and whether it is a call.

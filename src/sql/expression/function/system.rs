@@ -71,7 +71,7 @@ const SESSION: &[Definition] = &[
     scalar!("getdatabaseencoding", fn() -> name, || Ok("UTF8")).stable(),
     scalar!("pg_my_temp_schema", fn(Call) -> oid, |call| {
         let own = call.context.schema.namespace_named("pg_temp");
-        Ok(own.map_or(0, |it| it.oid().into()))
+        Ok(own.map_or(0, |namespace| namespace.oid().into()))
     }).stable(),
     scalar!("pg_get_userbyid", fn(Call, oid) -> raw<name>, |call, oid| {
         let found = u32::try_from(oid).ok();
@@ -139,15 +139,15 @@ const VISIBLE: &[Definition] = &[
     }).stable(),
     scalar!("pg_operator_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
         let found = oids::operator_function(oid);
-        Ok(member_is_visible(call, found.map(|it| it.extension)))
+        Ok(member_is_visible(call, found.map(|function| function.extension)))
     }).stable(),
     scalar!("pg_opclass_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
-        let found = OperatorClass::all().find(|it| i64::from(it.oid) == oid);
-        Ok(member_is_visible(call, found.map(|it| it.extension)))
+        let found = OperatorClass::all().find(|class| i64::from(class.oid) == oid);
+        Ok(member_is_visible(call, found.map(|function| function.extension)))
     }).stable(),
     scalar!("pg_opfamily_is_visible", fn(Call, oid) -> raw<bool>, |call, oid| {
-        let found = OperatorClass::all().find(|it| i64::from(it.family) == oid);
-        Ok(member_is_visible(call, found.map(|it| it.extension)))
+        let found = OperatorClass::all().find(|class| i64::from(class.family) == oid);
+        Ok(member_is_visible(call, found.map(|function| function.extension)))
     }).stable(),
     scalar!("pg_conversion_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_ts_parser_is_visible", fn(oid) -> bool, yes).stable(),
@@ -182,8 +182,8 @@ fn database(call: &Call<'_>) -> Result<Arc<str>> {
 /// Whether an object of this extension, or of none, is found without its schema. NULL if there is
 /// no object.
 fn member_is_visible(call: &Call<'_>, extension: Option<Option<&str>>) -> Value {
-    let prefix = extension.map(|it| names::extension_prefix(it, call.context));
-    prefix.map_or(Value::Null, |it| Value::Bool(it.is_empty()))
+    let prefix = extension.map(|extension| names::extension_prefix(extension, call.context));
+    prefix.map_or(Value::Null, |prefix| Value::Bool(prefix.is_empty()))
 }
 
 fn yes(_: i64) -> Result<bool> {
@@ -200,7 +200,7 @@ fn setting(call: &Call<'_>, name: &str, missing_ok: Option<&Value>) -> Result<Op
         .context
         .effects
         .as_ref()
-        .and_then(|it| it.setting(name));
+        .and_then(|effects| effects.setting(name));
     match changed.or_else(|| call.context.variables.get(name)) {
         Some(value) => Ok(Some(value.into())),
         None if missing_ok => Ok(None),
@@ -235,7 +235,7 @@ fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Op
 /// Looks up a name. Returns NULL if there is no such object.
 fn to_reg(call: &Call<'_>, name: &str, ty: &Type) -> Result<Option<i64>> {
     if matches!(ty, Type::Regrole | Type::Regnamespace)
-        && !super::names::split_name(name).is_ok_and(|it| it.len() == 1)
+        && !super::names::split_name(name).is_ok_and(|parts| parts.len() == 1)
     {
         return Ok(None);
     }

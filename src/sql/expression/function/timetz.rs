@@ -51,7 +51,7 @@ fn current(call: &Call<'_>, digits: Option<i64>) -> Result<Value> {
     let now = in_zone(call, call.context.transaction_time, &zone)?;
     modifier::fit(
         now,
-        &Type::Timetz(digits.map(|it| it.clamp(0, 6) as u8)),
+        &Type::Timetz(digits.map(|digits| digits.clamp(0, 6) as u8)),
         true,
     )
 }

@@ -139,7 +139,9 @@ impl Extent {
             Words => ("pg_trgm.strict_word_similarity_threshold", 0.5),
         };
         let value = context.variables.get(name);
-        value.and_then(|it| it.parse().ok()).unwrap_or(default)
+        value
+            .and_then(|setting| setting.parse().ok())
+            .unwrap_or(default)
     }
 }
 

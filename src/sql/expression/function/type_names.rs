@@ -25,7 +25,7 @@ pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
     let found = context
         .schema
         .find_type(&names::searched(context), &element.catalog_name());
-    found.is_some_and(|it| it.same_base(element))
+    found.is_some_and(|ty| ty.same_base(element))
 }
 
 /// Returns the name of a type with its modifier, and with its schema if it is not visible.
@@ -57,8 +57,10 @@ pub fn oid(text: &str, context: &Context) -> Result<u32> {
     let defined = || {
         let element = text.trim().trim_end_matches("[]");
         // A modifier, as in `vector(3)`, is no part of the oid.
-        let modified = element.strip_suffix(')').and_then(|it| it.rsplit_once('('));
-        let name = modified.map_or(element, |it| it.0);
+        let modified = element
+            .strip_suffix(')')
+            .and_then(|rest| rest.rsplit_once('('));
+        let name = modified.map_or(element, |parts| parts.0);
         let ty = match names::split_name(name).ok()?.as_slice() {
             [name] => context.schema.find_type(&names::searched(context), name)?,
             path => context.schema.stored_type(path)?,
@@ -82,7 +84,7 @@ pub fn oid(text: &str, context: &Context) -> Result<u32> {
 pub fn signature(routine: &Routine, context: &Context) -> String {
     let names: Vec<_> = routine
         .inputs()
-        .map(|it| of_oid(it.ty.into(), context))
+        .map(|parameter| of_oid(parameter.ty.into(), context))
         .collect();
     format!("({})", names.join(","))
 }

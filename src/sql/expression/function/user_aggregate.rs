@@ -65,9 +65,9 @@ fn fold(call: &Call<'_>, arguments: &[Value], finishes: bool) -> Result<Value> {
         .map(|at| call.argument_type(at).clone())
         .collect();
     let routine = call.context.schema.routine_with(int(&arguments[0])?);
-    let routine = routine.filter(|it| it.parameters.len() + 1 == types.len());
+    let routine = routine.filter(|routine| routine.parameters.len() + 1 == types.len());
     let aggregate = routine
-        .and_then(|it| it.aggregate.as_ref())
+        .and_then(|routine| routine.aggregate.as_ref())
         .ok_or_else(missing)?;
     let rows = match &arguments[1] {
         Value::Array(rows) => &rows.values[..],

@@ -31,7 +31,9 @@ fn spread(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let name = &**text(name)?;
     let mut all = TOPICS.into_iter().flatten().copied().flatten();
-    let found = all.find(|it| it.name == name && it.variadic_index() == Some(before.len().min(1)));
+    let found = all.find(|function| {
+        function.name == name && function.variadic_index() == Some(before.len().min(1))
+    });
     let found = found.ok_or_else(unknown)?;
     let FunctionBody::Scalar(body) = found.body else {
         return Err(unknown());

@@ -36,13 +36,14 @@ pub fn owner_allows_approximation(context: &Context) -> bool {
         matches!(read, Ok(Value::Bool(true)))
     };
     let all = context.catalog.defaults.iter();
-    all.filter(|it| it.of.user.is_none())
-        .filter(|it| {
-            it.of
+    all.filter(|defaults| defaults.of.user.is_none())
+        .filter(|defaults| {
+            defaults
+                .of
                 .cluster
                 .is_some_and(|id| id.oid() == context.database_oid)
         })
-        .flat_map(|it| &it.settings)
+        .flat_map(|defaults| &defaults.settings)
         .any(|(name, value)| name == APPROXIMATE_SEARCH && is_on(value))
 }
 
@@ -67,8 +68,8 @@ macro_rules! table {
         scalar!("inner_product", fn($ty, $ty) -> float8, |left, right| {
             Ok(-distance(Metric::NegativeProduct, left, right)?)
         }),
-        scalar!("vector_dims", fn($ty) -> int4, |it| Ok(Vector::of(it).dimensions() as i64)),
-        scalar!($norm, fn($ty) -> float8, |it| Ok(norm(Vector::of(it)))),
+        scalar!("vector_dims", fn($ty) -> int4, |vector| Ok(Vector::of(vector).dimensions() as i64)),
+        scalar!($norm, fn($ty) -> float8, |vector| Ok(norm(Vector::of(vector)))),
         scalar!("l2_normalize", fn($ty) -> $ty, normalize),
         scalar!("binary_quantize", fn($ty) -> bit, quantize),
         scalar!("subvector", fn($ty, int4, int4) -> $ty, subvector),
@@ -101,7 +102,10 @@ fn distance(metric: Metric, left: &Value, right: &Value) -> Result<f64> {
 }
 
 fn norm(vector: Vector<'_>) -> f64 {
-    let squares = vector.elements().map(f64::from).map(|it| it * it);
+    let squares = vector
+        .elements()
+        .map(f64::from)
+        .map(|element| element * element);
     squares.sum::<f64>().sqrt()
 }
 
@@ -111,21 +115,23 @@ fn normalize(value: &Value) -> Result<Value> {
     if norm == 0.0 {
         return Ok(value.clone());
     }
-    let scaled = vector.elements().map(|it| (f64::from(it) / norm) as f32);
+    let scaled = vector
+        .elements()
+        .map(|element| (f64::from(element) / norm) as f32);
     pack(vector.kind, scaled.map(Ok))
 }
 
 fn quantize(value: &Value) -> Result<Value> {
     let vector = Vector::of(value);
-    let signs = vector.elements().map(|it| it > 0.0);
+    let signs = vector.elements().map(|element| element > 0.0);
     Ok(Bits::new(vector.dimensions(), signs)?.pack(Kind::Bit))
 }
 
 fn subvector(value: &Value, start: i64, count: i64) -> Result<Value> {
     let vector = Vector::of(value);
     let numbered = vector.elements().zip(1_i64..);
-    let chosen = numbered.filter(|it| (start..start + count).contains(&it.1));
-    pack(vector.kind, chosen.map(|it| Ok(it.0)))
+    let chosen = numbered.filter(|entry| (start..start + count).contains(&entry.1));
+    pack(vector.kind, chosen.map(|entry| Ok(entry.0)))
 }
 
 fn concatenate(left: &Value, right: &Value) -> Result<Value> {
@@ -181,7 +187,7 @@ fn count_bits(left: &Value, right: &Value, test: fn(bool, bool) -> bool) -> Resu
     }
     spend(one)?;
     let pairs = left.iter().zip(right.iter());
-    Ok(pairs.filter(|it| test(it.0, it.1)).count() as f64)
+    Ok(pairs.filter(|pair| test(pair.0, pair.1)).count() as f64)
 }
 
 #[derive(Default)]
@@ -207,7 +213,7 @@ impl Accumulator for Average {
     }
 
     fn finish(&mut self) -> Result<Value> {
-        let means = self.sums.iter().map(|it| Ok((it / self.count) as f32));
+        let means = self.sums.iter().map(|sum| Ok((sum / self.count) as f32));
         self.kind.map_or(Ok(Value::Null), |kind| pack(kind, means))
     }
 }

@@ -56,8 +56,11 @@ fn definition(call: &Call<'_>, id: TableId, style: Option<&Value>) -> Value {
 
 fn rule(call: &Call<'_>, oid: i64, is_pretty: Option<&Value>) -> Result<Option<String>> {
     let schema = &call.context.schema;
-    let view = schema.views.values().find(|it| i64::from(it.rule.0) == oid);
-    let Some((view, heading)) = view.and_then(|it| Some((it, schema.heading(it.id)?))) else {
+    let view = schema
+        .views
+        .values()
+        .find(|view| i64::from(view.rule.0) == oid);
+    let Some((view, heading)) = view.and_then(|view| Some((view, schema.heading(view.id)?))) else {
         return Ok(None);
     };
     let pretty = is_pretty == Some(&Value::Bool(true));
@@ -86,7 +89,7 @@ fn events(call: &Call<'_>, oid: i64, with_triggers: &Value) -> Result<i64> {
             schema.is_writable(id, None) || by_trigger(Event::Delete),
         ),
     ];
-    Ok(kinds.iter().filter(|it| it.1).map(|it| it.0).sum())
+    Ok(kinds.iter().filter(|kind| kind.1).map(|kind| kind.0).sum())
 }
 
 fn is_assignable(call: &Call<'_>, oid: i64, column: i64, with_triggers: &Value) -> Result<bool> {
@@ -95,6 +98,8 @@ fn is_assignable(call: &Call<'_>, oid: i64, column: i64, with_triggers: &Value) 
     let schema = &call.context.schema;
     let events = [Event::Update, Event::Delete];
     let by_triggers = *with_triggers == Value::Bool(true)
-        && events.iter().all(|it| schema.has_instead_trigger(id, *it));
-    Ok(number.is_ok_and(|it| by_triggers || schema.is_writable(id, Some(ColumnId(it)))))
+        && events
+            .iter()
+            .all(|event| schema.has_instead_trigger(id, *event));
+    Ok(number.is_ok_and(|number| by_triggers || schema.is_writable(id, Some(ColumnId(number)))))
 }

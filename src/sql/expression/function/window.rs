@@ -41,7 +41,7 @@ const ROW_UNITS: usize = 16;
 fn within(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let function = text(&arguments[0])
         .ok()
-        .and_then(|it| registry::by_sql_id(it));
+        .and_then(|id| registry::by_sql_id(id));
     let (Some(function), Some(fields)) = (function, call.argument_type(1).element().fields())
     else {
         return Ok(Value::Null);
@@ -71,7 +71,7 @@ fn within(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             .cloned()
             .unwrap_or(Value::Null));
     };
-    let types: Vec<Type> = fields.iter().skip(1).map(|it| it.1.clone()).collect();
+    let types: Vec<Type> = fields.iter().skip(1).map(|field| field.1.clone()).collect();
     let mut accumulator = start(&Call {
         arguments: ArgumentTypes::Types(&types),
         ..*call
@@ -84,7 +84,11 @@ fn within(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// The row that `nth_value` selects by its second argument.
 fn nth(rows: Vec<&[Value]>) -> Result<Option<&[Value]>> {
     let count = rows.first().and_then(|row| row.get(1));
-    let Some(count) = count.filter(|it| !it.is_null()).map(int).transpose()? else {
+    let Some(count) = count
+        .filter(|count| !count.is_null())
+        .map(int)
+        .transpose()?
+    else {
         return Ok(None);
     };
     if count < 1 {
@@ -102,7 +106,7 @@ pub fn millionths(value: &Value) -> Result<i64> {
             let scaled = number.mul(&Numeric::from_i64(1_000_000)).ok();
             scaled
                 .filter(Numeric::is_integral)
-                .and_then(|it| it.to_i64().ok())
+                .and_then(|scaled| scaled.to_i64().ok())
         }
         Value::Interval(span) => {
             let days = i128::from(span.months) * 30 + i128::from(span.days);
@@ -113,7 +117,7 @@ pub fn millionths(value: &Value) -> Result<i64> {
     };
     // The sum of two must not overflow.
     exact
-        .filter(|it| it.unsigned_abs() < 1 << 62)
+        .filter(|millionths| millionths.unsigned_abs() < 1 << 62)
         .ok_or_else(|| {
             Error::unsupported("a RANGE frame with an offset over values this large or precise")
         })

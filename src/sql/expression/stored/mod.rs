@@ -230,7 +230,7 @@ fn is_literal_text(default: &str) -> bool {
     let literal = default.rfind("'::").map_or(default, |end| &default[..=end]);
     let quoted = literal
         .strip_prefix('\'')
-        .and_then(|it| it.strip_suffix('\''));
+        .and_then(|rest| rest.strip_suffix('\''));
     match quoted {
         Some(text) => !text.replace("''", "").contains('\''),
         None => matches!(default, "true" | "false") || default.parse::<f64>().is_ok(),
@@ -239,16 +239,16 @@ fn is_literal_text(default: &str) -> bool {
 
 /// The sequence whose next value is the default of a column. Old schemas name it by a text.
 pub fn numbering_sequence<'a>(column: &Column, schema: &'a Schema) -> Option<&'a Sequence> {
-    let id = column.identity.as_ref().map(|it| it.sequence);
+    let id = column.identity.as_ref().map(|identity| identity.sequence);
     if let Some(id) = id.or_else(|| column.default.as_ref()?.serial_sequence()) {
-        return schema.sequences.get(&id).map(|it| &**it);
+        return schema.sequences.get(&id).map(|sequence| &**sequence);
     }
     let default = text(column.default.as_ref()?, None, schema).replace(['(', ')'], "");
     let name = default.strip_prefix("nextval'")?.split_once('\'');
     let (name, _) = name.filter(|(_, casts)| matches!(*casts, "::text" | "::text::regclass"))?;
     schema
         .sequence_named(Namespace::Public, name)
-        .map(|it| &**it)
+        .map(|sequence| &**sequence)
 }
 
 #[cfg(test)]

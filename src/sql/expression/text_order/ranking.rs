@@ -53,7 +53,10 @@ impl Ranking {
 
     /// Ranks distinct texts that have no rank yet.
     pub(super) fn add(&mut self, new: &[Arc<str>], sort: Sort<'_>) -> Result<()> {
-        self.longest = new.iter().map(|it| it.len()).fold(self.longest, usize::max);
+        self.longest = new
+            .iter()
+            .map(|text| text.len())
+            .fold(self.longest, usize::max);
         let half = (REQUEST_BYTES / 2 / (self.longest + TEXT_BYTES)).max(1);
         for part in new.chunks(half) {
             let pivots = (part.len() * PIVOTS_PER_TEXT).max(PIVOTS_MIN).min(half);
@@ -78,8 +81,8 @@ impl Ranking {
             let pivots = choose_pivots(&ranges, pivots_max);
             let ranked = pivots
                 .iter()
-                .filter_map(|it| self.entry(*it))
-                .map(|it| &it.0);
+                .filter_map(|pivot| self.entry(*pivot))
+                .map(|entry| &entry.0);
             let texts = Vec::from_iter(new.iter().chain(ranked).cloned());
             let order = if texts.len() == 1 {
                 vec![0]
@@ -101,7 +104,7 @@ impl Ranking {
                     passed += 1;
                     continue;
                 };
-                *low = (*low).max(passed.checked_sub(1).map_or(0, |it| pivots[it] + 1));
+                *low = (*low).max(passed.checked_sub(1).map_or(0, |index| pivots[index] + 1));
                 *high = (*high).min(pivots.get(passed).copied().unwrap_or(usize::MAX));
             }
             if ranges.iter().all(|(low, high)| low >= high) {
@@ -116,7 +119,7 @@ impl Ranking {
     }
 
     fn insert(&mut self, place: usize, text: &Arc<str>) {
-        let rank_at = |place: usize| self.entry(place).map(|it| it.1.as_slice());
+        let rank_at = |place: usize| self.entry(place).map(|entry| entry.1.as_slice());
         let before = place.checked_sub(1).and_then(rank_at);
         let rank = between(
             before.unwrap_or_default(),
@@ -136,7 +139,7 @@ fn choose_pivots(ranges: &[(usize, usize)], count: usize) -> Vec<usize> {
     let mut pivots = BTreeSet::new();
     for (low, high) in open {
         let taken = each.min(high - low);
-        pivots.extend((1..=taken).map(|it| low + (high - low) * it / (taken + 1)));
+        pivots.extend((1..=taken).map(|number| low + (high - low) * number / (taken + 1)));
     }
     pivots.into_iter().collect()
 }
@@ -182,14 +185,16 @@ mod tests {
             .chain((0..100).rev());
         for number in singly.chain((8800..9000).rev()) {
             ranking
-                .add(&[text(number)], &|it| Ok(by_number(it)))
+                .add(&[text(number)], &|texts| Ok(by_number(texts)))
                 .unwrap();
         }
         let first = ranking.rank("299");
-        let shuffled = Vec::from_iter((0..8500).map(|it| text(300 + it * 7919 % 8500)));
-        ranking.add(&shuffled, &|it| Ok(by_number(it))).unwrap();
+        let shuffled = Vec::from_iter((0..8500).map(|number| text(300 + number * 7919 % 8500)));
+        ranking
+            .add(&shuffled, &|texts| Ok(by_number(texts)))
+            .unwrap();
         assert_eq!(ranking.rank("299"), first);
-        let ranks = Vec::from_iter((0..=9000).map(|it| ranking.rank(&text(it)).unwrap()));
+        let ranks = Vec::from_iter((0..=9000).map(|number| ranking.rank(&text(number)).unwrap()));
         assert!(ranks.is_sorted_by(|one, next| one < next));
     }
 

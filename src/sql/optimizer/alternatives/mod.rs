@@ -69,8 +69,8 @@ pub(crate) fn cheapest(
             let Some(work) = best
                 .plans
                 .as_ref()
-                .map(|it| it.work)
-                .filter(|it| it.unknown > 0 || it.cost >= COST_MIN)
+                .map(|plans| plans.work)
+                .filter(|work| work.unknown > 0 || work.cost >= COST_MIN)
             else {
                 return best;
             };
@@ -84,10 +84,10 @@ pub(crate) fn cheapest(
                 break;
             };
             rewrite::structure(&mut changed);
-            let planned = copy_if_small(&changed).map(|it| plan(it, values));
-            let is_better = |it: &Optimized| {
-                it.plans.as_ref().is_some_and(|plans| {
-                    plans.work < work && added.iter().all(|it| plans.has_step(*it))
+            let planned = copy_if_small(&changed).map(|copy| plan(copy, values));
+            let is_better = |candidate: &Optimized| {
+                candidate.plans.as_ref().is_some_and(|plans| {
+                    plans.work < work && added.iter().all(|relation| plans.has_step(*relation))
                 })
             };
             match planned.filter(is_better) {

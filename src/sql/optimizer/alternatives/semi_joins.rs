@@ -34,7 +34,7 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     let Body::Select(select) = &mut query.body else {
         return None;
     };
-    let items = BTreeSet::from_iter(Join::of(select)?.items.iter().map(|it| it.relation));
+    let items = BTreeSet::from_iter(Join::of(select)?.items.iter().map(|item| item.relation));
     let mut found = None;
     let mut replace = |part: &mut Expression| {
         if found.is_none()
@@ -49,13 +49,13 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     select
         .filter
         .iter_mut()
-        .for_each(|it| visit::each_part_mut(it, &mut replace));
+        .for_each(|filter| visit::each_part_mut(filter, &mut replace));
     // DISTINCT ON and GROUP BY recognize their expressions in the select list.
     if !select.grouped && !matches!(select.distinct, Distinct::On(_)) {
         select
             .projection
             .iter_mut()
-            .for_each(|it| visit::each_part_mut(it, &mut replace));
+            .for_each(|expression| visit::each_part_mut(expression, &mut replace));
     }
     let keys = found?;
     let mut terms = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
@@ -65,7 +65,7 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     } else {
         JoinKind::Left
     };
-    terms.retain(|it| *it != required);
+    terms.retain(|term| *term != required);
     select.filter = (!terms.is_empty()).then(|| all_of(terms));
     let join = |kind, left, right, on| From::Join {
         kind,
@@ -96,7 +96,7 @@ impl Keys {
         let own = visit::relations_within(query);
         let terms = conjuncts(tested.filter.as_ref()?).into_iter();
         let (filter, correlated): (Vec<_>, Vec<_>) =
-            terms.partition(|it| mentioned(it).is_subset(&own));
+            terms.partition(|term| mentioned(term).is_subset(&own));
         let filter = (!filter.is_empty()).then(|| all_of(filter.into_iter().cloned()));
         let select = Select {
             grouped: true,
@@ -111,13 +111,15 @@ impl Keys {
             let (function, left, right) = term.as_binary_call()?;
             let symbol = comparison(function, &left.ty, &right.ty)?;
             // A computed value of the outer row might fail where another term guards the EXISTS.
-            let is_outer = |it| as_column(it).is_some_and(|it| items.contains(&it.0));
+            let is_outer =
+                |expression| as_column(expression).is_some_and(|column| items.contains(&column.0));
             let (inner, outer) = if is_outer(right) {
                 (left, right)
             } else {
                 (right, left)
             };
-            let is_inner = relations(inner).is_some_and(|it| !it.is_empty() && it.is_subset(&own));
+            let is_inner =
+                relations(inner).is_some_and(|used| !used.is_empty() && used.is_subset(&own));
             if !is_inner || !is_outer(outer) || inner.ty == Type::Char(None) {
                 return None;
             }
@@ -175,10 +177,15 @@ impl Keys {
 
 /// Returns `None` if the argument would need a cast.
 fn aggregate(name: &str, argument: Option<&Expression>) -> Option<Expression> {
-    let resolved =
-        resolve::function(name, &Vec::from_iter(argument.map(|it| it.ty.clone()))).ok()?;
+    let resolved = resolve::function(
+        name,
+        &Vec::from_iter(argument.map(|argument| argument.ty.clone())),
+    )
+    .ok()?;
     argument
-        .is_none_or(|it| it.ty.same_base(&resolved.result) && !matches!(it.ty, Type::Char(_)))
+        .is_none_or(|argument| {
+            argument.ty.same_base(&resolved.result) && !matches!(argument.ty, Type::Char(_))
+        })
         .then(|| Expression {
             kind: ExpressionKind::Aggregate(Box::new(Aggregate {
                 function: resolved.function,

@@ -30,12 +30,12 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     // This item stays as it is, and so shows whether a copy has got a plan.
     let partner = items
         .iter()
-        .find(|it| matches!(it.from, From::Table { .. } | From::Common { .. }))?
+        .find(|item| matches!(item.from, From::Table { .. } | From::Common { .. }))?
         .relation;
-    let mut inner = items.iter().filter(|it| it.on.is_none());
+    let mut inner = items.iter().filter(|item| item.on.is_none());
     let (union, operands) =
         inner.find_map(|item| Some((item.relation, plain_operands(item.from)?)))?;
-    let own = BTreeSet::from_iter(items.iter().map(|it| it.relation));
+    let own = BTreeSet::from_iter(items.iter().map(|item| item.relation));
     if !sorted_items(query).is_disjoint(&own) || !attempt.is_due() {
         return None;
     }
@@ -56,16 +56,19 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     }
     let mut partners = Vec::new();
     let copies = operands.iter().map(|operand| {
-        let renamed = BTreeMap::from_iter(own.iter().map(|it| (*it, attempt.new_relation())));
+        let renamed = BTreeMap::from_iter(
+            own.iter()
+                .map(|relation| (*relation, attempt.new_relation())),
+        );
         partners.push(renamed[&partner]);
         copy_for(&join, (union, operand), &renamed)
     });
     let joined = copies.reduce(|left, right| set_operation(SetOperator::Union, left, right))?;
     if let Body::Select(select) = &mut query.body {
         // Unlike DISTINCT, grouping reads all rows first, and so lets each copy have hash tables.
-        let are_columns = select.projection.iter().all(|it| {
-            matches!(it.kind, ExpressionKind::Column { relation: of, .. } if of == relation)
-                && aggregate_class(&it.ty)
+        let are_columns = select.projection.iter().all(|expression| {
+            matches!(expression.kind, ExpressionKind::Column { relation: of, .. } if of == relation)
+                && aggregate_class(&expression.ty)
         });
         if select.distinct == Distinct::Rows
             && !select.grouped
@@ -94,8 +97,10 @@ fn plain_operands(item: &From) -> Option<Vec<Query>> {
     let is_plain = |operand: &&Query| {
         only_filters(operand).is_some_and(|select| {
             let mut columns = select.projection.iter().zip(&query.columns);
-            columns.all(|(it, column)| {
-                it.ty == column.ty || it.ty.same_base(&column.ty) && !matches!(it.ty, Type::Char(_))
+            columns.all(|(expression, column)| {
+                expression.ty == column.ty
+                    || expression.ty.same_base(&column.ty)
+                        && !matches!(expression.ty, Type::Char(_))
             })
         })
     };
@@ -105,9 +110,10 @@ fn plain_operands(item: &From) -> Option<Vec<Query>> {
 
 /// The order and the number of the joined rows that decide the result, if some are enough.
 fn first_rows(query: &Query, attempt: &Attempt<'_>) -> Option<(Vec<SortKey>, i64)> {
-    let select = select_of(query).filter(|it| !it.grouped && it.distinct == Distinct::No)?;
-    if has_part(query, |it| {
-        it.is_window() || it.is_set_call() || visit::contains_aggregate(it)
+    let select =
+        select_of(query).filter(|select| !select.grouped && select.distinct == Distinct::No)?;
+    if has_part(query, |part| {
+        part.is_window() || part.is_set_call() || visit::contains_aggregate(part)
     }) {
         return None;
     }
@@ -117,7 +123,7 @@ fn first_rows(query: &Query, attempt: &Attempt<'_>) -> Option<(Vec<SortKey>, i64
         .iter()
         .zip(sort_keys(query, select))
         .map(|(key, by)| {
-            relations(by).filter(|it| it.is_subset(&own))?;
+            relations(by).filter(|used| used.is_subset(&own))?;
             Some(SortKey {
                 by: SortBy::Expression(by.clone()),
                 ..*key
@@ -145,7 +151,7 @@ fn replace_from(
     visit::each_expression_mut(query, &mut |part| {
         if matches!(&part.kind, ExpressionKind::Column { relation, .. } if items.contains(relation))
         {
-            let known = columns.iter().position(|it| it == part);
+            let known = columns.iter().position(|column| column == part);
             let column = known.unwrap_or(columns.len());
             columns.extend(known.is_none().then(|| part.clone()));
             part.kind = ExpressionKind::Column { relation, column };
@@ -162,7 +168,7 @@ fn copy_for(
     renamed: &BTreeMap<RelationId, RelationId>,
 ) -> Query {
     let mut copy = join.clone();
-    let values = select_of(operand).map_or(&[][..], |it| &it.projection);
+    let values = select_of(operand).map_or(&[][..], |select| &select.projection);
     // The operand can be merged into the join only without its constants, and with its own types.
     let mut adapt = |part: &mut Expression| {
         if let ExpressionKind::Column { relation, column } = part.kind
@@ -175,7 +181,9 @@ fn copy_for(
             }
         }
     };
-    visit::own_expressions_mut(&mut copy, &mut |it| visit::each_part_mut(it, &mut adapt));
+    visit::own_expressions_mut(&mut copy, &mut |expression| {
+        visit::each_part_mut(expression, &mut adapt)
+    });
     copy.order_by
         .retain(|key| matches!(&key.by, SortBy::Expression(by) if !mentioned(by).is_empty()));
     visit::each_expression_mut(&mut copy, &mut |part| {
@@ -201,7 +209,7 @@ fn copy_for(
         select
             .from
             .iter_mut()
-            .for_each(|it| visit::each_item_mut(it, &mut rename));
+            .for_each(|source| visit::each_item_mut(source, &mut rename));
     }
     copy
 }

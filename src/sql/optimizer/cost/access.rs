@@ -53,7 +53,7 @@ impl AccessPath {
         };
         let (fixed, sorted) = tree.columns.split_at(fixed);
         let mut sorted = sorted.iter();
-        keys.take_while(|it| fixed.contains(it) || sorted.next() == Some(it))
+        keys.take_while(|key| fixed.contains(key) || sorted.next() == Some(key))
             .count()
     }
 }
@@ -91,8 +91,11 @@ pub(super) fn paths(item: &ItemModel, outer: OuterLoops, methods: Methods) -> Ve
         let cheapest = |searches: &Vec<Search>| {
             let paths = table
                 .indexes()
-                .map(|it| by_index(item, table, it, searches, outer));
-            paths.filter(|it| it.1).map(|it| it.0.cost).reduce(f64::min)
+                .map(|index| by_index(item, table, index, searches, outer));
+            paths
+                .filter(|path| path.1)
+                .map(|path| path.0.cost)
+                .reduce(f64::min)
         };
         let cost: Option<f64> = arms.iter().map(cheapest).sum();
         paths.extend(cost.map(|cost| AccessPath {
@@ -122,18 +125,20 @@ fn by_index(
         searches
             .iter()
             .chain(&item.searches)
-            .filter(move |it| it.column == column && it.needs & !outer.items == 0)
+            .filter(move |search| search.column == column && search.needs & !outer.items == 0)
     };
     let mut rows = table.rows;
     let mut lookups = 1.0;
     let mut fixed = 0;
     let mut is_unique = false;
     for (position, column) in index.columns.iter().enumerate() {
-        let equal = on(*column).filter_map(|it| Some((it.values?, it.selectivity)));
+        let equal = on(*column).filter_map(|search| Some((search.values?, search.selectivity)));
         let Some((values, selectivity)) =
             equal.min_by(|a, b| a.0.total_cmp(&b.0).then(a.1.total_cmp(&b.1)))
         else {
-            rows *= on(*column).map(|it| it.selectivity).product::<f64>();
+            rows *= on(*column)
+                .map(|search| search.selectivity)
+                .product::<f64>();
             break;
         };
         rows *= selectivity;
@@ -147,8 +152,8 @@ fn by_index(
     } else {
         rows + lookups
     };
-    let leading = || index.columns.iter().take(1).flat_map(|it| on(*it));
-    let ascends = leading().any(|it| it.ascends && it.needs == outer.scanned);
+    let leading = || index.columns.iter().take(1).flat_map(|column| on(*column));
+    let ascends = leading().any(|search| search.ascends && search.needs == outer.scanned);
     let depth = if table.primary.stored_name.is_some() {
         DEEP_TREE
     } else {
@@ -158,8 +163,11 @@ fn by_index(
     let cost = if Arc::ptr_eq(index, &table.primary) {
         lookups * depth * search(table.bytes, ascends) + rows * row
     } else {
-        let is_covering = item.used.iter().all(|it| index.columns.contains(it));
-        let fetch = row + depth * search(table.bytes, leading().any(|it| it.is_clustered));
+        let is_covering = item
+            .used
+            .iter()
+            .all(|column| index.columns.contains(column));
+        let fetch = row + depth * search(table.bytes, leading().any(|search| search.is_clustered));
         let entry = NEXT_ROW + ENTRY_BYTES * BYTE + if is_covering { 0.0 } else { fetch };
         lookups * search(table.rows * ENTRY_BYTES, ascends) + rows * entry
     };

@@ -48,11 +48,11 @@ impl ItemModel {
     /// Whether an index begins with two columns for which `one` and `other` provide the values.
     pub(super) fn has_index_for(&self, one: ItemSet, other: ItemSet) -> bool {
         let provides = |items: ItemSet, column: usize| {
-            self.searches
-                .iter()
-                .any(|it| it.column == column && it.values.is_some() && it.needs & items != 0)
+            self.searches.iter().any(|search| {
+                search.column == column && search.values.is_some() && search.needs & items != 0
+            })
         };
-        let mut indexes = self.table.iter().flat_map(|it| it.indexes());
+        let mut indexes = self.table.iter().flat_map(|table| table.indexes());
         indexes.any(|index| matches!(index.columns[..], [first, second, ..] if provides(one, first) && provides(other, second)))
     }
 
@@ -64,7 +64,7 @@ impl ItemModel {
             .searches
             .iter_mut()
             .chain(arms)
-            .filter(|it| it.needs == 0)
+            .filter(|search| search.needs == 0)
         {
             search.selectivity = self.selected / self.whole.rows.max(self.selected);
         }
@@ -105,14 +105,22 @@ pub(crate) fn describe(
         estimator,
         constant: BTreeSet::new(),
     };
-    let comparisons = join.filter.iter().flat_map(|it| Comparison::native(it));
-    let constant = comparisons.filter(|it| it.symbol == "=" && analysis.items_of(it.right) == 0);
-    analysis.constant = constant.filter_map(|it| as_column(it.left)).collect();
-    let filter = Vec::from_iter(join.filter.iter().map(|it| (*it, analysis.items_of(it))));
-    let mut items = Vec::from_iter((0..join.items.len()).map(|it| analysis.item(it, &filter)));
+    let comparisons = join.filter.iter().flat_map(|term| Comparison::native(term));
+    let constant = comparisons
+        .filter(|comparison| comparison.symbol == "=" && analysis.items_of(comparison.right) == 0);
+    analysis.constant = constant
+        .filter_map(|comparison| as_column(comparison.left))
+        .collect();
+    let filter = Vec::from_iter(
+        join.filter
+            .iter()
+            .map(|term| (*term, analysis.items_of(term))),
+    );
+    let mut items =
+        Vec::from_iter((0..join.items.len()).map(|position| analysis.item(position, &filter)));
     visit::own_expressions(query, &mut |part| {
         visit::columns(part, &mut |relation, column| {
-            if let Some(item) = items.iter_mut().find(|it| it.relation == relation) {
+            if let Some(item) = items.iter_mut().find(|item| item.relation == relation) {
                 item.used.insert(column);
             }
         });
@@ -132,7 +140,7 @@ impl JoinAnalysis<'_> {
         let used = mentioned(expression);
         let items = self.join.items.iter().enumerate();
         items
-            .filter(|(_, it)| used.contains(&it.relation))
+            .filter(|(_, join_item)| used.contains(&join_item.relation))
             .map(|(at, _)| 1 << at)
             .sum()
     }
@@ -144,7 +152,7 @@ impl JoinAnalysis<'_> {
         let on = item
             .on
             .as_ref()
-            .map(|on| Vec::from_iter(on.iter().map(|it| (*it, self.items_of(it)))));
+            .map(|on| Vec::from_iter(on.iter().map(|term| (*term, self.items_of(term)))));
         let mut terms = Vec::new();
         let mut own = Vec::new();
         let mut links = Vec::new();
@@ -152,7 +160,7 @@ impl JoinAnalysis<'_> {
             .as_deref()
             .unwrap_or(filter)
             .iter()
-            .filter(|it| it.1 & bit != 0)
+            .filter(|term| term.1 & bit != 0)
         {
             terms.push(*term);
             if *items != bit {
@@ -165,7 +173,7 @@ impl JoinAnalysis<'_> {
             ExpressionKind::Or(arms) if !arms.iter().flat_map(conjuncts).any(names_collation) => {
                 Some(
                     arms.iter()
-                        .map(|it| self.searches(&conjuncts(it), position))
+                        .map(|arm| self.searches(&conjuncts(arm), position))
                         .collect(),
                 )
             }
@@ -173,11 +181,11 @@ impl JoinAnalysis<'_> {
         });
         ItemModel {
             relation: item.relation,
-            table: source.table.as_ref().map(|it| it.1.clone()),
+            table: source.table.as_ref().map(|table| table.1.clone()),
             has_written_rows: source.has_written_rows,
             whole: source.whole,
             selected: (source.whole.rows * self.estimator.all(&own)).max(1.0),
-            follows: on.map(|on| on.iter().fold(0, |all, it| all | it.1) & !bit),
+            follows: on.map(|on| on.iter().fold(0, |all, term| all | term.1) & !bit),
             links,
             searches: self.searches(&terms, position),
             alternatives: alternatives.collect(),
@@ -188,7 +196,7 @@ impl JoinAnalysis<'_> {
     fn link(&self, term: &Expression, relation: RelationId, needs: ItemSet) -> Link {
         let key = hash_key(term, relation);
         let is_looked_up = |(operand, is_range): &(&Expression, bool)| {
-            !is_range && as_column(operand).is_some_and(|it| it.0 == relation)
+            !is_range && as_column(operand).is_some_and(|column| column.0 == relation)
         };
         let distinct = |side: &Expression| match as_column(side) {
             Some(column) if self.constant.contains(&column) => 1.0,
@@ -216,7 +224,7 @@ impl JoinAnalysis<'_> {
     /// five years of a calendar. The terms on the smaller table are assumed to ask for keys in use.
     fn dimension_selectivity(&self, term: &Expression) -> Option<f64> {
         let [one, other] = sides(term)?.map(|side| {
-            let column = as_column(side).filter(|it| !self.constant.contains(it))?;
+            let column = as_column(side).filter(|column| !self.constant.contains(column))?;
             Some((self.estimator.sources.get(&column.0)?.whole.rows, column))
         });
         let mut both = [one?, other?];
@@ -229,13 +237,17 @@ impl JoinAnalysis<'_> {
         (key.0 != reference.0 && keys >= UNUSED_KEYS_FACTOR * used).then(|| {
             // The calendar may also be filtered through another table, such as its weeks.
             let terms = || self.join.filter.iter().copied();
-            let partners = terms().flat_map(Comparison::native).filter_map(|it| {
-                let (own, other) = (as_column(it.left)?, as_column(it.right)?);
-                let is_smaller = self.estimator.sources.get(&other.0)?.whole.rows <= rows;
-                (it.symbol == "=" && own.0 == key.0 && own != key && is_smaller).then_some(other.0)
-            });
+            let partners = terms()
+                .flat_map(Comparison::native)
+                .filter_map(|comparison| {
+                    let (own, other) = (as_column(comparison.left)?, as_column(comparison.right)?);
+                    let is_smaller = self.estimator.sources.get(&other.0)?.whole.rows <= rows;
+                    (comparison.symbol == "=" && own.0 == key.0 && own != key && is_smaller)
+                        .then_some(other.0)
+                });
             let filtered = BTreeSet::from_iter(partners.chain([key.0]));
-            let own = terms().filter(|term| filtered.iter().any(|it| uses_only(term, *it)));
+            let own =
+                terms().filter(|term| filtered.iter().any(|relation| uses_only(term, *relation)));
             let selected = rows * self.estimator.all(&Vec::from_iter(own));
             1.0 / selected.min(keys).max(used)
         })
@@ -246,7 +258,7 @@ impl JoinAnalysis<'_> {
         let is_clustered = |column| {
             self.estimator
                 .sample(column)
-                .is_some_and(|it| it.is_clustered)
+                .is_some_and(|sample| sample.is_clustered)
         };
         let search = |column, needs, values, selectivity| Search {
             column,
@@ -260,11 +272,14 @@ impl JoinAnalysis<'_> {
         let mut ranges: BTreeMap<_, Vec<&Expression>> = BTreeMap::new();
         for term in terms {
             for (operand, is_range) in searched_operands(term) {
-                let Some((_, column)) = as_column(operand).filter(|it| it.0 == relation) else {
+                let Some((_, column)) = as_column(operand).filter(|column| column.0 == relation)
+                else {
                     continue;
                 };
                 let others = compared_with(term, operand);
-                let needs = others.iter().fold(0, |all, it| all | self.items_of(it));
+                let needs = others
+                    .iter()
+                    .fold(0, |all, other| all | self.items_of(other));
                 if needs & 1 << position != 0 {
                     continue;
                 }
@@ -279,7 +294,7 @@ impl JoinAnalysis<'_> {
                 searches.push(Search {
                     ascends: others
                         .first()
-                        .and_then(|it| as_column(it))
+                        .and_then(|other| as_column(other))
                         .is_some_and(is_clustered),
                     ..search(column, needs, values, selectivity)
                 });
@@ -287,13 +302,14 @@ impl JoinAnalysis<'_> {
         }
         for ((column, needs), bounds) in ranges {
             // A range whose ends are unknown is usually narrow.
-            let is_known = |it: &&Expression| {
-                Comparison::native(it).any(|it| self.estimator.values.get(it.right).is_some())
+            let is_known = |bound: &&Expression| {
+                Comparison::native(bound)
+                    .any(|comparison| self.estimator.values.get(comparison.right).is_some())
             };
             let has_sample = self.estimator.readable_sample((relation, column)).is_some();
             let unknown = bounds
                 .iter()
-                .filter(|it| !(has_sample && is_known(it)))
+                .filter(|bound| !(has_sample && is_known(bound)))
                 .count();
             let selectivity = self.estimator.all(&bounds) * BOUND.powi(2 * unknown.min(2) as i32);
             searches.push(search(column, needs, None, selectivity));
@@ -315,11 +331,11 @@ pub(crate) fn names_collation(term: &Expression) -> bool {
 pub(crate) fn compared_with<'e>(term: &'e Expression, operand: &Expression) -> Vec<&'e Expression> {
     let mut others = Vec::new();
     match visit::subquery(term) {
-        Some(query) => visit::expressions(query, &mut |it| others.push(it)),
+        Some(query) => visit::expressions(query, &mut |expression| others.push(expression)),
         None => others.extend(
             walk::children(term)
                 .into_iter()
-                .filter(|it| !std::ptr::eq(*it, operand)),
+                .filter(|child| !std::ptr::eq(*child, operand)),
         ),
     }
     others
@@ -351,7 +367,12 @@ pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
             list,
             equal,
             negated: false,
-        } if list.iter().all(|it| equates(*equal, operand, &it.ty)) => vec![operand],
+        } if list
+            .iter()
+            .all(|element| equates(*equal, operand, &element.ty)) =>
+        {
+            vec![operand]
+        }
         K::AnyArray {
             operand,
             array,
@@ -370,7 +391,8 @@ pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
             all: false,
         } => {
             let mut pairs = operands.iter().zip(&query.columns).zip(operators);
-            let is_native = pairs.all(|((operand, column), it)| equates(*it, operand, &column.ty));
+            let is_native =
+                pairs.all(|((operand, column), operator)| equates(*operator, operand, &column.ty));
             if is_native {
                 operands.iter().collect()
             } else {
@@ -378,16 +400,21 @@ pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
             }
         }
         _ => {
-            let is_plain =
-                |it: &Expression| matches!(it.kind, K::Column { .. }) || !walk::names_column(it);
-            let is_native = |it: &Comparison<'_>| {
-                !has_collation(&it.left.ty) || is_plain(it.left) && is_plain(it.right)
+            let is_plain = |expression: &Expression| {
+                matches!(expression.kind, K::Column { .. }) || !walk::names_column(expression)
+            };
+            let is_native = |comparison: &Comparison<'_>| {
+                !has_collation(&comparison.left.ty)
+                    || is_plain(comparison.left) && is_plain(comparison.right)
             };
             return Comparison::native(term)
                 .filter(is_native)
-                .map(|it| (it.left, it.symbol != "="))
+                .map(|comparison| (comparison.left, comparison.symbol != "="))
                 .collect();
         }
     };
-    operands.into_iter().map(|it| (it, false)).collect()
+    operands
+        .into_iter()
+        .map(|operand| (operand, false))
+        .collect()
 }

@@ -63,7 +63,10 @@ pub(crate) struct PartialPlan {
 
 impl PartialPlan {
     pub(crate) fn estimate(&self) -> Estimate {
-        self.steps.last().map(|it| it.joined).unwrap_or_default()
+        self.steps
+            .last()
+            .map(|step| step.joined)
+            .unwrap_or_default()
     }
 }
 
@@ -75,7 +78,7 @@ pub(crate) fn cheapest(
 ) -> Option<PartialPlan> {
     let alone = items
         .iter()
-        .map(|it| access::paths(it, OuterLoops::default(), methods));
+        .map(|item| access::paths(item, OuterLoops::default(), methods));
     let mut search = OrderSearch {
         items,
         alone: alone.collect(),
@@ -86,7 +89,7 @@ pub(crate) fn cheapest(
     let for_all_rows = search.run()?;
     match demand
         .rows
-        .map(|it| LIMIT_CAUTION * it.max(1.0) / for_all_rows.estimate().rows)
+        .map(|rows| LIMIT_CAUTION * rows.max(1.0) / for_all_rows.estimate().rows)
     {
         Some(needed) if needed < 1.0 => {
             search.needed = needed;
@@ -137,15 +140,18 @@ impl OrderSearch<'_> {
         let positions = 0..self.items.len();
         let inner = positions
             .clone()
-            .filter(|it| self.items[*it].follows.is_none())
-            .filter(|it| *it == 0 || !self.demand.keeps_first);
-        let mut plans = self
-            .best(inner.flat_map(|it| self.alone[it].iter().map(move |path| self.begin(it, path))));
+            .filter(|position| self.items[*position].follows.is_none())
+            .filter(|position| *position == 0 || !self.demand.keeps_first);
+        let mut plans = self.best(inner.flat_map(|position| {
+            self.alone[position]
+                .iter()
+                .map(move |path| self.begin(position, path))
+        }));
         for _ in positions.skip(1) {
             let extended = plans.iter().flat_map(|plan| {
                 self.successors(plan)
                     .into_iter()
-                    .map(move |it| self.extend(plan, it))
+                    .map(move |position| self.extend(plan, position))
             });
             plans = self.best(extended);
         }
@@ -158,11 +164,14 @@ impl OrderSearch<'_> {
 
     /// Keeps the cheapest plan for each set of items and each order, the cheapest first.
     fn best(&self, plans: impl Iterator<Item = PartialPlan>) -> Vec<PartialPlan> {
-        let price = |it: &PartialPlan| self.price(it.estimate(), it.presorted);
+        let price = |plan: &PartialPlan| self.price(plan.estimate(), plan.presorted);
         let mut by_set = BTreeMap::new();
         for plan in plans {
             let key = (plan.outer.items, plan.presorted);
-            if by_set.get(&key).is_none_or(|it| price(&plan) < price(it)) {
+            if by_set
+                .get(&key)
+                .is_none_or(|best| price(&plan) < price(best))
+            {
                 by_set.insert(key, plan);
             }
         }
@@ -177,7 +186,7 @@ impl OrderSearch<'_> {
         let order = &self.demand.order;
         order[..presorted]
             .last()
-            .map_or(f64::from(!order.is_empty()), |it| it.1)
+            .map_or(f64::from(!order.is_empty()), |key| key.1)
     }
 
     /// The cost of what the query needs of these rows.
@@ -225,25 +234,34 @@ impl OrderSearch<'_> {
     /// or lets an index be searched by two dimensions at once.
     fn successors(&self, plan: &PartialPlan) -> Vec<usize> {
         let has = |needs: ItemSet| needs & !plan.outer.items == 0;
-        let possible = (0..self.items.len())
-            .filter(|it| !has(1 << it) && self.items[*it].follows.is_none_or(has));
-        let is_linked = |it: &usize| self.items[*it].links.iter().any(|link| has(link.needs));
-        let must_link = possible.clone().any(|it| is_linked(&it));
-        let completes_key = |it: usize| {
+        let possible = (0..self.items.len()).filter(|position| {
+            !has(1 << position) && self.items[*position].follows.is_none_or(has)
+        });
+        let is_linked = |position: &usize| {
+            self.items[*position]
+                .links
+                .iter()
+                .any(|link| has(link.needs))
+        };
+        let must_link = possible.clone().any(|position| is_linked(&position));
+        let completes_key = |position: usize| {
             let mut later = self
                 .items
                 .iter()
                 .enumerate()
                 .filter(|(at, _)| !has(1 << at));
-            plan.estimate().rows * self.items[it].selected <= PRODUCT_ROWS_MAX
+            plan.estimate().rows * self.items[position].selected <= PRODUCT_ROWS_MAX
                 && later.any(|(_, item)| {
-                    item.has_index_for(plan.outer.items, 1 << it)
-                        || item.has_index_for(1 << it, plan.outer.items)
+                    item.has_index_for(plan.outer.items, 1 << position)
+                        || item.has_index_for(1 << position, plan.outer.items)
                 })
         };
         possible
-            .filter(|it| {
-                !must_link || is_linked(it) || self.items[*it].selected <= 1.0 || completes_key(*it)
+            .filter(|position| {
+                !must_link
+                    || is_linked(position)
+                    || self.items[*position].selected <= 1.0
+                    || completes_key(*position)
             })
             .collect()
     }
@@ -278,7 +296,7 @@ impl OrderSearch<'_> {
                 },
             }
         };
-        let price = |it: &Step| self.price(it.joined, plan.presorted);
+        let price = |step: &Step| self.price(step.joined, plan.presorted);
         let steps = self
             .join_methods(position, plan.outer)
             .into_iter()
@@ -298,7 +316,7 @@ impl OrderSearch<'_> {
         let has_key = item
             .links
             .iter()
-            .any(|it| it.is_hash_key && it.needs & !outer.items == 0);
+            .any(|link| link.is_hash_key && link.needs & !outer.items == 0);
         let scan = &self.alone[position][0];
         let alone = self.alone[position]
             .iter()
@@ -306,8 +324,10 @@ impl OrderSearch<'_> {
             .unwrap_or(scan);
         let mut paths = access::paths(item, outer, self.methods);
         // Reading many rows again would be a disaster if there were more outer rows than expected.
-        paths.retain(|it| {
-            !has_key || it.cost < alone.cost || item.table.is_some() && it.cost < REPEATED_COST_MAX
+        paths.retain(|path| {
+            !has_key
+                || path.cost < alone.cost
+                || item.table.is_some() && path.cost < REPEATED_COST_MAX
         });
         let mut methods = Vec::from_iter(paths.iter().map(JoinMethod::nested_loop));
         if has_key && let Some(hashing) = hashing(item.selected, item.used.len(), self.methods) {
@@ -327,7 +347,7 @@ impl OrderSearch<'_> {
         let mut matches = item.selected;
         // Several equalities of one column follow from each other.
         let mut by_column: BTreeMap<usize, (f64, ItemSet)> = BTreeMap::new();
-        for link in item.links.iter().filter(|it| it.needs & !before == 0) {
+        for link in item.links.iter().filter(|link| link.needs & !before == 0) {
             match link.column {
                 Some(column) => {
                     let (weakest, partners) = by_column.entry(column).or_default();
@@ -339,12 +359,12 @@ impl OrderSearch<'_> {
         }
         // Columns that all equal those of one item are usually a foreign key, which has no more values
         // than the smaller of the two has rows.
-        let is_partner = |at: &usize| by_column.values().all(|it| it.1 & 1 << at != 0);
+        let is_partner = |at: &usize| by_column.values().all(|entry| entry.1 & 1 << at != 0);
         let partner = (0..self.items.len()).find(is_partner);
         let least = partner.map_or(0.0, |at| {
             1.0 / self.items[at].whole.rows.min(item.whole.rows)
         });
-        let each = by_column.values().map(|it| it.0);
+        let each = by_column.values().map(|entry| entry.0);
         matches
             * each
                 .clone()

@@ -60,7 +60,7 @@ impl Estimator<'_> {
         for term in terms {
             match self
                 .tested_column(term)
-                .and_then(|it| Some((it, self.readable_sample(it)?)))
+                .and_then(|column| Some((column, self.readable_sample(column)?)))
             {
                 Some((column, sample)) => by_column
                     .entry(column)
@@ -88,7 +88,7 @@ impl Estimator<'_> {
                 };
                 most = most.max(
                     self.sample((relation, position))
-                        .map_or(guess, |it| it.distinct),
+                        .map_or(guess, |sample| sample.distinct),
                 );
             }
         });
@@ -177,15 +177,18 @@ impl Estimator<'_> {
         let mut range = &sample.values[..];
         let mut others = Vec::new();
         for term in terms {
-            let mut bounds = Comparison::native(term).filter(|it| as_column(it.left).is_some());
-            match bounds.find_map(|it| Some((it.symbol, self.values.get(it.right)?))) {
+            let mut bounds =
+                Comparison::native(term).filter(|comparison| as_column(comparison.left).is_some());
+            match bounds.find_map(|bound| Some((bound.symbol, self.values.get(bound.right)?))) {
                 Some(("=", value)) => return frequency(sample, value),
                 Some((symbol, value)) => range = narrow(range, symbol, value),
                 None => others.push(*term),
             }
         }
         let mut row = vec![Value::Null; position + 1];
-        let matches_null = terms.iter().all(|it| self.values.holds(it, relation, &row));
+        let matches_null = terms
+            .iter()
+            .all(|term| self.values.holds(term, relation, &row));
         let stride = if others.is_empty() {
             1
         } else {
@@ -196,9 +199,9 @@ impl Estimator<'_> {
             .skip(stride / 2)
             .step_by(stride)
             .filter(|value| {
-                others.iter().all(|it| {
+                others.iter().all(|other| {
                     row[position] = (*value).clone();
-                    self.values.holds(it, relation, &row)
+                    self.values.holds(other, relation, &row)
                 })
             });
         match tested.count() * stride + if matches_null { sample.nulls } else { 0 } {
@@ -226,7 +229,7 @@ impl Estimator<'_> {
                 negated,
                 ..
             } => {
-                let known = list.iter().map(|it| self.values.get(it));
+                let known = list.iter().map(|element| self.values.get(element));
                 unless(*negated, self.among(operand, known))
             }
             K::AnyArray {
@@ -252,7 +255,7 @@ impl Estimator<'_> {
             K::AnyQuery { operands, all, .. } => {
                 let distinct = operands
                     .iter()
-                    .map(|it| self.distinct(it))
+                    .map(|operand| self.distinct(operand))
                     .fold(1.0, f64::max);
                 unless(*all, self.list_length(term) / distinct)
             }
@@ -264,7 +267,7 @@ impl Estimator<'_> {
                     unless(symbol == "<>", self.equal(left, right))
                 }
                 (Some("<" | "<=" | ">" | ">="), _) => BOUND,
-                (symbol, _) => unless(symbol.is_some_and(|it| it.starts_with('!')), CALL),
+                (symbol, _) => unless(symbol.is_some_and(|symbol| symbol.starts_with('!')), CALL),
             },
             K::Constant(_) | K::Parameter(_) => {
                 f64::from(self.values.get(term) == Some(&Value::Bool(true)))
@@ -277,7 +280,7 @@ impl Estimator<'_> {
         let arms = Vec::from_iter(arms.iter().map(conjuncts));
         let either = arms
             .iter()
-            .map(|it| self.all(it))
+            .map(|arm| self.all(arm))
             .fold(0.0, |a, b| a + b - a * b);
         // The restrictions that it implies are terms too, and must not count twice.
         let implied = disjunctions::restrictions(&arms, self.values);
@@ -286,9 +289,9 @@ impl Estimator<'_> {
 
     fn equal(&self, left: &Expression, right: &Expression) -> f64 {
         // A function may map many values to one.
-        let distinct = |it| match as_column(it).and_then(|it| self.sample(it)) {
+        let distinct = |operand| match as_column(operand).and_then(|column| self.sample(column)) {
             Some(sample) => sample.distinct,
-            None => self.distinct(it).min(DISTINCT),
+            None => self.distinct(operand).min(DISTINCT),
         };
         1.0 / distinct(left).max(distinct(right))
     }
@@ -300,9 +303,9 @@ impl Estimator<'_> {
         list: impl ExactSizeIterator<Item = Option<&'v Value>>,
     ) -> f64 {
         let average = self.equal(operand, operand);
-        match as_column(operand).and_then(|it| self.readable_sample(it)) {
+        match as_column(operand).and_then(|column| self.readable_sample(column)) {
             Some(sample) if list.len() <= TESTS_MAX => list
-                .map(|it| it.map_or(average, |it| frequency(&sample, it)))
+                .map(|element| element.map_or(average, |value| frequency(&sample, value)))
                 .sum(),
             _ => list.len() as f64 * average,
         }
@@ -330,8 +333,8 @@ fn narrow<'v>(sorted: &'v [Value], symbol: &str, bound: &Value) -> &'v [Value] {
     if bound.is_null() {
         return &[];
     }
-    let below = sorted.partition_point(|it| compare(it, bound).is_lt());
-    let up_to = below + sorted[below..].partition_point(|it| compare(it, bound).is_le());
+    let below = sorted.partition_point(|value| compare(value, bound).is_lt());
+    let up_to = below + sorted[below..].partition_point(|value| compare(value, bound).is_le());
     match symbol {
         "<" => &sorted[..below],
         "<=" => &sorted[..up_to],

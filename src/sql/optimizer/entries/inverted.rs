@@ -44,14 +44,14 @@ struct Counting<'a> {
 impl EntrySearches<'_, '_> {
     /// The query for the keys of the rows that have the tokens which the terms demand.
     pub(super) fn by_tokens(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
-        let open = terms.iter().filter(|it| !self.has_tree_for(it, index));
-        let tests = Vec::from_iter(open.filter_map(|it| self.token_test(it, index)));
+        let open = terms.iter().filter(|term| !self.has_tree_for(term, index));
+        let tests = Vec::from_iter(open.filter_map(|term| self.token_test(term, index)));
         let rows = self.statistics.table(&index.table)?.rows;
         if tests.is_empty() {
             return None;
         }
-        let limits = std::iter::successors(Some(FIRST_COUNT_MAX), |it| {
-            ((*it as f64) < rows / ROWS_PART).then_some(it * COUNT_GROWTH)
+        let limits = std::iter::successors(Some(FIRST_COUNT_MAX), |limit| {
+            ((*limit as f64) < rows / ROWS_PART).then_some(limit * COUNT_GROWTH)
         });
         let sets = limits.into_iter().find_map(|limit| {
             let mut counting = Counting {
@@ -65,7 +65,7 @@ impl EntrySearches<'_, '_> {
             let sets = tests
                 .iter()
                 .flat_map(|(key, test)| counting.sets(*key, test));
-            Some(smallest(sets.collect())).filter(|it| !it.is_empty())
+            Some(smallest(sets.collect())).filter(|sets| !sets.is_empty())
         })?;
         let mut sets = sets.into_iter();
         let (first, mut candidates) = self.rows_with(index, sets.next()?)?;
@@ -93,13 +93,13 @@ impl EntrySearches<'_, '_> {
             }
             _ => false,
         };
-        let column = as_column(left).filter(|it| is_range && it.0 == index.relation);
+        let column = as_column(left).filter(|column| is_range && column.0 == index.relation);
         let statistics = column.and_then(|_| self.statistics.table(&index.table));
         statistics
             .zip(column)
             .is_some_and(|(table, (_, position))| {
                 let mut trees = table.indexes();
-                trees.any(|it| it.columns.first() == Some(&position))
+                trees.any(|tree| tree.columns.first() == Some(&position))
             })
     }
 
@@ -120,7 +120,7 @@ impl EntrySearches<'_, '_> {
             let tests = list
                 .values
                 .iter()
-                .map(|it| tokens.test(operator.operator?, it, context));
+                .map(|value| tokens.test(operator.operator?, value, context));
             return Some((key, TokenTest::any(tests.collect::<Option<Vec<_>>>()?)));
         }
         let (function, left, right) = term.as_binary_call()?;
@@ -232,7 +232,7 @@ impl Counting<'_> {
                 [stored(prefix), stored(&[prefix, &[u8::MAX][..]].concat())]
             }
             TokenTest::AtLeast(least, tests) if *least == tests.len() => {
-                return smallest(tests.iter().flat_map(|it| self.sets(key, it)).collect());
+                return smallest(tests.iter().flat_map(|test| self.sets(key, test)).collect());
             }
             TokenTest::AtLeast(least, tests) => {
                 return Vec::from_iter(self.union(key, *least, tests));
@@ -242,7 +242,7 @@ impl Counting<'_> {
             return Vec::new();
         };
         self.tokens_left = left;
-        let entries = (self.count)(&range).filter(|it| *it < self.limit);
+        let entries = (self.count)(&range).filter(|count| *count < self.limit);
         Vec::from_iter(entries.map(|entries| TokenRows {
             ranges: vec![range],
             entries,
@@ -254,16 +254,16 @@ impl Counting<'_> {
         let mut sets = Vec::from_iter(
             tests
                 .iter()
-                .filter_map(|it| self.sets(key, it).into_iter().next()),
+                .filter_map(|test| self.sets(key, test).into_iter().next()),
         );
-        sets.sort_by_key(|it| it.entries);
+        sets.sort_by_key(|set| set.entries);
         let needed = (tests.len() + 1).saturating_sub(least);
         (needed <= sets.len()).then(|| {
             sets.into_iter()
                 .take(needed)
-                .fold(TokenRows::default(), |mut all, it| {
-                    all.ranges.extend(it.ranges);
-                    all.entries += it.entries;
+                .fold(TokenRows::default(), |mut all, set| {
+                    all.ranges.extend(set.ranges);
+                    all.entries += set.entries;
                     all
                 })
         })
@@ -272,14 +272,14 @@ impl Counting<'_> {
 
 /// Keeps the sets that are worth intersecting. Reading an entry costs about a tenth of testing a row.
 fn smallest(mut sets: Vec<TokenRows>) -> Vec<TokenRows> {
-    sets.sort_by_key(|it| it.entries);
-    let least = sets.first().map_or(0, |it| it.entries);
+    sets.sort_by_key(|set| set.entries);
+    let least = sets.first().map_or(0, |set| set.entries);
     let is_worth =
-        |(rank, it): &(usize, TokenRows)| *rank == 0 || it.entries < least * COUNT_GROWTH;
+        |(rank, set): &(usize, TokenRows)| *rank == 0 || set.entries < least * COUNT_GROWTH;
     sets.into_iter()
         .enumerate()
         .take(INTERSECTED_MAX)
         .filter(is_worth)
-        .map(|it| it.1)
+        .map(|entry| entry.1)
         .collect()
 }

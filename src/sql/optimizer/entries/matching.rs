@@ -37,7 +37,7 @@ impl IndexUse {
             keys: definition
                 .keys
                 .iter()
-                .map(|it| over(it, relation))
+                .map(|key| over(key, relation))
                 .collect(),
             definition,
             relation,
@@ -60,14 +60,14 @@ impl IndexUse {
 
     /// The number of the key that an expression is.
     pub(super) fn key_of(&self, part: &Expression, values: &KnownValues<'_>) -> Option<usize> {
-        self.keys.iter().position(|it| is_same(it, part, values))
+        self.keys.iter().position(|key| is_same(key, part, values))
     }
 
     /// The columns of the table's key in a relation of the table.
     pub(super) fn key_columns(&self, relation: RelationId) -> Vec<Expression> {
         let positions = self.definition.row_key.iter();
         positions
-            .map(|it| column(&self.table, relation, *it))
+            .map(|position| column(&self.table, relation, *position))
             .collect()
     }
 
@@ -80,7 +80,9 @@ impl IndexUse {
     pub(super) fn entry_key_columns(&self, entries: RelationId) -> Vec<Expression> {
         let width = self.definition.table.columns.len();
         let positions = width - self.definition.row_key.len()..width;
-        positions.map(|it| self.entry_column(entries, it)).collect()
+        positions
+            .map(|position| self.entry_column(entries, position))
+            .collect()
     }
 
     pub(super) fn first_type(&self) -> Type {
@@ -128,7 +130,7 @@ fn is_same(indexed: &Expression, part: &Expression, values: &KnownValues<'_>) ->
         return is_alike
             && values
                 .compute(indexed)
-                .is_some_and(|it| Some(it) == values.compute(part));
+                .is_some_and(|value| Some(value) == values.compute(part));
     }
     let has_same_step = match (&indexed.kind, &part.kind) {
         (
@@ -194,8 +196,8 @@ fn without_casts(expression: &Expression) -> &Expression {
 /// An expression without its operands.
 fn step(expression: &Expression) -> Expression {
     let mut step = expression.clone();
-    each_child(&mut step, &mut |it| {
-        *it = Expression::constant(Value::Null, Type::Unknown)
+    each_child(&mut step, &mut |child| {
+        *child = Expression::constant(Value::Null, Type::Unknown)
     });
     step
 }
@@ -203,11 +205,11 @@ fn step(expression: &Expression) -> Expression {
 /// Whether a predicate is true wherever all terms are.
 fn follows(predicate: &Expression, terms: &[&Expression], values: &KnownValues<'_>) -> bool {
     let from_parts = match &predicate.kind {
-        ExpressionKind::And(parts) => parts.iter().all(|it| follows(it, terms, values)),
-        ExpressionKind::Or(arms) => arms.iter().any(|it| follows(it, terms, values)),
+        ExpressionKind::And(parts) => parts.iter().all(|part| follows(part, terms, values)),
+        ExpressionKind::Or(arms) => arms.iter().any(|arm| follows(arm, terms, values)),
         _ => false,
     };
-    from_parts || terms.iter().any(|it| implies(it, predicate, values))
+    from_parts || terms.iter().any(|term| implies(term, predicate, values))
 }
 
 fn implies(term: &Expression, predicate: &Expression, values: &KnownValues<'_>) -> bool {
@@ -215,15 +217,15 @@ fn implies(term: &Expression, predicate: &Expression, values: &KnownValues<'_>) 
         _ if is_same(predicate, term, values) => true,
         ExpressionKind::Or(arms) => arms
             .iter()
-            .all(|it| follows(predicate, &conjuncts(it), values)),
+            .all(|arm| follows(predicate, &conjuncts(arm), values)),
         ExpressionKind::InList {
             operand,
             list,
             equal,
             negated: false,
-        } => list.iter().all(|it| {
-            comparison(*equal, &operand.ty, &it.ty) == Some("=")
-                && holds_for(predicate, operand, values.get(it), values)
+        } => list.iter().all(|element| {
+            comparison(*equal, &operand.ty, &element.ty) == Some("=")
+                && holds_for(predicate, operand, values.get(element), values)
         }),
         ExpressionKind::AnyArray {
             operand,
@@ -233,7 +235,7 @@ fn implies(term: &Expression, predicate: &Expression, values: &KnownValues<'_>) 
         } => {
             comparison(*operator, &operand.ty, array.ty.element()) == Some("=")
                 && matches!(values.get(array), Some(Value::Array(list))
-                    if list.values.iter().all(|it| holds_for(predicate, operand, Some(it), values)))
+                    if list.values.iter().all(|value| holds_for(predicate, operand, Some(value), values)))
         }
         _ => Comparison::native(term).any(|known| match &predicate.kind {
             ExpressionKind::IsNull {
@@ -243,7 +245,8 @@ fn implies(term: &Expression, predicate: &Expression, values: &KnownValues<'_>) 
             _ => {
                 known.symbol == "="
                     && holds_for(predicate, known.left, values.get(known.right), values)
-                    || Comparison::native(predicate).any(|it| is_within(known, it, values))
+                    || Comparison::native(predicate)
+                        .any(|comparison| is_within(known, comparison, values))
             }
         }),
     }

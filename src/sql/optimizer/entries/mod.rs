@@ -79,12 +79,13 @@ type TableItem = (RelationId, Arc<Table>);
 
 impl EntrySearches<'_, '_> {
     fn query(&mut self, query: &mut Query) {
-        visit::subqueries_mut(query, &mut |it| self.query(it));
+        visit::subqueries_mut(query, &mut |subquery| self.query(subquery));
         self.joined.clear();
         self.function_values.clear();
         self.join_sorted(query);
         if let Body::Select(select) = &mut query.body {
-            let tables = Vec::from_iter(select.from.iter_mut().flat_map(|it| self.item(it)));
+            let tables =
+                Vec::from_iter(select.from.iter_mut().flat_map(|source| self.item(source)));
             self.narrow(&mut select.filter, &tables);
         }
     }
@@ -112,7 +113,7 @@ impl EntrySearches<'_, '_> {
                 && !call.ty.is_record() =>
             {
                 self.function_values
-                    .extend(self.values.compute(call).map(|it| (*relation, it)));
+                    .extend(self.values.compute(call).map(|value| (*relation, value)));
                 Vec::new()
             }
             From::Join {
@@ -121,7 +122,7 @@ impl EntrySearches<'_, '_> {
                 right,
                 on,
             } => {
-                let [left, right] = [left, right].map(|it| self.item(it));
+                let [left, right] = [left, right].map(|side| self.item(side));
                 let (filtered, preserved) = match kind {
                     JoinKind::Cross | JoinKind::Inner => {
                         let both = [left, right].concat();
@@ -166,7 +167,9 @@ impl EntrySearches<'_, '_> {
                     Some(_) => self.by_tokens(&index, terms),
                     None => self.by_values(&index, terms),
                 };
-                tests.extend(candidates.and_then(|it| self.is_candidate(&index, it)));
+                tests.extend(
+                    candidates.and_then(|candidates| self.is_candidate(&index, candidates)),
+                );
             }
         }
         for term in terms {
@@ -190,8 +193,8 @@ impl EntrySearches<'_, '_> {
             let terms = conjuncts(arm);
             let mut tests = self.candidate_tests(&terms, tables, around);
             has_entries |= !tests.is_empty();
-            let is_plain = |it: &&Expression| {
-                tested_relation(it, self.values).is_some() && !names_collation(it)
+            let is_plain = |term: &&Expression| {
+                tested_relation(term, self.values).is_some() && !names_collation(term)
             };
             tests.extend(terms.into_iter().filter(is_plain).cloned());
             searched.push((!tests.is_empty()).then(|| all_of(tests))?);
@@ -245,7 +248,7 @@ impl EntrySearches<'_, '_> {
             let relation = self.new_relation();
             let columns = candidates.columns.iter().enumerate();
             let columns = columns
-                .map(|(at, it)| Expression::column(relation, at, it.ty.clone()))
+                .map(|(at, column)| Expression::column(relation, at, column.ty.clone()))
                 .collect();
             let from = From::Subquery {
                 relation,

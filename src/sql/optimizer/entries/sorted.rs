@@ -35,24 +35,27 @@ impl EntrySearches<'_, '_> {
         let Some(join) = Join::of(select) else {
             return;
         };
-        let inner = join.items.iter().filter(|it| it.on.is_none());
-        let tables = inner.filter_map(|it| match it.from {
+        let inner = join.items.iter().filter(|item| item.on.is_none());
+        let tables = inner.filter_map(|join_item| match join_item.from {
             From::Table { table, .. }
-                if has_entry_tables(table) && !self.has_written_rows(it.relation, table) =>
+                if has_entry_tables(table) && !self.has_written_rows(join_item.relation, table) =>
             {
-                Some((it.relation, table.clone()))
+                Some((join_item.relation, table.clone()))
             }
             _ => None,
         });
         let tables: Vec<TableItem> = tables.collect();
-        let mut indexes =
-            Vec::from_iter(tables.iter().flat_map(|it| self.usable(it, &join.filter)));
-        indexes.retain(|it| it.definition().classes.is_none());
+        let mut indexes = Vec::from_iter(
+            tables
+                .iter()
+                .flat_map(|table| self.usable(table, &join.filter)),
+        );
+        indexes.retain(|index| index.definition().classes.is_none());
         // The first index gets the terms on a key that several have.
-        indexes.sort_by_key(|it| {
+        indexes.sort_by_key(|index| {
             (
-                it.definition().predicate.is_none(),
-                std::cmp::Reverse(it.keys.len()),
+                index.definition().predicate.is_none(),
+                std::cmp::Reverse(index.keys.len()),
             )
         });
         for by_keys in [true, false] {
@@ -76,10 +79,10 @@ impl EntrySearches<'_, '_> {
         let searches = Vec::from_iter(
             terms
                 .iter()
-                .filter_map(|it| self.search(it, index, entries)),
+                .filter_map(|term| self.search(term, index, entries)),
         );
         let has_room = leaves(&select.from).len() < ItemSet::BITS as usize;
-        let keys = searches.iter().map(|it| it.key);
+        let keys = searches.iter().map(|search| search.key);
         let keys = BTreeSet::from_iter(keys.chain(order.first().copied()));
         if !has_room
             || keys.contains(&0) != by_keys
@@ -130,19 +133,19 @@ impl EntrySearches<'_, '_> {
         let Body::Select(select) = &query.body else {
             return Vec::new();
         };
-        let mut changes_rows = |it: &Expression| it.is_set_call() || it.is_window();
+        let mut changes_rows = |part: &Expression| part.is_set_call() || part.is_window();
         if query.limit.is_none()
             || select.grouped
             || select.distinct != Distinct::No
             || select
                 .projection
                 .iter()
-                .any(|it| visit::any(it, &mut changes_rows))
+                .any(|expression| visit::any(expression, &mut changes_rows))
         {
             return Vec::new();
         }
         sort_keys(query, select)
-            .map_while(|it| index.key_of(it, self.values))
+            .map_while(|key| index.key_of(key, self.values))
             .collect()
     }
 
@@ -156,14 +159,14 @@ impl EntrySearches<'_, '_> {
         let may_join = !self.has_written_rows(index.relation, &index.table);
         let terms = terms
             .iter()
-            .filter(|it| may_join || mentioned(it).len() == 1);
-        let searches = Vec::from_iter(terms.filter_map(|it| self.search(it, index, entries)));
-        if !self.is_useful(index, searches.iter().map(|it| it.key).collect()) {
+            .filter(|term| may_join || mentioned(term).len() == 1);
+        let searches = Vec::from_iter(terms.filter_map(|term| self.search(term, index, entries)));
+        if !self.is_useful(index, searches.iter().map(|search| search.key).collect()) {
             return None;
         }
         let filter = is_computed(index, entries)
             .into_iter()
-            .chain(searches.into_iter().map(|it| it.term));
+            .chain(searches.into_iter().map(|search| search.term));
         Some(index.row_keys(entries, all_of(filter)))
     }
 
@@ -174,8 +177,10 @@ impl EntrySearches<'_, '_> {
         index: &IndexUse,
         entries: RelationId,
     ) -> Option<KeySearch> {
-        let mut may_not_be_copied = |it: &Expression| {
-            visit::subquery(it).is_some() || visit::is_volatile_call(it) || it.is_session_call()
+        let mut may_not_be_copied = |part: &Expression| {
+            visit::subquery(part).is_some()
+                || visit::is_volatile_call(part)
+                || part.is_session_call()
         };
         if !mentioned(term).contains(&index.relation) || visit::any(term, &mut may_not_be_copied) {
             return None;
@@ -192,7 +197,8 @@ impl EntrySearches<'_, '_> {
                 .into_iter()
                 .find_map(|(operand, _)| {
                     let (relation, position) = as_column(operand)?;
-                    let is_given = |it: &Expression| !mentioned(it).contains(&entries);
+                    let is_given =
+                        |expression: &Expression| !mentioned(expression).contains(&entries);
                     (relation == entries && compared_with(part, operand).into_iter().all(is_given))
                         .then_some(position)
                 })
@@ -205,17 +211,21 @@ impl EntrySearches<'_, '_> {
 
     /// Whether a search or an order by these keys can use the index, and no other does as well.
     fn is_useful(&self, index: &IndexUse, keys: BTreeSet<usize>) -> bool {
-        let is_first = !self.joined.iter().any(|it| it.0 == index.relation);
+        let is_first = !self.joined.iter().any(|entry| entry.0 == index.relation);
         let is_partial = index.definition().predicate.is_some() && is_first;
         if keys.contains(&0) {
-            is_partial || keys.iter().any(|it| !is_in_other_index(index, *it))
+            is_partial || keys.iter().any(|key| !is_in_other_index(index, *key))
         } else {
             is_partial && self.has_few_rows(index)
         }
     }
 
     fn has_few_rows(&self, index: &IndexUse) -> bool {
-        let rows = |table| self.statistics.table(table).map(|it| it.rows);
+        let rows = |table| {
+            self.statistics
+                .table(table)
+                .map(|statistics| statistics.rows)
+        };
         let rows = rows(&index.table).zip(rows(&index.definition().table));
         rows.is_some_and(|(all, listed)| listed <= all * PARTIAL_SHARE_MAX)
     }
@@ -246,17 +256,19 @@ impl EntrySearches<'_, '_> {
             _ => return,
         };
         let collators = index.definition().collators.iter().flatten();
-        let found = collators.filter(|it| it.is_deterministic).find(|collator| {
-            let mut keys = operands
-                .iter()
-                .take(2)
-                .map(|it| collated::key((**it).clone(), collator));
-            keys.any(|it| index.key_of(&it, self.values).is_some())
-        });
+        let found = collators
+            .filter(|collator| collator.is_deterministic)
+            .find(|collator| {
+                let mut keys = operands
+                    .iter()
+                    .take(2)
+                    .map(|operand| collated::key((**operand).clone(), collator));
+                keys.any(|key| index.key_of(&key, self.values).is_some())
+            });
         if let Some(collator) = found {
             operands
                 .into_iter()
-                .for_each(|it| *it = collated::key(it.clone(), collator));
+                .for_each(|operand| *operand = collated::key(operand.clone(), collator));
         }
     }
 
@@ -264,7 +276,7 @@ impl EntrySearches<'_, '_> {
         match index.key_of(part, self.values) {
             // The column may have a narrower type, whose values are stored alike.
             Some(key) => part.kind = index.entry_column(entries, key + 1).kind,
-            None => each_child(part, &mut |it| self.replace_keys(it, index, entries)),
+            None => each_child(part, &mut |child| self.replace_keys(child, index, entries)),
         }
     }
 }
@@ -277,11 +289,11 @@ struct KeySearch {
 
 /// Whether the entries can do something for a query that a B-tree over the same columns cannot.
 fn needs_entries(index: &IndexUse, terms: &[&Expression], order: &[usize]) -> bool {
-    let is_key = |it: &Expression| collated::as_key(it).is_some();
+    let is_key = |part: &Expression| collated::as_key(part).is_some();
     !index.definition().has_plain_tree
         || order.iter().any(|at| is_key(&index.keys[*at]))
-        || terms.iter().any(|it| {
-            visit::any(it, &mut |part| {
+        || terms.iter().any(|term| {
+            visit::any(term, &mut |part| {
                 is_key(part) && mentioned(part).contains(&index.relation)
             })
         })
@@ -291,9 +303,13 @@ fn needs_entries(index: &IndexUse, terms: &[&Expression], order: &[usize]) -> bo
 fn is_in_other_index(index: &IndexUse, key: usize) -> bool {
     as_column(&index.keys[key]).is_some_and(|(_, position)| {
         let column = IndexKey::Column(index.table.columns[position].id);
-        let mut trees = index.table.indexes.iter().filter(|it| it.is_plain_tree());
+        let mut trees = index
+            .table
+            .indexes
+            .iter()
+            .filter(|index| index.is_plain_tree());
         index.definition().row_key.contains(&position)
-            || trees.any(|it| it.columns.iter().any(|part| part.key == column))
+            || trees.any(|tree| tree.columns.iter().any(|part| part.key == column))
     })
 }
 
@@ -310,7 +326,7 @@ fn is_computed(index: &IndexUse, entries: RelationId) -> Option<Expression> {
 fn each_inner_term(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) {
     fn each_term(condition: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
         match &mut condition.kind {
-            ExpressionKind::And(terms) => terms.iter_mut().for_each(|it| each_term(it, visit)),
+            ExpressionKind::And(terms) => terms.iter_mut().for_each(|term| each_term(term, visit)),
             _ => visit(condition),
         }
     }
@@ -326,5 +342,8 @@ fn each_inner_term(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) 
             }
         });
     }
-    select.filter.iter_mut().for_each(|it| each_term(it, visit));
+    select
+        .filter
+        .iter_mut()
+        .for_each(|filter| each_term(filter, visit));
 }

@@ -51,7 +51,7 @@ pub(super) fn rewrite(term: &Expression, values: &mut KnownValues<'_>) -> Option
             ..
         } => integer_list(operand, list, values),
         _ => Comparison::both_ways(term)
-            .find_map(|it| across_types(term, it, values))
+            .find_map(|comparison| across_types(term, comparison, values))
             .or_else(|| text_range(term, values)),
     }
 }
@@ -110,11 +110,13 @@ fn integer_list(
     values: &mut KnownValues<'_>,
 ) -> Option<Expression> {
     let column = widened_integer(operand)?;
-    let places = list.iter().map(|it| among_integers(values.get(it)?));
+    let places = list
+        .iter()
+        .map(|element| among_integers(values.get(element)?));
     let places: Vec<Place> = places.collect::<Option<_>>()?;
-    let whole = |it: &Place| {
-        if it.floor == it.ceiling {
-            Value::Int(it.floor)
+    let whole = |place: &Place| {
+        if place.floor == place.ceiling {
+            Value::Int(place.floor)
         } else {
             Value::Null
         }
@@ -126,7 +128,7 @@ fn integer_list(
         operand: Box::new(column.clone()),
         list: places
             .iter()
-            .map(|it| values.add(whole(it), Type::Int8))
+            .map(|place| values.add(whole(place), Type::Int8))
             .collect(),
         negated: false,
     }))
@@ -147,11 +149,12 @@ fn widened_integer(side: &Expression) -> Option<&Expression> {
 fn among_integers(value: &Value) -> Option<Place> {
     match value {
         Value::Numeric(number) => {
-            let [floor, ceiling] = [number.floor(), number.ceil()].map(|it| it.ok()?.to_i64().ok());
+            let [floor, ceiling] =
+                [number.floor(), number.ceil()].map(|rounded| rounded.ok()?.to_i64().ok());
             Some(Place::between(floor?, ceiling?))
         }
-        Value::Float(it) if it.abs() < EXACT_FLOATS => {
-            Some(Place::between(it.floor() as i64, it.ceil() as i64))
+        Value::Float(float) if float.abs() < EXACT_FLOATS => {
+            Some(Place::between(float.floor() as i64, float.ceil() as i64))
         }
         _ => None,
     }

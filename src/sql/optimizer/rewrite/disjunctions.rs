@@ -17,11 +17,11 @@ pub(super) fn rewrite(arms: &[Expression], values: &KnownValues<'_>) -> Option<E
     let candidates = arms.first()?.iter().copied().take(CANDIDATES_MAX);
     let is_common = |term: &&Expression| {
         arms.iter()
-            .all(|arm| arm.iter().any(|it| is_same(it, term, values)))
+            .all(|arm| arm.iter().any(|other| is_same(other, term, values)))
     };
     let mut terms = Vec::from_iter(candidates.filter(is_common).cloned());
     for arm in &mut arms {
-        arm.retain(|it| !terms.iter().any(|common| is_same(it, common, values)));
+        arm.retain(|term| !terms.iter().any(|common| is_same(term, common, values)));
     }
     if arms.iter().any(Vec::is_empty) {
         return Some(all_of(terms));
@@ -41,13 +41,13 @@ pub(super) fn arms(condition: Expression) -> Vec<Expression> {
 
 /// For an OR over several relations, what it demands of each alone.
 pub(crate) fn restrictions(arms: &[Vec<&Expression>], values: &KnownValues<'_>) -> Vec<Expression> {
-    let relations = BTreeSet::from_iter(arms.iter().flatten().flat_map(|it| mentioned(it)));
+    let relations = BTreeSet::from_iter(arms.iter().flatten().flat_map(|term| mentioned(term)));
     let restriction = |relation: &RelationId| {
         let is_own = |term: &&Expression| tested_relation(term, values) == Some(*relation);
         let own = arms
             .iter()
             .map(|arm| Vec::from_iter(arm.iter().copied().filter(is_own)));
-        let own = own.map(|it| Some(it).filter(|it| !it.is_empty()));
+        let own = own.map(|terms| Some(terms).filter(|terms| !terms.is_empty()));
         own.collect::<Option<_>>().map(any_of)
     };
     if relations.len() <= 1 {
@@ -58,10 +58,14 @@ pub(crate) fn restrictions(arms: &[Vec<&Expression>], values: &KnownValues<'_>) 
 
 /// The relation whose column a term compares with known values. Such a term cannot fail.
 pub(crate) fn tested_relation(term: &Expression, values: &KnownValues<'_>) -> Option<RelationId> {
-    let is_known = |it: &Expression| values.get(it).is_some();
+    let is_known = |expression: &Expression| values.get(expression).is_some();
     let operand = match &term.kind {
         ExpressionKind::InList { operand, list, .. } if list.iter().all(is_known) => operand,
-        _ => Comparison::native(term).find(|it| is_known(it.right))?.left,
+        _ => {
+            Comparison::native(term)
+                .find(|comparison| is_known(comparison.right))?
+                .left
+        }
     };
     Some(as_column(operand)?.0)
 }
@@ -70,7 +74,7 @@ pub(crate) fn tested_relation(term: &Expression, values: &KnownValues<'_>) -> Op
 fn shared_bound(arms: &[Vec<&Expression>], values: &KnownValues<'_>) -> Option<Expression> {
     let candidates = arms.iter().flatten().take(CANDIDATES_MAX);
     candidates
-        .flat_map(|it| Comparison::native(it))
+        .flat_map(|term| Comparison::native(term))
         .find_map(|strict| {
             let symbol = match strict.symbol {
                 "<" => "<=",
@@ -78,12 +82,12 @@ fn shared_bound(arms: &[Vec<&Expression>], values: &KnownValues<'_>) -> Option<E
                 _ => return None,
             };
             as_column(strict.left).and(values.get(strict.right))?;
-            let implies = |it: Comparison<'_>| {
-                symbol.contains(it.symbol) && has_same_sides(it, strict, values)
+            let implies = |comparison: Comparison<'_>| {
+                symbol.contains(comparison.symbol) && has_same_sides(comparison, strict, values)
             };
             let is_shared = arms
                 .iter()
-                .all(|arm| arm.iter().any(|it| Comparison::native(it).any(implies)));
+                .all(|arm| arm.iter().any(|term| Comparison::native(term).any(implies)));
             is_shared.then(|| compare(strict.left, symbol, strict.right.clone()))?
         })
 }
@@ -100,7 +104,7 @@ fn has_same_sides(one: Comparison<'_>, other: Comparison<'_>, values: &KnownValu
         one.right.ty == other.right.ty
             && values
                 .get(one.right)
-                .is_some_and(|it| Some(it) == values.get(other.right))
+                .is_some_and(|value| Some(value) == values.get(other.right))
     };
     one.left == other.left && (one.right == other.right || has_same_value())
 }

@@ -15,32 +15,33 @@ const EQUALITIES_MAX: usize = 64;
 const MEMBERS_MAX: usize = 6;
 
 pub(super) fn add_implied(select: &mut Select, values: &KnownValues<'_>) {
-    let Some(join) = Join::of(select).filter(|it| it.items.len() > 1) else {
+    let Some(join) = Join::of(select).filter(|join| join.items.len() > 1) else {
         return;
     };
-    let is_member = |it: &&Expression| {
-        is_transitive(&it.ty) && (as_column(it).is_some() || values.get(it).is_some())
+    let is_member = |expression: &&Expression| {
+        is_transitive(&expression.ty)
+            && (as_column(expression).is_some() || values.get(expression).is_some())
     };
-    let written = join.filter.iter().filter_map(|it| sides(it));
+    let written = join.filter.iter().filter_map(|term| sides(term));
     let written = Vec::from_iter(
         written
-            .filter(|it| it.iter().all(is_member))
+            .filter(|pair| pair.iter().all(is_member))
             .take(EQUALITIES_MAX),
     );
     let item_of = |member: &Expression| {
         let (relation, _) = as_column(member)?;
-        join.items.iter().position(|it| it.relation == relation)
+        join.items.iter().position(|item| item.relation == relation)
     };
     let mut implied = Vec::new();
     for class in classes(&written)
         .iter()
-        .filter(|it| it.len() <= MEMBERS_MAX)
+        .filter(|class| class.len() <= MEMBERS_MAX)
     {
         for (position, one) in class.iter().enumerate() {
             for other in &class[..position] {
                 let is_written = written
                     .iter()
-                    .any(|it| it.contains(one) && it.contains(other));
+                    .any(|pair| pair.contains(one) && pair.contains(other));
                 if !is_written && item_of(one) != item_of(other) {
                     implied.extend(compare(one, "=", (*other).clone()));
                 }
@@ -61,10 +62,10 @@ fn classes<'e>(equalities: &[[&'e Expression; 2]]) -> Vec<Vec<&'e Expression>> {
     for pair in equalities {
         let is_linked = |class: &mut Vec<_>| {
             pair.iter()
-                .any(|it| as_column(it).is_some() && class.contains(it))
+                .any(|side| as_column(side).is_some() && class.contains(side))
         };
         let mut merged = Vec::from_iter(classes.extract_if(.., is_linked).flatten());
-        merged.retain(|it| !pair.contains(it));
+        merged.retain(|member| !pair.contains(member));
         merged.extend(pair);
         classes.push(merged);
     }

@@ -16,7 +16,7 @@ const EXTREMES_MAX: usize = 16;
 
 /// Rewrites a query at all depths. `added` counts the new relations.
 pub(crate) fn separate(query: &mut Query, added: &mut u32) {
-    visit::subqueries_mut(query, &mut |it| separate(it, added));
+    visit::subqueries_mut(query, &mut |subquery| separate(subquery, added));
     if has_indexes(query) != Some(true) {
         return;
     }
@@ -44,12 +44,14 @@ pub(crate) fn separate(query: &mut Query, added: &mut u32) {
         );
         single.grouped = true;
         let mut single = of_select(single);
-        visit::own_expressions_mut(&mut single, &mut |it| {
-            visit::rename_relation(it, relation, own)
+        visit::own_expressions_mut(&mut single, &mut |expression| {
+            visit::rename_relation(expression, relation, own)
         });
         part.kind = ExpressionKind::Scalar(Box::new(single));
     };
-    visit::own_expressions_mut(query, &mut |it| visit::each_part_mut(it, &mut replace));
+    visit::own_expressions_mut(query, &mut |expression| {
+        visit::each_part_mut(expression, &mut replace)
+    });
 }
 
 /// Whether a query has only several extremes of one table, each at an end of a range of an index.
@@ -65,10 +67,14 @@ fn has_indexes(query: &Query) -> Option<bool> {
     else {
         return None;
     };
-    if !select.group_by.is_empty() || has_part(query, |it| visit::subquery(it).is_some()) {
+    if !select.group_by.is_empty() || has_part(query, |part| visit::subquery(part).is_some()) {
         return None;
     }
-    let position = |it: &Expression| as_column(it).filter(|it| it.0 == *relation).map(|it| it.1);
+    let position = |expression: &Expression| {
+        as_column(expression)
+            .filter(|column| column.0 == *relation)
+            .map(|column| column.1)
+    };
     let (mut fixed, mut tested) = (BTreeSet::new(), BTreeSet::new());
     for term in select.filter.iter().flat_map(conjuncts) {
         let arms = sides(term)
@@ -81,12 +87,12 @@ fn has_indexes(query: &Query) -> Option<bool> {
         });
     }
     let is_at_an_end = |at: usize| {
-        tested.difference(&fixed).all(|it| *it == at)
-            && table.has_index_on(at, |it| fixed.contains(&it))
+        tested.difference(&fixed).all(|column| *column == at)
+            && table.has_index_on(at, |column| fixed.contains(&column))
     };
-    let all = extremes(query).filter(|it| (2..=EXTREMES_MAX).contains(&it.len()))?;
+    let all = extremes(query).filter(|extremes| (2..=EXTREMES_MAX).contains(&extremes.len()))?;
     Some(
         all.iter()
-            .all(|it| position(it.1).is_some_and(is_at_an_end)),
+            .all(|extreme| position(extreme.1).is_some_and(is_at_an_end)),
     )
 }

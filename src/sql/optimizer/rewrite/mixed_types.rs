@@ -69,7 +69,7 @@ fn convert(
         _ => (right, "pyql_as_timestamp", Type::TIMESTAMP),
     };
     let parameters = [Parameter::Of(narrow.ty.without_modifier())];
-    let function = registry::named(name).find(|it| it.arguments == parameters)?;
+    let function = registry::named(name).find(|function| function.arguments == parameters)?;
     *operator = resolve::operator(operator.operator?, &[ty.clone(), ty.clone()])
         .ok()?
         .function;
@@ -92,8 +92,9 @@ fn convert_subquery(
     relation: RelationId,
 ) {
     let columns = query.columns.iter().enumerate();
-    let mut columns =
-        Vec::from_iter(columns.map(|(at, it)| Expression::column(relation, at, it.ty.clone())));
+    let mut columns = Vec::from_iter(
+        columns.map(|(at, column)| Expression::column(relation, at, column.ty.clone())),
+    );
     for ((operator, left), right) in operators.iter_mut().zip(operands).zip(&mut columns) {
         if is_mixed(*operator, &left.ty, &right.ty) {
             convert(operator, left, right);

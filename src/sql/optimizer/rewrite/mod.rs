@@ -30,7 +30,7 @@ pub(crate) fn structure(query: &mut Query) {
 
 /// Gives WHERE and ON more terms by which indexes and hash tables can be searched, at all depths.
 pub(crate) fn conditions(query: &mut Query, values: &mut KnownValues<'_>) {
-    visit::subqueries_mut(query, &mut |it| conditions(it, values));
+    visit::subqueries_mut(query, &mut |subquery| conditions(subquery, values));
     let Body::Select(select) = &mut query.body else {
         return;
     };
@@ -44,7 +44,7 @@ pub(crate) fn conditions(query: &mut Query, values: &mut KnownValues<'_>) {
     select
         .filter
         .iter_mut()
-        .for_each(|it| condition(it, values));
+        .for_each(|filter| condition(filter, values));
     equalities::add_implied(select, values);
 }
 
@@ -54,10 +54,10 @@ pub(crate) fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
         *term = operand.clone();
     }
     if let ExpressionKind::And(terms) = &mut term.kind {
-        return terms.iter_mut().for_each(|it| condition(it, values));
+        return terms.iter_mut().for_each(|term| condition(term, values));
     }
-    if visit::part_within(term, &mut |it| {
-        visit::is_volatile_call(it) || it.is_session_call()
+    if visit::part_within(term, &mut |part| {
+        visit::is_volatile_call(part) || part.is_session_call()
     }) {
         return;
     }
@@ -66,7 +66,7 @@ pub(crate) fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
             .into_iter()
             .flat_map(disjunctions::arms)
             .collect();
-        arms.iter_mut().for_each(|it| condition(it, values));
+        arms.iter_mut().for_each(|arm| condition(arm, values));
         disjunctions::rewrite(arms, values)
     } else {
         fold(term, values);
@@ -99,6 +99,6 @@ fn fold(part: &mut Expression, values: &mut KnownValues<'_>) {
         part.kind,
         ExpressionKind::Case { .. } | ExpressionKind::Coalesce(_)
     ) {
-        each_child(part, &mut |it| fold(it, values));
+        each_child(part, &mut |child| fold(child, values));
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn reduce(select: &mut Select) {
     select
         .from
         .iter_mut()
-        .for_each(|it| reduce_item(it, &required));
+        .for_each(|source| reduce_item(source, &required));
 }
 
 /// `required` are the relations of which each result has a real row.
@@ -36,7 +36,7 @@ fn reduce_item(item: &mut From, required: &Relations) {
         leaves([side])
             .into_iter()
             .filter_map(relation_of)
-            .any(|it| required.contains(&it))
+            .any(|relation| required.contains(&relation))
     };
     *kind = match (*kind, is_required(left), is_required(right)) {
         (JoinKind::Left, _, true) | (JoinKind::Right, true, _) | (JoinKind::Full, true, true) => {
@@ -83,7 +83,10 @@ fn required_by(condition: &Expression) -> Relations {
             operators,
             all: false,
             ..
-        } if operators.iter().all(|it| it.operator == Some("=")) => {
+        } if operators
+            .iter()
+            .all(|function| function.operator == Some("=")) =>
+        {
             operands.iter().flat_map(nulled_by).collect()
         }
         _ => nulled_by(condition),

@@ -33,15 +33,17 @@ pub(crate) fn push(query: &mut Query, values: &KnownValues<'_>) {
                         let all = operands(query);
                         tested_relation(term, values) == Some(*relation)
                             && all.len() * visit::size(term) <= COPIED_PARTS_MAX
-                            && all.iter().all(|it| accepts(it, term))
+                            && all.iter().all(|operand| accepts(operand, term))
                     });
                     select.filter = (!kept.is_empty()).then(|| all_of(kept));
-                    moved.iter().for_each(|it| add_term(query, *relation, it));
+                    moved
+                        .iter()
+                        .for_each(|term| add_term(query, *relation, term));
                 }
             });
         }
     }
-    visit::subqueries_mut(query, &mut |it| push(it, values));
+    visit::subqueries_mut(query, &mut |subquery| push(subquery, values));
 }
 
 fn has_join(query: &Query) -> bool {

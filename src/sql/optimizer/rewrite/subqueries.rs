@@ -50,10 +50,10 @@ fn count_uses(query: &mut Query, id: CommonTableId) -> usize {
     let mut uses = 0;
     if let Body::Select(select) = &mut query.body {
         for item in &mut select.from {
-            visit::each_item_mut(item, &mut |it| uses += usize::from(is_use(it, id)));
+            visit::each_item_mut(item, &mut |source| uses += usize::from(is_use(source, id)));
         }
     }
-    visit::subqueries_mut(query, &mut |it| uses += count_uses(it, id));
+    visit::subqueries_mut(query, &mut |subquery| uses += count_uses(subquery, id));
     uses
 }
 
@@ -78,7 +78,10 @@ fn find_use(query: &mut Query, id: CommonTableId) -> Option<&mut From> {
         }
     }
     let found = match &mut query.body {
-        Body::Select(select) => select.from.iter_mut().find_map(|it| in_item(it, id)),
+        Body::Select(select) => select
+            .from
+            .iter_mut()
+            .find_map(|source| in_item(source, id)),
         Body::SetOperation { left, right, .. } => {
             find_use(left, id).or_else(|| find_use(right, id))
         }
@@ -87,8 +90,8 @@ fn find_use(query: &mut Query, id: CommonTableId) -> Option<&mut From> {
     let mut stored = query
         .with
         .iter_mut()
-        .filter(|it| it.materialized == Some(true));
-    found.or_else(|| stored.find_map(|it| find_use(&mut it.query, id)))
+        .filter(|common| common.materialized == Some(true));
+    found.or_else(|| stored.find_map(|common| find_use(&mut common.query, id)))
 }
 
 /// Replaces the subqueries in FROM that only join and filter by their items.
@@ -161,7 +164,7 @@ fn next_to_merge(query: &Query) -> Option<(RelationId, Select)> {
         } else {
             ITEMS_MAX.saturating_sub(items.len())
         };
-        let is_new = |new: &JoinItem<'_>| items.iter().all(|it| it.relation != new.relation);
+        let is_new = |new: &JoinItem<'_>| items.iter().all(|item| item.relation != new.relation);
         let fits = (1..=room).contains(&added.len()) && added.iter().all(is_new);
         (fits && can_substitute(query, item, inner)).then(|| (item.relation, inner.clone()))
     })
@@ -173,7 +176,7 @@ pub(crate) fn only_filters(query: &Query) -> Option<&Select> {
     let Body::Select(select) = &query.body else {
         return None;
     };
-    let mut needs_other_rows = |it: &Expression| it.is_set_call() || it.is_window();
+    let mut needs_other_rows = |part: &Expression| part.is_set_call() || part.is_window();
     let is_plain = query.with.is_empty()
         && query.order_by.is_empty()
         && query.limit.is_none()
@@ -183,7 +186,7 @@ pub(crate) fn only_filters(query: &Query) -> Option<&Select> {
         && !select
             .projection
             .iter()
-            .any(|it| visit::any(it, &mut needs_other_rows));
+            .any(|expression| visit::any(expression, &mut needs_other_rows));
     is_plain.then_some(select)
 }
 
@@ -195,12 +198,12 @@ fn can_substitute(query: &Query, item: &JoinItem<'_>, inner: &Select) -> bool {
     let mut copied = 0;
     let has_obstacle = visit::any_within(query, &mut |part| {
         if let Some(nested) = visit::subquery(part) {
-            return visit::any_within(nested, &mut |it| value_of(it).is_some_and(is_computed));
+            return visit::any_within(nested, &mut |part| value_of(part).is_some_and(is_computed));
         }
         value_of(part).is_some_and(|value| {
             copied += visit::size(value) - 1;
             // An aggregate belongs to the query whose columns it uses.
-            relations(value).is_none_or(|it| it.is_empty() || !it.is_subset(&own))
+            relations(value).is_none_or(|used| used.is_empty() || !used.is_subset(&own))
                 || value.ty != part.ty
                 || is_computed(value) && item.on.is_some()
         })

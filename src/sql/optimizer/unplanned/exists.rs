@@ -56,7 +56,7 @@ impl Memberships {
             let nulls = query
                 .columns
                 .iter()
-                .map(|it| Expression::constant(Value::Null, it.ty.clone()));
+                .map(|column| Expression::constant(Value::Null, column.ty.clone()));
             let scan = of_select(plain(nulls.collect(), Vec::new(), Some(filter)));
             *query = if test.has_index {
                 set_operation(SetOperator::Union, query.clone(), scan)
@@ -104,7 +104,7 @@ pub(crate) fn tested_select(query: &Query) -> Option<&Select> {
         && !select
             .projection
             .iter()
-            .any(|it| visit::any(it, &mut Expression::is_set_call));
+            .any(|expression| visit::any(expression, &mut Expression::is_set_call));
     is_plain.then_some(select)
 }
 
@@ -129,12 +129,12 @@ pub(super) fn as_in_test(query: &Query) -> Option<InTest> {
         outer.push(there.clone());
         inner.push(here.clone());
     }
-    let has_index = inner.iter().any(|it| is_indexed(it, &select.from));
+    let has_index = inner.iter().any(|term| is_indexed(term, &select.from));
     let is_one_table = matches!(select.from[..], [From::Table { .. }]);
     let may_scan = is_one_table
         && outer.len() + rest.len() > 1
-        && !visit::any_within(query, &mut |it| {
-            it.is_session_call() || visit::subquery(it).is_some()
+        && !visit::any_within(query, &mut |part| {
+            part.is_session_call() || visit::subquery(part).is_some()
         });
     if outer.is_empty() || has_index && !may_scan {
         return None;

@@ -87,10 +87,12 @@ impl JoinRewrite<'_> {
         // The outermost loop is never searched, so the other side of its equalities must be.
         if let Some(leaf) = leaves
             .first_mut()
-            .filter(|it| Some(it.relation) == outermost)
+            .filter(|leaf| Some(leaf.relation) == outermost)
         {
             leaf.movable = false;
-            leaf.columns.iter_mut().for_each(|it| it.stored = false);
+            leaf.columns
+                .iter_mut()
+                .for_each(|column| column.stored = false);
         }
         let equalities = equalities(&select);
         if self.setting.plans.is_some() {
@@ -99,10 +101,11 @@ impl JoinRewrite<'_> {
         let slow: Vec<&Expression> = equalities
             .iter()
             .copied()
-            .filter(|it| choose(it, &leaves, &BTreeSet::new()).is_some())
-            .filter(|it| {
+            .filter(|equality| choose(equality, &leaves, &BTreeSet::new()).is_some())
+            .filter(|equality| {
                 let mut others = equalities.iter();
-                calls_function(it, &leaves) || !others.any(|other| helps(other, it, &leaves))
+                calls_function(equality, &leaves)
+                    || !others.any(|other| helps(other, equality, &leaves))
             })
             .collect();
         let scanned = self
@@ -149,14 +152,14 @@ impl JoinRewrite<'_> {
 
     /// The first item of a join, if it must be read in its order in the outermost loop.
     fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
-        first_item(from).filter(|it| self.marks.sorted.contains(it))
+        first_item(from).filter(|relation| self.marks.sorted.contains(relation))
     }
 
     /// Wraps the sorted first item of a join in a subquery of its own, since SQLite drops the ORDER BY
     /// of a subquery that is joined directly.
     pub(super) fn keep_order(&mut self, select: &mut Select) {
         // The executor joins the set-returning functions of the select list.
-        let has_set_call = |it| visit::any(it, &mut Expression::is_set_call);
+        let has_set_call = |expression| visit::any(expression, &mut Expression::is_set_call);
         let is_joined = is_join(select) || select.projection.iter().any(has_set_call);
         if !is_joined {
             return;
@@ -188,9 +191,9 @@ impl JoinRewrite<'_> {
                     .setting
                     .overlaid
                     .get(&table.id)
-                    .is_some_and(|it| it.is_whole && it.is_spilled)
-                && let Some((_, leaf)) = leaf_of(side, leaves).filter(|it| it.1.movable)
-                && let Some(used) = relations(other).filter(|it| !it.contains(&leaf.relation))
+                    .is_some_and(|overlay| overlay.is_whole && overlay.is_spilled)
+                && let Some((_, leaf)) = leaf_of(side, leaves).filter(|entry| entry.1.movable)
+                && let Some(used) = relations(other).filter(|used| !used.contains(&leaf.relation))
             {
                 if table.key_positions().first() == Some(&position) {
                     by_key.insert(leaf.relation);
@@ -276,11 +279,14 @@ impl JoinRewrite<'_> {
         let Some(relation) = relation_of(item) else {
             return;
         };
-        let is_this = |it: &RelationId| *it == relation;
-        let Some(wanted) = stored.iter().find(|it| is_this(&it.relation)) else {
+        let is_this = |other: &RelationId| *other == relation;
+        let Some(wanted) = stored
+            .iter()
+            .find(|stored_item| is_this(&stored_item.relation))
+        else {
             return;
         };
-        let Some(leaf) = leaves.iter().find(|it| is_this(&it.relation)) else {
+        let Some(leaf) = leaves.iter().find(|leaf| is_this(&leaf.relation)) else {
             return;
         };
         let next = RelationId::added(AddedBy::StoredItems, self.inner_ids.len() as u32);
@@ -291,12 +297,12 @@ impl JoinRewrite<'_> {
             moved
         };
         let columns = leaf.columns.iter().enumerate();
-        let columns =
-            columns.map(|(position, it)| Expression::column(inside, position, it.ty.clone()));
+        let columns = columns
+            .map(|(position, column)| Expression::column(inside, position, column.ty.clone()));
         let projection = columns.chain(wanted.keys.iter().map(moved)).collect();
         let own = filters
             .iter()
-            .filter(|it| leaf.inner && relations(it) == Some(BTreeSet::from([relation])));
+            .filter(|filter| leaf.inner && relations(filter) == Some(BTreeSet::from([relation])));
         let own: Vec<Expression> = own.map(moved).collect();
         let filter = (!own.is_empty()).then_some(Expression {
             kind: ExpressionKind::And(own),
@@ -329,7 +335,7 @@ pub(super) fn is_join(select: &Select) -> bool {
 
 /// The sides of each equality, in both orders.
 fn both_ways<'e>(equalities: &[&'e Expression]) -> Vec<[&'e Expression; 2]> {
-    let pairs = equalities.iter().filter_map(|it| sides(it));
+    let pairs = equalities.iter().filter_map(|equality| sides(equality));
     Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]))
 }
 
@@ -371,13 +377,14 @@ fn scanned_each_time(
 ) -> Option<RelationId> {
     let own = visit::relations_of(&select.from);
     let pairs = both_ways(equalities);
-    let is_outer = |side| relations(side).is_some_and(|it| !it.is_empty() && it.is_disjoint(&own));
+    let is_outer =
+        |side| relations(side).is_some_and(|used| !used.is_empty() && used.is_disjoint(&own));
     let mut scanned = None;
-    for [side, _] in pairs.iter().filter(|it| is_outer(it[1])) {
+    for [side, _] in pairs.iter().filter(|pair| is_outer(pair[1])) {
         let (_, leaf) = leaf_of(side, leaves)?;
         let (table, position) = stored_column(side, &select.from)?;
         let is_equated = |wanted: usize| {
-            pairs.iter().any(|it| matches!(it[0].kind, ExpressionKind::Column { relation, column } if (relation, column) == (leaf.relation, wanted)))
+            pairs.iter().any(|pair| matches!(pair[0].kind, ExpressionKind::Column { relation, column } if (relation, column) == (leaf.relation, wanted)))
         };
         if table.has_index_on(position, is_equated) {
             return None;
@@ -437,7 +444,7 @@ pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     let columns = query.columns.iter().enumerate();
     let column = |(position, column): (usize, &pyql_expression::query::OutputColumn)| {
         let stored = merged.is_none_or(|columns| {
-            let kind = columns.get(position).map(|it| &it.kind);
+            let kind = columns.get(position).map(|expression| &expression.kind);
             matches!(kind, Some(ExpressionKind::Column { .. }))
         });
         FromColumn {
@@ -462,9 +469,9 @@ type TermVisitor<'v> = &'v mut dyn FnMut(&mut Expression, &BTreeSet<RelationId>)
 fn each_condition(select: &mut Select, visit: TermVisitor<'_>) {
     fn parts(condition: &mut Expression, extended: &BTreeSet<RelationId>, visit: TermVisitor<'_>) {
         match &mut condition.kind {
-            ExpressionKind::And(items) => {
-                items.iter_mut().for_each(|it| parts(it, extended, visit))
-            }
+            ExpressionKind::And(items) => items
+                .iter_mut()
+                .for_each(|item| parts(item, extended, visit)),
             _ => visit(condition, extended),
         }
     }
@@ -499,7 +506,11 @@ fn is_stored(side: &Expression, leaves: &[JoinLeaf]) -> bool {
         return false;
     };
     let leaf = leaves.iter().find(|leaf| leaf.relation == relation);
-    leaf.is_some_and(|leaf| leaf.columns.get(column).is_some_and(|it| it.stored))
+    leaf.is_some_and(|leaf| {
+        leaf.columns
+            .get(column)
+            .is_some_and(|leaf_column| leaf_column.stored)
+    })
 }
 
 /// Chooses the side of a slow equality whose item is to be stored: 0 or 1. An outer
@@ -587,7 +598,9 @@ fn use_column(
     let Some((_, leaf)) = leaf_of(side, leaves) else {
         return;
     };
-    let position = stored.iter().position(|it| it.relation == leaf.relation);
+    let position = stored
+        .iter()
+        .position(|stored_item| stored_item.relation == leaf.relation);
     let position = position.unwrap_or_else(|| {
         stored.push(MaterializedItem {
             relation: leaf.relation,

@@ -84,7 +84,7 @@ struct JoinRewrite<'a> {
 impl JoinRewrite<'_> {
     fn query(&mut self, query: &mut Query) -> Result<()> {
         let mut parts = 1;
-        visit::expressions(query, &mut |it| parts += visit::size(it));
+        visit::expressions(query, &mut |expression| parts += visit::size(expression));
         spend(PART_UNITS * parts)?;
         for common in &mut query.with {
             self.marks.endless.note(common);
@@ -92,7 +92,7 @@ impl JoinRewrite<'_> {
                 .setting
                 .common_uses
                 .get(&common.id)
-                .is_some_and(|it| *it > 1);
+                .is_some_and(|uses| *uses > 1);
             let is_stored =
                 common.materialized.unwrap_or(is_shared) || visit::is_volatile_query(&common.query);
             self.common_columns
@@ -108,13 +108,19 @@ impl JoinRewrite<'_> {
             Body::Values(_) => {}
         }
         let mut outcome = Ok(());
-        visit::own_expressions_mut(query, &mut |it| self.expression(it, &mut outcome));
+        visit::own_expressions_mut(query, &mut |expression| {
+            self.expression(expression, &mut outcome)
+        });
         outcome
     }
 
     fn select(&mut self, select: &mut Select) -> Result<()> {
         let hashes = self.setting.hashes;
-        if !select.from.iter().any(|it| self.marks.endless.is_item(it)) {
+        if !select
+            .from
+            .iter()
+            .any(|source| self.marks.endless.is_item(source))
+        {
             self.keep_order(select);
             if self.plan_of(select).is_none() {
                 if let Cow::Owned(changed) = self.with_stored_items(select) {
@@ -124,7 +130,10 @@ impl JoinRewrite<'_> {
                 self.setting.hashes &= !is_join(select);
             }
         }
-        let outcome = select.from.iter_mut().try_for_each(|it| self.item(it));
+        let outcome = select
+            .from
+            .iter_mut()
+            .try_for_each(|source| self.item(source));
         self.setting.hashes = hashes;
         outcome
     }
@@ -138,7 +147,7 @@ impl JoinRewrite<'_> {
     }
 
     fn expression(&mut self, part: &mut Expression, outcome: &mut Result<()>) {
-        each_child(part, &mut |it| self.expression(it, outcome));
+        each_child(part, &mut |child| self.expression(child, outcome));
         let is_exists = matches!(part.kind, ExpressionKind::Exists { .. });
         if outcome.is_ok()
             && let Some(query) = visit::subquery_mut(part)
@@ -152,13 +161,13 @@ impl JoinRewrite<'_> {
     }
 
     fn exists(&mut self, query: &mut Query) -> Result<()> {
-        let plan = select_of(query).and_then(|it| self.plan_of(it));
+        let plan = select_of(query).and_then(|select| self.plan_of(select));
         // IN would collect all rows of an endless table first.
         let stays =
             plan.is_some_and(JoinPlan::is_semi_join) || self.marks.endless.is_read_by(query);
         let test = (!stays).then(|| exists::as_in_test(query)).flatten();
         // A planned index search has already been weighed against a scan.
-        let Some(mut test) = test.filter(|it| !it.has_index || plan.is_none()) else {
+        let Some(mut test) = test.filter(|test| !test.has_index || plan.is_none()) else {
             return self.query(query);
         };
         // The plan of the subquery is for the conditions that this form lacks.
@@ -171,6 +180,6 @@ impl JoinRewrite<'_> {
 
     fn plan_of(&self, select: &Select) -> Option<&JoinPlan> {
         let (plan, _) = self.setting.plans?.of(select)?;
-        (self.setting.hashes || !plan.steps.iter().any(|it| it.is_hashed)).then_some(plan)
+        (self.setting.hashes || !plan.steps.iter().any(|step| step.is_hashed)).then_some(plan)
     }
 }

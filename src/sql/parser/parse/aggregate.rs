@@ -15,11 +15,11 @@ impl Parser<'_> {
     pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<Statement> {
         let path = self.routine_path()?;
         let mut ahead = 0..self.tokens.len().saturating_sub(self.at);
-        if ahead.any(|it| self.word(it) == Some("order")) {
+        if ahead.any(|offset| self.word(offset) == Some("order")) {
             return self.unsupported("an ordered-set aggregate");
         }
         // In the old syntax, BASETYPE takes the place of the parameters.
-        let is_old = matches!(self.token(2), Token::Operator(it) if it == "=");
+        let is_old = matches!(self.token(2), Token::Operator(symbol) if symbol == "=");
         let mut create = CreateAggregate {
             path,
             or_replace,

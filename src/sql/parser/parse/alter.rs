@@ -263,9 +263,9 @@ impl Parser<'_> {
         } else {
             self.list(Self::alter_action)?
         };
-        if actions.iter().all(|it| {
+        if actions.iter().all(|action| {
             matches!(
-                it,
+                action,
                 AlterAction::Nothing
                     | AlterAction::Options(..)
                     | AlterAction::Partition(_)

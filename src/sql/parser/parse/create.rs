@@ -52,7 +52,7 @@ impl Parser<'_> {
             self.expect_mark(")")?;
         } else if elements
             .iter()
-            .any(|it| matches!(it, TableElement::Column(it) if it.ty.path.is_empty()))
+            .any(|element| matches!(element, TableElement::Column(element) if element.ty.path.is_empty()))
         {
             return self.unsupported("NOT NULL as a table constraint without INHERITS");
         }

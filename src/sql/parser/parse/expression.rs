@@ -470,7 +470,7 @@ impl Parser<'_> {
         // `(a[1])[2]` is a part of an element, and not `a[1][2]`.
         let is_of_element = matches!(operand.node, Node::Subscript { .. });
         if is_of_element
-            || (steps.len() > 1 && steps.iter().any(|it| matches!(it, Step::Slice(..))))
+            || (steps.len() > 1 && steps.iter().any(|step| matches!(step, Step::Slice(..))))
         {
             return Ok(expr(
                 location,

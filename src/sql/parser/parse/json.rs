@@ -14,9 +14,9 @@ impl Parser<'_> {
     pub(super) fn json_construct(&self) -> Option<JsonConstruct> {
         let word = self
             .word(0)
-            .filter(|it| it.starts_with("json") && self.mark_ahead(1, "("))?;
+            .filter(|word| word.starts_with("json") && self.mark_ahead(1, "("))?;
         let mut all = JsonConstruct::ALL.iter().copied();
-        all.find(|it| it.text().eq_ignore_ascii_case(word))
+        all.find(|construct| construct.text().eq_ignore_ascii_case(word))
     }
 
     pub(super) fn json_call(&mut self, kind: JsonConstruct) -> Result<Expr> {
@@ -225,7 +225,7 @@ impl Parser<'_> {
     fn json_columns(&mut self) -> Result<Vec<Expr>> {
         self.expect_keyword("columns")?;
         let mut columns = self.nested(|parser| parser.parenthesized(Self::json_column))?;
-        columns.sort_by_key(|it| it.json_kind() == Some(JsonConstruct::Nested));
+        columns.sort_by_key(|column| column.json_kind() == Some(JsonConstruct::Nested));
         Ok(columns)
     }
 

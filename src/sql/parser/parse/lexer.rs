@@ -464,9 +464,9 @@ impl Lexer<'_> {
                 let low = u16::try_from(self.escaped_code(letter)?).unwrap_or(0);
                 char::decode_utf16([high, low])
                     .next()
-                    .and_then(|it| it.ok())
+                    .and_then(|decoded| decoded.ok())
             }
-            _ => char::from_u32(first).filter(|it| *it != '\0'),
+            _ => char::from_u32(first).filter(|character| *character != '\0'),
         };
         character
             .ok_or_else(|| failure(self.text, start, "invalid Unicode escape value".to_owned()))

@@ -60,7 +60,7 @@ impl Parser<'_> {
         let analyzes = is_on("analyze") || is_on("analyse");
         let message = if is_on("full") && is_on("parallel") {
             "VACUUM FULL cannot be performed in parallel"
-        } else if !analyzes && tables.iter().any(|it| !it.1.is_empty()) {
+        } else if !analyzes && tables.iter().any(|table| !table.1.is_empty()) {
             "ANALYZE option must be specified when a column list is provided"
         } else if is_on("full") && is_on("disable_page_skipping") {
             "VACUUM option DISABLE_PAGE_SKIPPING cannot be used with FULL"
@@ -133,13 +133,13 @@ impl Parser<'_> {
         bare: &[&'static str],
     ) -> Result<MaintenanceOptions> {
         if !self.is_mark("(") {
-            let taken = bare.iter().filter(|it| self.take_keyword(it));
-            return Ok(taken.map(|it| (*it, true)).collect());
+            let taken = bare.iter().filter(|keyword| self.take_keyword(keyword));
+            return Ok(taken.map(|keyword| (*keyword, true)).collect());
         }
         let options = self.parenthesized(|parser| {
             let written = parser.label()?;
             let text = written.text.replace("analyse", "analyze");
-            let Some(name) = known.iter().find(|it| **it == text) else {
+            let Some(name) = known.iter().find(|option| **option == text) else {
                 let message = format!("unrecognized {tag} option \"{text}\"");
                 return Err(parser.failure(written.location, message));
             };

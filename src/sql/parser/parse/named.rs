@@ -25,8 +25,8 @@ const KINDS: &[(&[&str], ObjectKind)] = &[
 
 impl Parser<'_> {
     pub(super) fn take_object_kind(&mut self) -> Option<ObjectKind> {
-        let found = KINDS.iter().find(|it| self.take_keywords(it.0));
-        found.map(|it| it.1)
+        let found = KINDS.iter().find(|kind| self.take_keywords(kind.0));
+        found.map(|pair| pair.1)
     }
 
     pub(super) fn create_named(&mut self, kind: ObjectKind) -> Result<Statement> {
@@ -41,7 +41,7 @@ impl Parser<'_> {
                 let options = self.parenthesized(Self::object_option)?.into_iter();
                 ObjectModel::Options(
                     options
-                        .map(|it| (it.0, it.1.unwrap_or_else(|| "true".to_owned())))
+                        .map(|option| (option.0, option.1.unwrap_or_else(|| "true".to_owned())))
                         .collect(),
                 )
             }

@@ -18,10 +18,10 @@ impl Parser<'_> {
             name = Some(self.name()?.text);
         }
         let owner = self.take_keyword("authorization").then(|| self.label());
-        let owner = owner.transpose()?.map(|it| it.text);
+        let owner = owner.transpose()?.map(|name| name.text);
         let is_own =
-            |it: &String| matches!(&**it, "current_user" | "current_role" | "session_user");
-        let name = name.or_else(|| owner.clone().filter(|it| !is_own(it)));
+            |name: &String| matches!(&**name, "current_user" | "current_role" | "session_user");
+        let name = name.or_else(|| owner.clone().filter(|name| !is_own(name)));
         if matches!(self.word(0), Some("create" | "grant")) {
             if if_not_exists {
                 let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
@@ -32,8 +32,8 @@ impl Parser<'_> {
             while !self.is_mark(";") && !self.at_end() {
                 inside.push(self.schema_element(name.as_deref())?);
             }
-            inside.sort_by_key(|(kind, _)| ELEMENTS.iter().position(|it| it == kind));
-            let inside = inside.into_iter().map(|it| it.1).collect();
+            inside.sort_by_key(|(kind, _)| ELEMENTS.iter().position(|element| element == kind));
+            let inside = inside.into_iter().map(|entry| entry.1).collect();
             return Ok(Statement::Session(SessionStatement::CreateSchema(
                 name, inside, owner,
             )));

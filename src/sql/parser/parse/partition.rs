@@ -103,7 +103,10 @@ impl Parser<'_> {
     fn hash_bound(&mut self) -> Result<BoundValues> {
         const WORDS: [&str; 2] = ["modulus", "remainder"];
         let given = self.parenthesized(|parser| Ok((parser.name()?, parser.signed_integer()?)))?;
-        if let Some((name, _)) = given.iter().find(|it| !WORDS.contains(&it.0.text.as_str())) {
+        if let Some((name, _)) = given
+            .iter()
+            .find(|option| !WORDS.contains(&option.0.text.as_str()))
+        {
             let message = format!(
                 "unrecognized hash partition bound specification \"{}\"",
                 name.text
@@ -111,7 +114,7 @@ impl Parser<'_> {
             return Err(self.failure(name.location, message));
         }
         let [modulus, remainder] = WORDS.map(|word| {
-            let mut found = given.iter().filter(|it| it.0.text == word);
+            let mut found = given.iter().filter(|option| option.0.text == word);
             let (state, problem) = match (found.next(), found.next()) {
                 (Some((_, number)), None) => return Ok(*number),
                 (None, _) => (SqlState::SYNTAX_ERROR, "must be specified"),

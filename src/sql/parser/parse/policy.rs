@@ -111,7 +111,10 @@ impl Parser<'_> {
             (&["force", "row"], SecurityAction::Forced(true)),
             (&["no", "force", "row"], SecurityAction::Forced(false)),
         ];
-        let Some((_, action)) = switches.into_iter().find(|it| self.take_keywords(it.0)) else {
+        let Some((_, action)) = switches
+            .into_iter()
+            .find(|switch| self.take_keywords(switch.0))
+        else {
             return Ok(None);
         };
         self.expect_keywords(&["level", "security"])?;

@@ -17,7 +17,11 @@ impl Parser<'_> {
             let inherits = self.members(&mut grant)?;
             return Ok(Statement::Admin(AdminStatement::GrantRoles {
                 inherits,
-                roles: grant.privileges.into_iter().map(|it| it.0).collect(),
+                roles: grant
+                    .privileges
+                    .into_iter()
+                    .map(|privilege| privilege.0)
+                    .collect(),
                 members: grant.grantees,
                 is_option: for_admins || grant.is_option,
                 revoke: is_revoke,
@@ -174,7 +178,7 @@ impl Parser<'_> {
                 is_domain,
             ));
         }
-        if OTHERS.into_iter().any(|it| self.take_kind(it)) {
+        if OTHERS.into_iter().any(|kind| self.take_kind(kind)) {
             self.at -= 1;
             return self.unsupported(&format!("{verb} on this kind of object"));
         }
@@ -184,11 +188,11 @@ impl Parser<'_> {
             Objects::Sequences(self.paths()?)
         } else if ["function", "procedure", "routine"]
             .into_iter()
-            .any(|it| self.take_kind(it))
+            .any(|kind| self.take_kind(kind))
         {
             self.at -= 1;
             let kind = self.routine_kind()?;
-            Objects::Routines(self.list(|it| it.signature_of(kind))?)
+            Objects::Routines(self.list(|parser| parser.signature_of(kind))?)
         } else {
             self.take_keyword("table");
             Objects::Relations(self.paths()?)
@@ -209,7 +213,7 @@ impl Parser<'_> {
             let named = match Privileges::named(word) {
                 None if word == "share" && grant.privileges.len() == 1 => None,
                 None if word == "all" => Some(Privileges::OF_DATABASE),
-                Some(it) if Privileges::OF_DATABASE.contains(it) => Some(it),
+                Some(privilege) if Privileges::OF_DATABASE.contains(privilege) => Some(privilege),
                 _ => {
                     let message = format!(
                         "invalid privilege type {} for database",

@@ -37,7 +37,7 @@ impl Parser<'_> {
         let values = if self.is_keyword("to") {
             [self.mark_value("to")?, self.mark_value("default")?]
         } else {
-            [true, false].map(|it| expr(mark.location, Node::Bool(it)))
+            [true, false].map(|truth| expr(mark.location, Node::Bool(truth)))
         };
         self.expect_keyword("using")?;
         Ok(Some(Box::new(Cycle {

@@ -134,7 +134,7 @@ impl Parser<'_> {
 
     fn connection_limit(&mut self) -> Result<i32> {
         let limit = self.signed_integer()?;
-        let valid = i32::try_from(limit).ok().filter(|it| *it >= -1);
+        let valid = i32::try_from(limit).ok().filter(|limit| *limit >= -1);
         valid.ok_or_else(|| {
             let message = format!("invalid connection limit: {limit}");
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)

@@ -36,9 +36,9 @@ impl Parser<'_> {
             let columns = self.parenthesized(Self::parameter_definition)?;
             create
                 .parameters
-                .extend(columns.into_iter().map(|it| ParameterDefinition {
+                .extend(columns.into_iter().map(|column| ParameterDefinition {
                     mode: Mode::Table,
-                    ..it
+                    ..column
                 }));
             create.returns_set = true;
         } else if self.word(1) != Some("null") && self.take_keyword("returns") {
@@ -170,7 +170,10 @@ impl Parser<'_> {
         let (Token::Integer(digits) | Token::Decimal(digits)) = self.token(0) else {
             return self.unexpected();
         };
-        let number = digits.parse().ok().filter(|it: &f32| it.is_normal());
+        let number = digits
+            .parse()
+            .ok()
+            .filter(|number: &f32| number.is_normal());
         let number = number.ok_or_else(|| self.unexpected_error())?;
         self.advance();
         Ok(number)
@@ -178,7 +181,7 @@ impl Parser<'_> {
 
     pub(super) fn parameter_definitions(&mut self) -> Result<Vec<ParameterDefinition>> {
         // An aggregate without parameters has `(*)`.
-        if self.is_mark("(") && matches!(self.token(1), Token::Operator(it) if it == "*") {
+        if self.is_mark("(") && matches!(self.token(1), Token::Operator(symbol) if symbol == "*") {
             self.at += 2;
             return self.expect_mark(")").map(|()| Vec::new());
         }
@@ -253,8 +256,8 @@ impl Parser<'_> {
             .transpose()?;
         let inputs = |all: Vec<ParameterDefinition>| {
             all.into_iter()
-                .filter(|it| it.mode.is_input())
-                .map(|it| it.ty)
+                .filter(|parameter| parameter.mode.is_input())
+                .map(|parameter| parameter.ty)
                 .collect()
         };
         Ok(Signature {

@@ -19,7 +19,7 @@ impl Parser<'_> {
             };
             if options
                 .iter()
-                .any(|it| discriminant(it) == discriminant(&option))
+                .any(|other| discriminant(other) == discriminant(&option))
             {
                 return Err(self.failure(location, "conflicting or redundant options"));
             }

@@ -106,7 +106,7 @@ impl Parser<'_> {
 
     /// Consumes one of these words, and returns the value paired with it.
     pub(super) fn chosen<T: Copy>(&mut self, words: &[(&str, T)]) -> Result<T> {
-        match words.iter().find(|it| self.take_keyword(it.0)) {
+        match words.iter().find(|word| self.take_keyword(word.0)) {
             Some(found) => Ok(found.1),
             None => self.unexpected(),
         }

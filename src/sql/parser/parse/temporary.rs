@@ -98,8 +98,8 @@ impl Parser<'_> {
             self.make_temporary(&mut path)?;
         }
         let mut depth = 0;
-        let before = self.tokens[..start].iter().map(|it| &it.token);
-        for token in before.skip_while(|it| matches!(it, Token::Punctuation("("))) {
+        let before = self.tokens[..start].iter().map(|located| &located.token);
+        for token in before.skip_while(|token| matches!(token, Token::Punctuation("("))) {
             match token {
                 Token::Punctuation("(") => depth += 1,
                 Token::Punctuation(")") => depth -= 1,

@@ -476,7 +476,11 @@ impl Parser<'_> {
     pub(super) fn lock_table(&mut self) -> Result<Statement> {
         self.expect_keyword("lock")?;
         self.take_keyword("table");
-        let tables = self.table_list()?.into_iter().map(|it| it.0).collect();
+        let tables = self
+            .table_list()?
+            .into_iter()
+            .map(|table| table.0)
+            .collect();
         let mut mode = LockMode::Exclusive;
         if self.take_keyword("in") {
             let start = self.at;

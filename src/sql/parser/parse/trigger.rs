@@ -144,9 +144,9 @@ impl Parser<'_> {
     /// Parses the rest of ALTER TRIGGER.
     pub(super) fn alter_trigger(&mut self) -> Result<Statement> {
         self.advance();
-        self.on_trigger(|it| {
-            it.expect_keywords(&["rename", "to"])?;
-            it.name().map(TriggerAction::Rename)
+        self.on_trigger(|parser| {
+            parser.expect_keywords(&["rename", "to"])?;
+            parser.name().map(TriggerAction::Rename)
         })
     }
 
@@ -154,8 +154,8 @@ impl Parser<'_> {
     pub(super) fn drop_trigger(&mut self) -> Result<Statement> {
         self.advance();
         let if_exists = self.if_exists();
-        self.on_trigger(|it| {
-            it.cascade();
+        self.on_trigger(|parser| {
+            parser.cascade();
             Ok(TriggerAction::Drop { if_exists })
         })
     }
@@ -175,7 +175,7 @@ impl Parser<'_> {
 
     /// Parses the statement after COMMENT ON TRIGGER.
     pub(super) fn comment_on_trigger(&mut self) -> Result<Statement> {
-        self.on_trigger(|it| it.comment_text().map(TriggerAction::Comment))
+        self.on_trigger(|parser| parser.comment_text().map(TriggerAction::Comment))
     }
 
     fn on_trigger(

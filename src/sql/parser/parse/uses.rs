@@ -65,7 +65,7 @@ impl Uses {
                 _ => matches!(word, "insert" | "update" | "delete" | "share" | "into"),
             };
             self.has_set |= before.is_none() && matches!(word, "set" | "reset");
-            let next = tokens.get(at + 1).map(|it| &it.token);
+            let next = tokens.get(at + 1).map(|next| &next.token);
             let all = if matches!(next, Some(Token::Punctuation("("))) {
                 &mut self.calls
             } else {

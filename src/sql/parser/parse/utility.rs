@@ -302,7 +302,11 @@ impl Parser<'_> {
 
     /// Parses an option for which only some values are supported.
     fn fixed_option(&mut self, offered: &[&str], what: &str) -> Result<()> {
-        let offers = |value: &String| offered.iter().any(|it| it.eq_ignore_ascii_case(value));
+        let offers = |value: &String| {
+            offered
+                .iter()
+                .any(|choice| choice.eq_ignore_ascii_case(value))
+        };
         let is_offered = match self.setting_value()? {
             SettingValue::Values(values) => values.iter().all(offers),
             SettingValue::Default | SettingValue::Interval(_) => true,
@@ -357,7 +361,7 @@ impl Parser<'_> {
             owner,
             locale: Definition::of_database(&locale)?.map(Arc::new),
             sets_locale: !locale.is_empty(),
-            template: template.filter(|it| !EMPTY_TEMPLATES.contains(&it.as_str())),
+            template: template.filter(|template| !EMPTY_TEMPLATES.contains(&template.as_str())),
         }))
     }
 
@@ -423,7 +427,7 @@ impl Parser<'_> {
                 self.advance();
                 let if_exists = self.if_exists();
                 return Ok(Statement::Admin(AdminStatement::DropUsers {
-                    names: self.list(|it| Ok(it.name()?.text))?,
+                    names: self.list(|parser| Ok(parser.name()?.text))?,
                     if_exists,
                 }));
             }

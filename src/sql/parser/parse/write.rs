@@ -151,8 +151,8 @@ impl Parser<'_> {
         let value = self.expression()?;
         let values = match &value.node {
             _ if !multiple => vec![value],
-            _ if targets.iter().all(|it| it.1.is_empty()) => {
-                let columns = targets.into_iter().map(|it| it.0).collect();
+            _ if targets.iter().all(|target| target.1.is_empty()) => {
+                let columns = targets.into_iter().map(|target| target.0).collect();
                 return Ok(vec![Assignment {
                     columns,
                     part: Vec::new(),

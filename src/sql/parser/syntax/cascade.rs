@@ -13,10 +13,14 @@ impl Statement {
             )
         };
         match self {
-            Statement::Drop(it) => it.cascade,
-            Statement::AlterTable(it) => it.actions.iter().any(drops),
-            Statement::Routine(it) => matches!(**it, RoutineStatement::Drop { cascade: true, .. }),
-            Statement::Privileges(it) => matches!(**it, PrivilegeStatement::DropOwned(_, true)),
+            Statement::Drop(drop) => drop.cascade,
+            Statement::AlterTable(alter) => alter.actions.iter().any(drops),
+            Statement::Routine(statement) => {
+                matches!(**statement, RoutineStatement::Drop { cascade: true, .. })
+            }
+            Statement::Privileges(statement) => {
+                matches!(**statement, PrivilegeStatement::DropOwned(_, true))
+            }
             _ => false,
         }
     }

@@ -199,7 +199,7 @@ impl JsonForm {
         let path = next();
         let literal = path
             .strip_suffix("::jsonpath")
-            .filter(|it| it.ends_with('\''));
+            .filter(|literal| literal.ends_with('\''));
         out += literal.unwrap_or(path);
         for (at, name) in names.iter().take(self.variables as usize).enumerate() {
             let opening = if at == 0 { " PASSING" } else { "," };

@@ -83,9 +83,11 @@ pub enum ObjectModel {
 impl ColumnDefinition {
     /// The collation that its COLLATE clause names.
     pub fn collation(&self) -> Option<&Path> {
-        self.constraints.iter().find_map(|it| match &it.kind {
-            ColumnConstraintKind::Collate(path) => Some(path),
-            _ => None,
-        })
+        self.constraints
+            .iter()
+            .find_map(|constraint| match &constraint.kind {
+                ColumnConstraintKind::Collate(path) => Some(path),
+                _ => None,
+            })
     }
 }

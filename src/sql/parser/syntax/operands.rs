@@ -101,7 +101,7 @@ impl WindowSpec {
         let bounds = self
             .frame
             .iter_mut()
-            .flat_map(|it| [&mut it.start, &mut it.end]);
+            .flat_map(|frame| [&mut frame.start, &mut frame.end]);
         let offsets = bounds.filter_map(|bound| match bound {
             WindowBound::Preceding(offset) | WindowBound::Following(offset) => Some(offset),
             _ => None,

@@ -39,7 +39,7 @@ impl EntrySizes {
         };
         let trees = table
             .built_indexes()
-            .filter(|it| it.options.method != IndexMethod::Hash);
+            .filter(|index| index.options.method != IndexMethod::Hash);
         let others = trees.map(|index| {
             let columns = index.columns.iter().filter_map(|part| match &part.key {
                 IndexKey::Column(id) => table.position(*id),

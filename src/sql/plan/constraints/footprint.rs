@@ -62,7 +62,7 @@ impl Rules {
             let stored = entries
                 .iter()
                 .flatten()
-                .map(|it| in_index(estimated_bytes(it)))
+                .map(|entry| in_index(estimated_bytes(entry)))
                 .sum::<u64>();
             bytes += stored * (1 + table.table.indexes.len() as u64);
         }
@@ -106,7 +106,7 @@ mod tests {
             [100, 1000, 1001, 5000].map(in_index),
             [100, 1024, 4608, 5120]
         );
-        let rows = [1001, 2040, 2050, 4060].map(|it| in_pages(it, ROW_INLINE_MAX));
+        let rows = [1001, 2040, 2050, 4060].map(|bytes| in_pages(bytes, ROW_INLINE_MAX));
         assert_eq!(rows, [1024, 2048, 4096, 4608]);
     }
 }

@@ -31,8 +31,9 @@ impl Generated {
         // Keys are trimmed before generated columns read them, and again if they are generated.
         let keys = table
             .visible()
-            .filter(|(_, it)| it.ty == Type::Char(None) && table.is_in_key(it.id));
-        let (generated, plain): (Vec<_>, Vec<_>) = keys.partition(|(_, it)| it.generated.is_some());
+            .filter(|(_, column)| column.ty == Type::Char(None) && table.is_in_key(column.id));
+        let (generated, plain): (Vec<_>, Vec<_>) =
+            keys.partition(|(_, column)| column.generated.is_some());
         let trim = |(position, _)| (position, trimmed(position), OWN_ROW);
         all.values.extend(plain.into_iter().map(trim));
         for (position, column) in table.visible() {

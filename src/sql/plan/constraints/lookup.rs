@@ -118,7 +118,10 @@ pub(super) fn lookup_in_entries(table: &Arc<Table>, index: &EntryTable) -> Resul
                 ));
             }
         }
-        equal.extend((1 + index.keys.len()..).zip(index.row_key.iter().map(|it| row[*it].clone())));
+        equal.extend(
+            (1 + index.keys.len()..)
+                .zip(index.row_key.iter().map(|position| row[*position].clone())),
+        );
         let terms = equal
             .into_iter()
             .map(|(at, value)| comparison("=", entry[at].clone(), value));

@@ -324,7 +324,11 @@ impl Rules {
 
     /// The partition to which a new row belongs. `None` if the table is not partitioned.
     pub fn route(&self, row: &Row, context: &Context) -> Result<Option<&Arc<Leaf>>> {
-        let Some(partitions) = self.partitions.as_ref().filter(|it| it.routes_rows()) else {
+        let Some(partitions) = self
+            .partitions
+            .as_ref()
+            .filter(|partitions| partitions.routes_rows())
+        else {
             return Ok(None);
         };
         self.check_bounds(row, context)?;
@@ -337,9 +341,9 @@ impl Rules {
             IndexKey::Column(id) => self.table.position(*id),
             IndexKey::Expression(..) => None,
         };
-        let mut parts = self.uniques.iter().flat_map(|it| &it.parts);
-        position.is_some_and(|it| self.limits_size_at(it))
-            || self.sizes.applies() && parts.any(|it| matches!(it, KeyPart::Expression(..)))
+        let mut parts = self.uniques.iter().flat_map(|unique| &unique.parts);
+        position.is_some_and(|position| self.limits_size_at(position))
+            || self.sizes.applies() && parts.any(|part| matches!(part, KeyPart::Expression(..)))
     }
 
     /// Whether a value of the column at this position may be too large for an index.
@@ -368,7 +372,7 @@ impl Rules {
     pub fn is_in_entry_table(&self, position: usize) -> bool {
         self.entry_tables
             .iter()
-            .any(|it| it.used.contains(&position))
+            .any(|table| table.used.contains(&position))
     }
 
     /// Returns the values of a row in a unique key. Returns `None` if the key
@@ -421,7 +425,8 @@ impl Rules {
                 let exclusion = unique.exclusion.as_ref();
                 keys.push(UniqueKey {
                     position,
-                    lock: exclusion.map_or(identity, |it| hash(&it.equal_values(&values))),
+                    lock: exclusion
+                        .map_or(identity, |exclusion| hash(&exclusion.equal_values(&values))),
                     identity,
                     texts: self.texts(unique, &values, row)?,
                     values,
@@ -493,8 +498,8 @@ impl Rules {
             return self.duplicate(key, context);
         }
         let other = self.unique_values(unique, existing).ok().flatten();
-        let keys =
-            [&key.values, &other.unwrap_or_default()].map(|it| self.key_text(unique, it, context));
+        let keys = [&key.values, &other.unwrap_or_default()]
+            .map(|values| self.key_text(unique, values, context));
         violation::excluded(&self.table, &unique.name, &keys)
     }
 
@@ -536,7 +541,7 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
     for index in table
         .indexes
         .iter()
-        .filter(|it| it.unique || it.is_exclusion())
+        .filter(|index| index.unique || index.is_exclusion())
     {
         let unique = unique_of(index, &index.options.collators, table, binding)?;
         if index.is_nondeterministic() && index.plain_columns().is_some() && !unique.deferrable {
@@ -596,9 +601,11 @@ fn unique_of(
         None => None,
     };
     let entry_lookup = EntryTable::of(index, table, binding.schema, binding.context.binder)?
-        .filter(|it| it.classes.is_none() && !it.has_plain_tree && !index.nulls_not_distinct)
-        .filter(|it| it.keys == sides && it.predicate == condition)
-        .and_then(|it| lookup::lookup_in_entries(table, &it).ok());
+        .filter(|entries| {
+            entries.classes.is_none() && !entries.has_plain_tree && !index.nulls_not_distinct
+        })
+        .filter(|entries| entries.keys == sides && entries.predicate == condition)
+        .and_then(|entries| lookup::lookup_in_entries(table, &entries).ok());
     let (lookup, exclusion) = if index.is_exclusion() {
         let exclusion = Exclusion::new(&index.options.operators, sides, condition)?;
         let conflict = Some(exclusion.conflict.clone());

@@ -25,10 +25,10 @@ fn is_current(value: &Value, ty: &Type) -> bool {
         (Value::Array(array), _) => array
             .values
             .iter()
-            .all(|it| is_current(it, ty.element().by_itself())),
+            .all(|value| is_current(value, ty.element().by_itself())),
         (Value::Enum(value), Type::Defined(defined)) => defined
             .labels()
-            .binary_search_by(|it| it.value.cmp(value))
+            .binary_search_by(|label| label.value.cmp(value))
             .is_ok(),
         (Value::Record(values), _) => {
             let read = text::input(&text::to_text(value, ty, Io::stored()), ty, Io::stored());

@@ -52,7 +52,7 @@ impl Reference {
             let mut key = in_effect(key, child, schema);
             if key.parent != table.id {
                 let whole = schema.table(key.parent);
-                let own = whole.and_then(|it| table.same_columns(it, &key.parent_columns));
+                let own = whole.and_then(|whole| table.same_columns(whole, &key.parent_columns));
                 key.parent_columns = own.ok_or_else(|| missing(&key))?;
             }
             reference(&key, child, table)
@@ -75,7 +75,7 @@ impl Reference {
         if is_deleted && !named.is_empty() {
             named
                 .iter()
-                .filter_map(|it| self.child.position(*it))
+                .filter_map(|column| self.child.position(*column))
                 .collect()
         } else {
             self.child_positions.clone()
@@ -154,7 +154,7 @@ fn as_key_of(ty: &Type, value: &Value) -> Value {
 fn in_effect(key: &ForeignKey, child: &Table, schema: &Schema) -> ForeignKey {
     let mut key = key.clone();
     let [of_child, of_parent] =
-        [child.id, key.parent].map(|it| schema.disabled_triggers.contains(&it));
+        [child.id, key.parent].map(|table| schema.disabled_triggers.contains(&table));
     if of_child || of_parent {
         (key.deferrable, key.initially_deferred) = (true, true);
     }

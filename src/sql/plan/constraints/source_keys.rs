@@ -37,19 +37,19 @@ impl SourceKey {
             return Ok(all);
         }
         for unique in uniques {
-            let index = table.indexes.iter().find(|it| it.id == unique.object);
+            let index = table.indexes.iter().find(|index| index.id == unique.object);
             // Values that differ can conflict in these.
-            if index.is_some_and(|it| it.is_exclusion() || it.is_nondeterministic()) {
+            if index.is_some_and(|index| index.is_exclusion() || index.is_nondeterministic()) {
                 continue;
             }
             let mut expressions = Vec::new();
-            for column in index.iter().flat_map(|it| &it.columns) {
+            for column in index.iter().flat_map(|index| &index.columns) {
                 if let IndexKey::Expression(sql, _) = &column.key {
                     expressions.push(source_expression(sql, table, binding)?);
                 }
             }
-            let predicate = index.and_then(|it| it.predicate.as_ref());
-            let predicate = predicate.map(|it| source_expression(it, table, binding));
+            let predicate = index.and_then(|index| index.predicate.as_ref());
+            let predicate = predicate.map(|predicate| source_expression(predicate, table, binding));
             all.push(SourceKey {
                 object: unique.object,
                 expressions,
@@ -66,7 +66,7 @@ impl Rules {
         let Some(key) = self
             .source_keys
             .iter()
-            .find(|it| it.object == unique.object)
+            .find(|key| key.object == unique.object)
         else {
             return Ok(());
         };

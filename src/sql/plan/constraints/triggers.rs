@@ -54,9 +54,9 @@ impl EnabledTrigger {
                 row_type,
                 routine: routine.cloned(),
                 needs_session: routine
-                    .is_some_and(|it| RoutineEffects::of(it, schema).needs_session),
+                    .is_some_and(|routine| RoutineEffects::of(routine, schema).needs_session),
                 condition: text
-                    .map(|it| binding::trigger_condition(it, table, binding))
+                    .map(|condition| binding::trigger_condition(condition, table, binding))
                     .transpose()?,
                 condition_calls: text.is_some_and(StoredSql::has_calls),
                 watched: watched(trigger, table, binding)?,
@@ -65,7 +65,7 @@ impl EnabledTrigger {
         schema
             .triggers_of(table.id)
             .iter()
-            .filter(|it| it.is_enabled())
+            .filter(|trigger| trigger.is_enabled())
             .map(armed)
             .collect()
     }
@@ -74,7 +74,10 @@ impl EnabledTrigger {
     /// UPDATE names.
     pub fn fires(&self, event: Event, set: &[usize]) -> bool {
         let is_named = |position: &usize| self.watched.contains(position);
-        let is_set = |name: &str| set.iter().any(|it| self.table.columns[*it].name == name);
+        let is_set = |name: &str| {
+            set.iter()
+                .any(|position| self.table.columns[*position].name == name)
+        };
         self.trigger.events.contains(&event)
             && (event != Event::Update || self.trigger.acts_on_update(is_set))
             && (event != Event::Update || self.watched.is_empty() || set.iter().any(is_named))
@@ -113,7 +116,7 @@ impl EnabledTrigger {
         let positions = self
             .table
             .visible()
-            .filter_map(|it| partition.column_named(&it.1.name));
+            .filter_map(|column| partition.column_named(&column.1.name));
         Value::Record(
             positions
                 .map(|(position, _)| row[position].clone())

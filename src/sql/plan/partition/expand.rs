@@ -77,11 +77,11 @@ impl Expansion<'_> {
         select
             .filter
             .iter()
-            .for_each(|it| add_terms(it, &mut terms));
+            .for_each(|filter| add_terms(filter, &mut terms));
         select
             .from
             .iter_mut()
-            .try_for_each(|it| self.from(it, &terms))
+            .try_for_each(|source| self.from(source, &terms))
     }
 
     /// Expands a FROM item, and prunes the partitions by the terms.
@@ -102,12 +102,15 @@ impl Expansion<'_> {
                 };
                 match &partitions.top {
                     Some(top) => pruning.add_leaves(top, terms, &mut leaves),
-                    None => leaves.extend(partitions.leaves.values().map(|it| &**it)),
+                    None => leaves.extend(partitions.leaves.values().map(|leaf| &**leaf)),
                 }
                 if leaves.is_empty() {
                     leaves.push(&partitions.empty);
                 }
-                let searches = terms.iter().copied().filter(|it| is_search(it, relation));
+                let searches = terms
+                    .iter()
+                    .copied()
+                    .filter(|term| is_search(term, relation));
                 let query = self.union(&leaves, (relation, table), &searches.collect::<Vec<_>>());
                 *item = From::Subquery {
                     relation,
@@ -143,7 +146,8 @@ impl Expansion<'_> {
             return self.rows_of(leaf, whole, terms);
         }
         let halves = leaves.split_at(leaves.len() / 2);
-        let [left, right] = [halves.0, halves.1].map(|it| Box::new(self.union(it, whole, terms)));
+        let [left, right] =
+            [halves.0, halves.1].map(|half| Box::new(self.union(half, whole, terms)));
         Query {
             columns: left.columns.clone(),
             body: Body::SetOperation {
@@ -201,7 +205,7 @@ impl Expansion<'_> {
         (relation, column): (RelationId, usize),
     ) -> Expression {
         let wanted = ExpressionKind::Column { relation, column };
-        if !visit::any_within(self.original, &mut |it| it.kind == wanted) {
+        if !visit::any_within(self.original, &mut |part| part.kind == wanted) {
             return Expression::constant(Value::Int(0), Type::Int8);
         }
         let field = |at: usize| Expression::column(own, at, leaf.table.columns[at].ty.clone());
@@ -227,5 +231,5 @@ fn is_search(term: &Expression, relation: RelationId) -> bool {
         } => operator.operator == Some("=") && is_own(operand) && is_fixed(array),
         _ => comparison(term, relation).is_some(),
     };
-    is_comparison && !visit::any(term, &mut |it| it.called_routine().is_some())
+    is_comparison && !visit::any(term, &mut |part| part.called_routine().is_some())
 }

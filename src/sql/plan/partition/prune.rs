@@ -42,7 +42,7 @@ impl Pruning<'_> {
         let possible = self.all(&level.router, terms);
         for (at, member) in level.members.iter().enumerate() {
             match member {
-                _ if possible.as_ref().is_some_and(|it| !it[at]) => {}
+                _ if possible.as_ref().is_some_and(|possible| !possible[at]) => {}
                 Member::Leaf(leaf) => leaves.push(leaf),
                 Member::Level(below) => self.add_leaves(below, terms, leaves),
             }
@@ -52,8 +52,10 @@ impl Pruning<'_> {
     /// The partitions that may satisfy all terms; `None` if the terms exclude none.
     fn all(&self, router: &Router, terms: &[&Expression]) -> Option<Possible> {
         let equal_to = |part: &Expression| {
-            let mut compared = terms.iter().filter_map(|it| self.comparison(it, part));
-            compared.find(|it| it.0 == Comparison::Equal).map(|it| it.1)
+            let mut compared = terms.iter().filter_map(|term| self.comparison(term, part));
+            compared
+                .find(|comparison| comparison.0 == Comparison::Equal)
+                .map(|comparison| comparison.1)
         };
         if let Some(key) = router
             .parts
@@ -63,7 +65,7 @@ impl Pruning<'_> {
         {
             return self.with_keys(router, [key]);
         }
-        let each = terms.iter().filter_map(|it| self.term(router, it));
+        let each = terms.iter().filter_map(|term| self.term(router, term));
         each.reduce(|one, other| one.iter().zip(other).map(|(a, b)| *a && b).collect())
     }
 
@@ -73,7 +75,7 @@ impl Pruning<'_> {
         let values: Vec<Value> = match &term.kind {
             ExpressionKind::And(terms) => return self.all(router, &Vec::from_iter(terms)),
             ExpressionKind::Or(ways) => {
-                return any(router, ways.iter().map(|it| self.all(router, &[it])));
+                return any(router, ways.iter().map(|way| self.all(router, &[way])));
             }
             ExpressionKind::IsNull {
                 operand,
@@ -87,9 +89,9 @@ impl Pruning<'_> {
                 equal,
                 negated: false,
             } if equal.operator == Some("=") && self.is_part(operand, first) => {
-                let values = list
-                    .iter()
-                    .map(|it| as_value_of(self.value(it)?, &it.ty, first, self.context));
+                let values = list.iter().map(|element| {
+                    as_value_of(self.value(element)?, &element.ty, first, self.context)
+                });
                 values.collect::<Option<_>>()?
             }
             ExpressionKind::AnyArray {
@@ -101,18 +103,19 @@ impl Pruning<'_> {
                 let Value::Array(elements) = self.value(array)? else {
                     return None;
                 };
-                let convert =
-                    |it: &Value| as_value_of(it.clone(), array.ty.element(), first, self.context);
+                let convert = |element: &Value| {
+                    as_value_of(element.clone(), array.ty.element(), first, self.context)
+                };
                 elements.values.iter().map(convert).collect::<Option<_>>()?
             }
             _ => return self.by_comparison(router, term),
         };
         if is_single {
-            self.with_keys(router, values.into_iter().map(|it| vec![it]))
+            self.with_keys(router, values.into_iter().map(|value| vec![value]))
         } else {
             any(
                 router,
-                values.iter().map(|it| self.starting_with(router, it)),
+                values.iter().map(|value| self.starting_with(router, value)),
             )
         }
     }
@@ -180,11 +183,11 @@ impl Pruning<'_> {
                 && comparable(&part.ty, &operand.ty);
         }
         let mut part = part.clone();
-        visit::each_part_mut(&mut part, &mut |it| {
+        visit::each_part_mut(&mut part, &mut |expression| {
             if let ExpressionKind::Column {
                 relation: relation @ ROW,
                 ..
-            } = &mut it.kind
+            } = &mut expression.kind
             {
                 *relation = self.relation;
             }

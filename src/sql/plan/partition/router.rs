@@ -62,18 +62,25 @@ impl Router {
         let mut listed = Vec::new();
         for (at, (_, bound)) in partitions.iter().enumerate() {
             if let Bound::List(values) = bound {
-                listed.extend(values.iter().map(|it| (it.clone(), at)));
+                listed.extend(values.iter().map(|value| (value.clone(), at)));
             }
         }
         listed.sort_by(|one, other| compare(&one.0, &other.0));
-        let collator = |part| partitions.iter().find_map(|it| it.1.collator(part));
+        let collator = |part| {
+            partitions
+                .iter()
+                .find_map(|partition| partition.1.collator(part))
+        };
         Ok(Router {
             table: table.clone(),
             strategy: key.strategy,
             parts: parts.collect::<Result<_>>()?,
-            collators: Vec::from_iter((0..labels.len()).map(|it| collator(it).cloned())),
+            collators: Vec::from_iter((0..labels.len()).map(|part| collator(part).cloned())),
             labels,
-            bounds: partitions.iter().map(|it| it.1.clone()).collect(),
+            bounds: partitions
+                .iter()
+                .map(|partition| partition.1.clone())
+                .collect(),
             listed,
         })
     }
@@ -100,20 +107,22 @@ impl Router {
     pub(super) fn find(&self, key: &[Value], context: &Context) -> Result<Option<usize>> {
         let found = match self.strategy {
             Strategy::List => {
-                let at = self.listed.binary_search_by(|it| compare(&it.0, &key[0]));
+                let at = self
+                    .listed
+                    .binary_search_by(|entry| compare(&entry.0, &key[0]));
                 at.ok().map(|at| self.listed[at].1)
             }
             Strategy::Range if key.iter().any(Value::is_null) => None,
             Strategy::Range if self.collators.iter().any(Option::is_some) => {
                 let parts = key.iter().enumerate();
-                let key = parts.map(|(part, it)| self.ordered(part, it, context));
+                let key = parts.map(|(part, value)| self.ordered(part, value, context));
                 self.find_range(&key.collect::<Result<Vec<_>>>()?)
             }
             Strategy::Range => self.find_range(key),
             Strategy::Hash => {
                 let hash = partition_hash::of_key(key)?;
-                self.bounds.iter().position(|it| {
-                    matches!(*it, Bound::Hash { modulus, remainder } if hash % u64::from(modulus) == u64::from(remainder))
+                self.bounds.iter().position(|bound| {
+                    matches!(*bound, Bound::Hash { modulus, remainder } if hash % u64::from(modulus) == u64::from(remainder))
                 })
             }
         };
@@ -122,9 +131,9 @@ impl Router {
     }
 
     fn find_range(&self, key: &[Value]) -> Option<usize> {
-        let at = self
-            .bounds
-            .partition_point(|it| matches!(it, Bound::Range(_, to) if compare_to(to, key).is_le()));
+        let at = self.bounds.partition_point(
+            |bound| matches!(bound, Bound::Range(_, to) if compare_to(to, key).is_le()),
+        );
         let has_it = matches!(self.bounds.get(at), Some(Bound::Range(from, _)) if compare_to(from, key).is_le());
         has_it.then_some(at)
     }
@@ -150,5 +159,7 @@ fn compare_to(limits: &[RangeDatum], key: &[Value]) -> Ordering {
         .iter()
         .zip(key)
         .map(|(limit, value)| limit.compare_to(value));
-    orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
+    orders
+        .find(|ordering| ordering.is_ne())
+        .unwrap_or(Ordering::Equal)
 }

@@ -73,7 +73,7 @@ impl Partitions {
             for own in schema
                 .table_tree(table.id)
                 .into_iter()
-                .filter_map(|it| schema.table(it))
+                .filter_map(|id| schema.table(id))
             {
                 leaves.insert(own.id, Arc::new(Leaf::new(own, table, true)?));
             }
@@ -83,8 +83,8 @@ impl Partitions {
         };
         let is_late = |key: &ForeignKey| key.deferrable || !key.holds_on_replicas();
         let has_late_keys = !schema.disabled_triggers.is_empty()
-            || leaves.values().any(|it| {
-                it.table.foreign_keys.iter().any(is_late) || it.table.has_leader_conflicts()
+            || leaves.values().any(|leaf| {
+                leaf.table.foreign_keys.iter().any(is_late) || leaf.table.has_leader_conflicts()
             });
         let is_watched = |id: &TableId| schema.triggers.contains_key(id);
         let has_triggers = is_watched(&table.id) || leaves.keys().any(is_watched);
@@ -179,7 +179,7 @@ impl Leaf {
                     Some(same) if same.name == column.name => Some(at),
                     _ => whole
                         .column_named(&column.name)
-                        .map(|it| it.0)
+                        .map(|entry| entry.0)
                         .or(may_have_more.then_some(visible)),
                 });
         let positions = positions.collect::<Option<_>>();
@@ -194,7 +194,10 @@ impl Leaf {
     pub fn position_of(&self, in_whole: usize) -> Option<usize> {
         match self.positions.get(in_whole) {
             Some(same) if *same == in_whole => Some(in_whole),
-            _ => self.positions.iter().position(|it| *it == in_whole),
+            _ => self
+                .positions
+                .iter()
+                .position(|position| *position == in_whole),
         }
     }
 

@@ -78,8 +78,8 @@ impl<'a> Limit<'a> {
         let (table, _) = stored(select, orders.first()?.first()?.expression)?;
         let scans = orders.iter().map(|keys| {
             let columns = keys.iter().take(SORT_COLUMNS_MAX);
-            let order: Vec<_> = columns.map_while(|it| it.column(select, table)).collect();
-            let keys = Some(&keys[..order.len()]).filter(|it| !it.is_empty())?;
+            let order: Vec<_> = columns.map_while(|key| key.column(select, table)).collect();
+            let keys = Some(&keys[..order.len()]).filter(|keys| !keys.is_empty())?;
             Some(LimitedScan {
                 table: table.id,
                 probe: Arc::new(probe(query, select, keys, count)?),
@@ -149,19 +149,25 @@ fn key_columns(query: &Query, select: &Select) -> Vec<Expression> {
             From::Table {
                 relation, table, ..
             },
-        ] => (relation, table.columns.iter().map(|it| &it.ty).collect()),
+        ] => (
+            relation,
+            table.columns.iter().map(|column| &column.ty).collect(),
+        ),
         [
             From::Subquery {
                 relation, query, ..
             },
-        ] if reads_one_table(query) => (relation, query.columns.iter().map(|it| &it.ty).collect()),
+        ] if reads_one_table(query) => (
+            relation,
+            query.columns.iter().map(|column| &column.ty).collect(),
+        ),
         _ => return Vec::new(),
     };
     let key_part = |number| {
         let columns = types.iter().enumerate();
         let mut columns = columns.map(|(at, ty)| Expression::column(*relation, at, (*ty).clone()));
-        columns.find(|it| {
-            stored(select, it)
+        columns.find(|column| {
+            stored(select, column)
                 .is_some_and(|(table, at)| table.key_positions().get(number) == Some(&at))
         })
     };
@@ -171,14 +177,16 @@ fn key_columns(query: &Query, select: &Select) -> Vec<Expression> {
 /// Whether a query returns rows of one table, in no order on which an outer LIMIT could rely.
 fn reads_one_table(query: &Query) -> bool {
     query.order_by.is_empty()
-        && matches!(&query.body, Body::Select(it) if matches!(it.from[..], [From::Table { .. }]))
+        && matches!(&query.body, Body::Select(select) if matches!(select.from[..], [From::Table { .. }]))
 }
 
 /// The keys of ORDER BY, if the query sorts exactly the rows of its FROM and WHERE.
 fn sort_keys<'a>(query: &'a Query, select: &'a Select) -> Option<Vec<Key<'a>>> {
     let mut is_plain = select.distinct == Distinct::No;
-    visit::own_expressions(query, &mut |it| {
-        is_plain &= !visit::any(it, &mut |part| part.is_set_call() || part.is_window());
+    visit::own_expressions(query, &mut |expression| {
+        is_plain &= !visit::any(expression, &mut |part| {
+            part.is_set_call() || part.is_window()
+        });
     });
     let keys = query.order_by.iter().map(|key| Key {
         expression: match &key.by {
@@ -231,7 +239,11 @@ fn stored<'a>(select: &'a Select, expression: &Expression) -> Option<(&'a Arc<Ta
     visit::columns(expression, &mut |of, _| relation = Some(of));
     let relation = relation?;
     let position = own_column(expression, relation)?;
-    match select.from.iter().find_map(|it| preserved(it, relation))? {
+    match select
+        .from
+        .iter()
+        .find_map(|source| preserved(source, relation))?
+    {
         From::Table { table, .. } => Some((table, position)),
         From::Subquery { query, .. } => match &query.body {
             Body::Select(inner) if !inner.grouped && inner.distinct == Distinct::No => {
@@ -266,15 +278,16 @@ fn preserved(item: &From, wanted: RelationId) -> Option<&From> {
 /// Selects the keys of the row with the number `count`. `None` if that cannot run alone, or may
 /// find other rows than the query itself.
 fn probe(query: &Query, select: &Select, keys: &[Key<'_>], count: u64) -> Option<Query> {
-    let projection = keys.iter().map(|it| it.expression.clone()).collect();
+    let projection = keys.iter().map(|key| key.expression.clone()).collect();
     let mut probe = of_select(plain(
         projection,
         select.from.clone(),
         select.filter.clone(),
     ));
     probe.with = query.with.clone();
-    let mut varies =
-        |it: &Expression| visit::is_volatile_call(it) || it.is_session_call() || it.is_window();
+    let mut varies = |part: &Expression| {
+        visit::is_volatile_call(part) || part.is_session_call() || part.is_window()
+    };
     if visit::depends_on_outside(&probe)
         || visit::any_within(&probe, &mut varies)
         || chooses_rows(&mut probe)
@@ -286,7 +299,7 @@ fn probe(query: &Query, select: &Select, keys: &[Key<'_>], count: u64) -> Option
         descending: key.descending,
         nulls_first: key.nulls_first,
     });
-    let number = |it| Some(Expression::constant(Value::Int(it), Type::Int8));
+    let number = |integer| Some(Expression::constant(Value::Int(integer), Type::Int8));
     probe.order_by = order.collect();
     probe.limit = number(1);
     probe.offset = number(i64::try_from(count - 1).ok()?);
@@ -296,7 +309,7 @@ fn probe(query: &Query, select: &Select, keys: &[Key<'_>], count: u64) -> Option
 /// Whether a query or one in it keeps only some of its rows, which may be others at each run.
 fn chooses_rows(query: &mut Query) -> bool {
     let mut found = has_limit(query)
-        || matches!(&query.body, Body::Select(it) if matches!(it.distinct, Distinct::On(_)));
+        || matches!(&query.body, Body::Select(select) if matches!(select.distinct, Distinct::On(_)));
     visit::subqueries_mut(query, &mut |inner| found |= chooses_rows(inner));
     found
 }
@@ -305,7 +318,7 @@ fn chooses_rows(query: &mut Query) -> bool {
 pub(super) fn has_limit(query: &Query) -> bool {
     let is_other = |clause: &Option<Expression>, value| {
         let neutral = ExpressionKind::Constant(value);
-        clause.as_ref().is_some_and(|it| it.kind != neutral)
+        clause.as_ref().is_some_and(|clause| clause.kind != neutral)
     };
     is_other(&query.limit, Value::Null) || is_other(&query.offset, Value::Int(0))
 }

@@ -113,10 +113,10 @@ pub fn ranges(scan: &Scan, parameters: &[Value], context: &Context) -> Vec<Vec<C
         terms: Vec::from_iter(&scan.terms),
     });
     let mut terms = scan.terms.iter();
-    match terms.find_map(|it| analyzer.list(&scan.table, scan.relation, it)) {
+    match terms.find_map(|term| analyzer.list(&scan.table, scan.relation, term)) {
         Some((position, values)) => {
-            let range = |it: &Row| [Condition::all_equal(&[position], it), conditions.clone()];
-            Vec::from_iter(values.iter().map(|it| range(it).concat()))
+            let range = |row: &Row| [Condition::all_equal(&[position], row), conditions.clone()];
+            Vec::from_iter(values.iter().map(|value| range(value).concat()))
         }
         None => vec![conditions],
     }
@@ -137,7 +137,7 @@ impl Analyzer<'_> {
         }
         match &query.body {
             Body::Select(select) => {
-                let own = Limit::of(query, select, &|it| self.value(it));
+                let own = Limit::of(query, select, &|expression| self.value(expression));
                 // Without an order the rows depend on what is cached. A query that calls routines runs
                 // several times, and must find the same ones.
                 let is_repeatable = select.grouped || !query.order_by.is_empty();
@@ -163,7 +163,7 @@ impl Analyzer<'_> {
         select
             .filter
             .iter()
-            .for_each(|it| add_terms(it, &mut terms));
+            .for_each(|filter| add_terms(filter, &mut terms));
         for term in passed {
             if !terms.contains(&term) {
                 terms.push(term);
@@ -175,7 +175,8 @@ impl Analyzer<'_> {
         }
         let mut known = Vec::new();
         for is_last_resort in [false, true] {
-            let is_restricted = |it: &mut TableUse<'_>| self.restrict(it, limit, is_last_resort);
+            let is_restricted =
+                |table_use: &mut TableUse<'_>| self.restrict(table_use, limit, is_last_resort);
             known.extend(others.extract_if(.., is_restricted));
             let joined = joined::take(&mut others, &mut known);
             self.found.joined.extend(joined);
@@ -196,18 +197,18 @@ impl Analyzer<'_> {
         let table = table_use.table;
         let search = self.search(table, table_use.relation, &table_use.terms);
         let mut conditions = self.conditions(table_use);
-        let is_text_range = |it: &Condition| {
-            it.comparison != Comparison::Equal && matches!(it.value, Value::Text(_))
+        let is_text_range = |condition: &Condition| {
+            condition.comparison != Comparison::Equal && matches!(condition.value, Value::Text(_))
         };
         if !is_last_resort && search.is_none() && conditions.iter().all(is_text_range) {
             return false;
         }
-        let mut limit = limit.filter(|it| it.applies_to(table));
+        let mut limit = limit.filter(|limit| limit.applies_to(table));
         if let Some(RowFilter::With { positions, values }) = &search {
             match &values[..] {
                 [values] if limit.is_some() && !is_unique(table, positions) => {
                     let equal = Condition::all_equal(positions, values);
-                    conditions.retain(|it| !equal.contains(it));
+                    conditions.retain(|condition| !equal.contains(condition));
                     conditions = [equal, conditions].concat();
                 }
                 _ => limit = None,
@@ -297,7 +298,8 @@ impl Analyzer<'_> {
             let known = columns(index);
             (known == index.len(), known)
         });
-        let positions: Vec<usize> = best.map_or_else(Vec::new, |it| it[..columns(it)].to_vec());
+        let positions: Vec<usize> =
+            best.map_or_else(Vec::new, |index| index[..columns(index)].to_vec());
         if positions.is_empty() {
             let mut lists = terms
                 .iter()
@@ -345,7 +347,9 @@ impl Analyzer<'_> {
                 negated: false,
             } if equal.operator == Some("=") && list.len() <= VALUES_MAX => {
                 let position = own_column(operand, relation)?;
-                let usable = |it: &Expression| is_fixed(it) && may_search(table, position, &it.ty);
+                let usable = |element: &Expression| {
+                    is_fixed(element) && may_search(table, position, &element.ty)
+                };
                 if !list.iter().all(usable) {
                     return None;
                 }
@@ -399,9 +403,9 @@ impl Analyzer<'_> {
                 value,
             })
         });
-        let prefixes = terms
-            .iter()
-            .filter_map(|term| prefix::range(term, table_use, &|it| self.value(it)));
+        let prefixes = terms.iter().filter_map(|term| {
+            prefix::range(term, table_use, &|expression| self.value(expression))
+        });
         conditions.chain(prefixes.flatten()).collect()
     }
 
@@ -418,8 +422,8 @@ impl Analyzer<'_> {
 /// FROM of its query, and nothing else can name it.
 fn terms_of_common(query: &Query, table: &CommonTable) -> Vec<Expression> {
     let mut is_used_once = query.with.len() == 1 && !table.recursive;
-    visit::own_expressions(query, &mut |it| {
-        is_used_once &= !visit::any(it, &mut |part| visit::subquery(part).is_some());
+    visit::own_expressions(query, &mut |expression| {
+        is_used_once &= !visit::any(expression, &mut |part| visit::subquery(part).is_some());
     });
     if let Body::Select(select) = &query.body
         && let (
@@ -447,7 +451,8 @@ pub fn terms_of_sides<'a>(
     terms: &[&'a Expression],
 ) -> [Vec<&'a Expression>; 2] {
     let mut own = Vec::new();
-    on.into_iter().for_each(|it| add_terms(it, &mut own));
+    on.into_iter()
+        .for_each(|condition| add_terms(condition, &mut own));
     match kind {
         JoinKind::Cross | JoinKind::Inner => [[terms, &own].concat(), [terms, &own].concat()],
         JoinKind::Left => [terms.to_vec(), own],
@@ -460,7 +465,9 @@ pub fn terms_of_sides<'a>(
 pub fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
     match &condition.kind {
         ExpressionKind::And(conditions) => {
-            conditions.iter().for_each(|it| add_terms(it, terms));
+            conditions
+                .iter()
+                .for_each(|condition| add_terms(condition, terms));
         }
         _ => terms.push(condition),
     }

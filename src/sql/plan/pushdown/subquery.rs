@@ -22,14 +22,17 @@ pub(crate) fn passed_terms(
         return Vec::new();
     };
     let mut is_plain = !select.grouped && select.distinct == Distinct::No && !has_limit(query);
-    visit::own_expressions(query, &mut |it| is_plain &= !visit::contains_window(it));
+    visit::own_expressions(query, &mut |expression| {
+        is_plain &= !visit::contains_window(expression)
+    });
     if !is_plain {
         return Vec::new();
     }
-    let is_column = |it: &Expression| matches!(it.kind, ExpressionKind::Column { .. });
+    let is_column =
+        |expression: &Expression| matches!(expression.kind, ExpressionKind::Column { .. });
     let passed = terms.iter().filter_map(|term| {
         let inner = select.projection.get(compared_column(term, relation)?);
-        let inner = inner.filter(|it| is_column(it))?;
+        let inner = inner.filter(|inner| is_column(inner))?;
         let mut passed = (*term).clone();
         visit::each_part_mut(&mut passed, &mut |part| {
             if is_column(part) {

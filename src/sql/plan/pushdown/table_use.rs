@@ -81,15 +81,15 @@ pub(super) fn is_unique(table: &Table, positions: &[usize]) -> bool {
     let is_given = |id: &ColumnId| {
         table
             .position(*id)
-            .is_some_and(|it| positions.contains(&it))
+            .is_some_and(|position| positions.contains(&position))
     };
     let unique = table.indexes.iter();
-    let unique = unique.filter(|it| it.unique && it.predicate.is_none());
-    let mut keys = unique.filter_map(|it| it.plain_columns());
+    let unique = unique.filter(|index| index.unique && index.predicate.is_none());
+    let mut keys = unique.filter_map(|index| index.plain_columns());
     table
         .key_positions()
         .iter()
-        .all(|it| positions.contains(it))
+        .all(|position| positions.contains(position))
         || keys.any(|key| key.iter().all(is_given))
 }
 

@@ -238,7 +238,8 @@ impl Compound {
 
     /// Whether the statement is a MERGE, with or without a WITH that writes.
     pub fn is_merge(&self) -> bool {
-        self.merge.is_some() || matches!(self.main(), Statement::Compound(it) if it.is_merge())
+        self.merge.is_some()
+            || matches!(self.main(), Statement::Compound(compound) if compound.is_merge())
     }
 
     /// Whether the main statement is a query, as in `WITH d AS (DELETE …) SELECT …`.

@@ -70,22 +70,26 @@ fn describe(rows: &RowFilter) -> String {
         Value::Text(text) => text.to_string(),
         other => format!("{other:?}"),
     };
-    let condition = |it: &Condition| {
-        let operator = it.comparison.operator();
-        format!("[{}]{operator}{}", it.position, text(&it.value))
+    let condition = |condition: &Condition| {
+        let operator = condition.comparison.operator();
+        format!(
+            "[{}]{operator}{}",
+            condition.position,
+            text(&condition.value)
+        )
     };
     let (positions, values) = match rows {
         RowFilter::All { .. } => return "all".to_owned(),
         RowFilter::With { positions, values } => (positions, values),
         RowFilter::First(first) => {
-            let order = first.order.iter().map(|it| {
-                let direction = if it.descending { "-" } else { "+" };
-                let nulls = match it.nulls {
+            let order = first.order.iter().map(|key| {
+                let direction = if key.descending { "-" } else { "+" };
+                let nulls = match key.nulls {
                     Nulls::Absent => "",
                     Nulls::First => "f",
                     Nulls::Last => "l",
                 };
-                format!("{direction}{}{nulls}", it.position)
+                format!("{direction}{}{nulls}", key.position)
             });
             let order: String = order.collect();
             return format!(

@@ -54,11 +54,11 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for relation in object::relations(view).filter(|relation| relation.kind != 'm') {
         let columns = relation.columns();
-        for column in columns.filter(|it| view.is_accessible(relation.table, Some(it.id))) {
+        for column in columns.filter(|column| view.is_accessible(relation.table, Some(column.id))) {
             let domain = column
                 .domain
                 .as_ref()
-                .and_then(|it| view.schema.user_type(it));
+                .and_then(|domain| view.schema.user_type(domain));
             let ty = match column.declared().shape() {
                 Some(Shape::Domain(over)) => over,
                 _ => column.declared(),
@@ -73,7 +73,7 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
                     Some(default) => Value::text(view.deparse(default, relation.table)),
                     None => Value::Null,
                 },
-                yes_or_no(!column.not_null && !domain.is_some_and(|it| it.not_null)),
+                yes_or_no(!column.not_null && !domain.is_some_and(|domain| domain.not_null)),
             ];
             row.extend(type_facts(ty));
             row.extend(type_path(view, ty));
@@ -94,13 +94,18 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
             let generated = column
                 .generated
                 .as_ref()
-                .map(|it| view.deparse(it, relation.table));
+                .map(|generated| view.deparse(generated, relation.table));
             row.insert(23, generated.map_or(Value::Null, Value::text));
 
-            row.extend(domain.into_iter().flat_map(|it| type_path(view, &it.ty())));
+            row.extend(
+                domain
+                    .into_iter()
+                    .flat_map(|domain| type_path(view, &domain.ty())),
+            );
             let collation = view.schema.column_collation(relation.table, column.id);
-            let collation = collation.filter(|it| *it != Collation::Default);
-            if let Some((namespace, name)) = collation.and_then(|it| view.schema.collation_path(it))
+            let collation = collation.filter(|collation| *collation != Collation::Default);
+            if let Some((namespace, name)) =
+                collation.and_then(|collation| view.schema.collation_path(collation))
             {
                 row.resize(COLUMNS.len() - 4, Value::Null);
                 row.extend([
@@ -165,7 +170,7 @@ pub(super) fn type_path(view: &CatalogView, ty: &Type) -> Row {
     let schema = view
         .schema
         .user_type(ty.element())
-        .map(|it| it.namespace)
+        .map(|user_type| user_type.namespace)
         .or_else(|| Some(view.schema.table_of_type(ty.oid())?.namespace))
         .unwrap_or(Namespace::PgCatalog);
     vec![

@@ -20,16 +20,20 @@ fn name(view: &CatalogView, role: Role) -> Value {
 }
 
 pub(crate) fn enabled_roles(view: &CatalogView) -> SparseRows {
-    let users = view.catalog.users.values().filter(|it| it.parent.is_none());
+    let users = view
+        .catalog
+        .users
+        .values()
+        .filter(|user| user.parent.is_none());
     let is_seen = view.seen_by_authors();
     let all = users
-        .filter(|it| is_seen(it.id))
-        .map(|it| Role::User(it.id))
+        .filter(|user| is_seen(user.id))
+        .map(|user| Role::User(user.id))
         .chain([Role::DatabaseOwner]);
-    let enabled = all.filter(|it| view.context.actor.acts_as(*it));
+    let enabled = all.filter(|role| view.context.actor.acts_as(*role));
     SparseRows::new(
         &["role_name"],
-        enabled.map(|it| vec![name(view, it)]).collect(),
+        enabled.map(|role| vec![name(view, role)]).collect(),
     )
 }
 
@@ -47,15 +51,15 @@ fn granted_roles(view: &CatalogView, needs_option: bool) -> SparseRows {
     let own = actor
         .user
         .iter()
-        .flat_map(|it| memberships(users, it.id, true));
+        .flat_map(|user| memberships(users, user.id, true));
     let is_seen = &view.seen_by_authors();
     let members = own
-        .filter(|it| is_seen(*it))
-        .filter_map(|it| users.get(&it));
+        .filter(|id| is_seen(*id))
+        .filter_map(|id| users.get(&id));
     let rows = members.flat_map(|member| {
         let roles = member.options.member_of.iter();
         roles
-            .filter(|it| is_seen(*it.0) && (*it.1 || !needs_option))
+            .filter(|membership| is_seen(*membership.0) && (*membership.1 || !needs_option))
             .map(|(role, option)| {
                 let member = Value::text(member.name.as_str());
                 vec![member, name(view, Role::User(*role)), yes_or_no(*option)]
@@ -95,7 +99,7 @@ fn rows(
         let owns =
             !is_public && Actor::new(&actor.roles, grant.grantee, true).owns(&view.schema, oid);
         for (one, _, word) in (grant.privileges - Privileges::MAINTAIN).each() {
-            let roles = [grant.grantor, grant.grantee].map(|it| name(view, it));
+            let roles = [grant.grantor, grant.grantee].map(|role| name(view, role));
             let rest = [
                 Value::text(word),
                 yes_or_no(owns || grant.options.contains(one)),
@@ -107,10 +111,13 @@ fn rows(
 }
 
 fn relations(view: &CatalogView) -> impl Iterator<Item = (CatalogRelation<'_>, Row)> {
-    let all = object::relations(view).filter(|it| it.kind != 'm');
-    all.map(|it| {
-        let names = [it.table.namespace.name(), &it.table.name].map(Value::text);
-        (it, [view.catalog_name()].into_iter().chain(names).collect())
+    let all = object::relations(view).filter(|relation| relation.kind != 'm');
+    all.map(|relation| {
+        let names = [relation.table.namespace.name(), &relation.table.name].map(Value::text);
+        (
+            relation,
+            [view.catalog_name()].into_iter().chain(names).collect(),
+        )
     })
 }
 
@@ -139,8 +146,10 @@ pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> SparseR
         for column in relation.columns() {
             let own = view.schema.privileges_of(oid).columns.get(&column.id);
             let mut grants = whole.clone();
-            let own = own.into_iter().flat_map(|it| view.resolved(oid, it).0);
-            own.for_each(|it| grants.add(it));
+            let own = own
+                .into_iter()
+                .flat_map(|grants| view.resolved(oid, grants).0);
+            own.for_each(|grant| grants.add(grant));
             let object = [&object[..], &[Value::text(column.name.as_str())]].concat();
             all.extend(rows(view, (oid, &object), &grants, WITH_PUBLIC));
         }
@@ -171,6 +180,6 @@ pub(crate) fn on_sequences<const WITH_PUBLIC: bool>(view: &CatalogView) -> Spars
     });
     SparseRows::new(
         &[],
-        all.filter(|it| it[6] == Value::text("USAGE")).collect(),
+        all.filter(|row| row[6] == Value::text("USAGE")).collect(),
     )
 }

@@ -38,33 +38,33 @@ pub(super) fn routines(view: &CatalogView) -> SparseRows {
         "as_locator",
         "is_udt_dependent",
     ];
-    let rows = view.schema.routines.values().map(|it| {
-        let mut row = typed(view, it, it.result);
-        let (kind, language) = match it.aggregate {
+    let rows = view.schema.routines.values().map(|routine| {
+        let mut row = typed(view, routine, routine.result);
+        let (kind, language) = match routine.aggregate {
             Some(_) => (Value::Null, "INTERNAL".to_owned()),
             None => (
-                Value::text(it.word().to_uppercase()),
-                it.language.name().to_uppercase(),
+                Value::text(routine.word().to_uppercase()),
+                routine.language.name().to_uppercase(),
             ),
         };
         row.push(view.catalog_name());
         let body = if language == "SQL" { "SQL" } else { "EXTERNAL" };
         row.extend([
-            Value::text(it.namespace.name()),
-            Value::text(it.name.as_str()),
+            Value::text(routine.namespace.name()),
+            Value::text(routine.name.as_str()),
             kind,
         ]);
-        row.extend(["0", body, &it.body, &language, "GENERAL"].map(Value::text));
+        row.extend(["0", body, &routine.body, &language, "GENERAL"].map(Value::text));
         row.extend([
-            yes_or_no(it.is_immutable()),
+            yes_or_no(routine.is_immutable()),
             Value::text("MODIFIES"),
-            yes_or_no(it.options.is_strict),
+            yes_or_no(routine.options.is_strict),
             yes_or_no(true),
             int(0),
         ]);
         row.extend(
             [
-                if it.options.is_security_definer {
+                if routine.options.is_security_definer {
                     "DEFINER"
                 } else {
                     "INVOKER"
@@ -107,7 +107,9 @@ pub(super) fn parameters(view: &CatalogView) -> SparseRows {
             let mut row = typed(view, routine, parameter.ty);
             row.push(int(number));
             row.extend([mode, "NO", "NO", &number.to_string()].map(Value::text));
-            row.push(optional(Some(&*parameter.name).filter(|it| !it.is_empty())));
+            row.push(optional(
+                Some(&*parameter.name).filter(|name| !name.is_empty()),
+            ));
             row.push(optional(
                 routine_text::default(parameter, &view.context).as_deref(),
             ));
@@ -161,16 +163,20 @@ pub(super) fn triggers(view: &CatalogView) -> SparseRows {
     ];
     let mut rows = Vec::new();
     for (table, trigger) in view.schema.all_triggers() {
-        for event in trigger.events.iter().filter(|it| **it != Event::Truncate) {
-            let is_alike = |it: &Trigger| {
-                (it.is_before, it.is_for_rows) == (trigger.is_before, trigger.is_for_rows)
-                    && it.events.contains(event)
+        for event in trigger
+            .events
+            .iter()
+            .filter(|event| **event != Event::Truncate)
+        {
+            let is_alike = |other: &Trigger| {
+                (other.is_before, other.is_for_rows) == (trigger.is_before, trigger.is_for_rows)
+                    && other.events.contains(event)
             };
             let order = view
                 .schema
                 .triggers_of(table.id)
                 .iter()
-                .filter(|it| is_alike(it) && it.name <= trigger.name)
+                .filter(|other| is_alike(other) && other.name <= trigger.name)
                 .count();
             let mut row = trigger_path(view, table, trigger);
             let action = routine_text::action(trigger, &view.context);
@@ -189,10 +195,10 @@ pub(super) fn triggers(view: &CatalogView) -> SparseRows {
 pub(super) fn update_columns(view: &CatalogView) -> SparseRows {
     let rows = view.schema.all_triggers().flat_map(|(table, trigger)| {
         let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
-        columns.map(|it| {
+        columns.map(|column| {
             [
                 trigger_path(view, table, trigger),
-                vec![Value::text(it.name.as_str())],
+                vec![Value::text(column.name.as_str())],
             ]
             .concat()
         })

@@ -77,7 +77,12 @@ pub(super) fn sequences(view: &CatalogView) -> SparseRows {
     // The standard excludes the sequences of identity columns.
     let is_identity = |id| {
         let mut columns = object::tables(view).flat_map(|relation| &relation.table.columns);
-        columns.any(|column| column.identity.as_ref().is_some_and(|it| it.sequence == id))
+        columns.any(|column| {
+            column
+                .identity
+                .as_ref()
+                .is_some_and(|identity| identity.sequence == id)
+        })
     };
     let row = |sequence: &pyql_catalog::schema::Sequence| {
         let bits = match sequence.ty {

@@ -14,8 +14,8 @@ fn all_domains(view: &CatalogView) -> impl Iterator<Item = (&UserType, &Type)> {
     view.schema
         .types
         .values()
-        .filter_map(|it| match &it.defined.shape {
-            Shape::Domain(over) => Some((&**it, over)),
+        .filter_map(|user_type| match &user_type.defined.shape {
+            Shape::Domain(over) => Some((&**user_type, over)),
             _ => None,
         })
 }
@@ -42,7 +42,7 @@ pub(crate) fn domains(view: &CatalogView) -> SparseRows {
         let default = domain
             .default
             .as_ref()
-            .map(|it| view.deparse(it, &domain.value_table()));
+            .map(|default| view.deparse(default, &domain.value_table()));
         let mut facts = type_facts(over);
         if matches!(over, Type::Array(_)) {
             facts[0] = Value::text(over.without_modifier().to_string());
@@ -86,7 +86,11 @@ pub(super) fn constraints(view: &CatalogView) -> SparseRows {
 pub(crate) fn column_usage(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for table in view.schema.visible_tables() {
-        for column in table.columns.iter().filter(|it| it.declared().is_domain()) {
+        for column in table
+            .columns
+            .iter()
+            .filter(|column| column.declared().is_domain())
+        {
             let mut row = type_path(view, column.declared());
             row.extend(
                 [
@@ -115,7 +119,7 @@ pub(crate) fn composites(view: &CatalogView) -> SparseRows {
         .schema
         .types
         .values()
-        .map(|it| it.ty())
+        .map(|user_type| user_type.ty())
         .filter(Type::is_composite);
     let rows = types.map(|ty| {
         [
@@ -149,7 +153,10 @@ pub(crate) fn attributes(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for user in view.schema.types.values() {
         for (number, name, ty) in user.defined.attributes() {
-            let not_null = view.schema.user_type(ty).is_some_and(|it| it.not_null);
+            let not_null = view
+                .schema
+                .user_type(ty)
+                .is_some_and(|user_type| user_type.not_null);
             let own = vec![
                 Value::text(name),
                 Value::Int(number.into()),

@@ -18,7 +18,7 @@ pub(super) fn views(view: &CatalogView) -> SparseRows {
             .schema
             .views
             .get(&table.id)
-            .and_then(|it| it.check_option());
+            .and_then(|definition| definition.check_option());
         let mut row = named(view, table);
         let is_simple = view.schema.is_insertable(table.id);
         row.extend([
@@ -27,7 +27,9 @@ pub(super) fn views(view: &CatalogView) -> SparseRows {
         ]);
         let by_triggers = [Event::Update, Event::Delete, Event::Insert];
         row.extend([is_simple, is_simple].map(yes_or_no));
-        row.extend(by_triggers.map(|it| yes_or_no(view.schema.has_instead_trigger(table.id, it))));
+        row.extend(
+            by_triggers.map(|event| yes_or_no(view.schema.has_instead_trigger(table.id, event))),
+        );
         row
     });
     SparseRows::new(&[], rows.collect())
@@ -40,7 +42,7 @@ pub(crate) fn table_usage(view: &CatalogView) -> SparseRows {
 pub(crate) fn column_usage(view: &CatalogView) -> SparseRows {
     let rows = usage(view).flat_map(|(row, table, columns)| {
         let columns = columns.iter().filter_map(|id| table.column(*id));
-        columns.map(move |it| [row.clone(), vec![Value::text(it.name.as_str())]].concat())
+        columns.map(move |column| [row.clone(), vec![Value::text(column.name.as_str())]].concat())
     });
     SparseRows::new(&[], rows.collect())
 }

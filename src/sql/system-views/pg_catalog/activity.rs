@@ -19,10 +19,10 @@ pub(super) const HIDDEN: &str = "<insufficient privilege>";
 fn visible(view: &CatalogView) -> impl Iterator<Item = SessionView> {
     let sessions = view.live.sessions().into_iter();
     let is_monitor = view.is_monitor();
-    sessions.filter(move |it| {
-        is_own(view, it)
-            || is_monitor && it.database == view.cluster.id.oid()
-            || view.may(|user| user.kind == UserKind::Admin || it.user == user.name)
+    sessions.filter(move |session| {
+        is_own(view, session)
+            || is_monitor && session.database == view.cluster.id.oid()
+            || view.may(|user| user.kind == UserKind::Admin || session.user == user.name)
     })
 }
 
@@ -54,10 +54,12 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
     ];
     let transactions = view.live.transactions().into_iter();
     let waits: HashMap<u64, WaitTarget> = transactions
-        .filter_map(|it| Some((it.client?.id, it.awaited?)))
+        .filter_map(|transaction| Some((transaction.client?.id, transaction.awaited?)))
         .collect();
     let row = |session: SessionView| {
-        let database = view.clusters().find(|it| it.id.oid() == session.database);
+        let database = view
+            .clusters()
+            .find(|cluster| cluster.id.oid() == session.database);
         let user = view.catalog.user_named(&session.user);
         let activity = &session.activity;
         let address = session.client.address;
@@ -79,13 +81,16 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
         let may_read = is_own(view, &session)
             || session.database == view.cluster.id.oid() && view.is_monitor()
             || view.may(|user| {
-                session.user == user.name || database.is_some_and(|it| it.admits(user.id))
+                session.user == user.name
+                    || database.is_some_and(|database| database.admits(user.id))
             });
         vec![
-            database.map_or(Value::Null, |it| oid(it.id.oid())),
-            database.map_or(Value::Null, |it| Value::text(view.database_name(it))),
+            database.map_or(Value::Null, |database| oid(database.id.oid())),
+            database.map_or(Value::Null, |database| {
+                Value::text(view.database_name(database))
+            }),
             int(session.id),
-            user.map_or(Value::Null, |it| oid(it.id.oid())),
+            user.map_or(Value::Null, |user| oid(user.id.oid())),
             Value::text(session.user.as_str()),
             Value::text(session.application.as_str()),
             monitor::host(address),
@@ -109,23 +114,24 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
 }
 
 pub(crate) fn ssl(view: &CatalogView) -> SparseRows {
-    let row = |it: SessionView| vec![int(it.id), Value::Bool(it.client.is_encrypted)];
+    let row =
+        |session: SessionView| vec![int(session.id), Value::Bool(session.client.is_encrypted)];
     SparseRows::new(&["pid", "ssl"], visible(view).map(row).collect())
 }
 
 pub(crate) fn gssapi(view: &CatalogView) -> SparseRows {
-    let row = |it: SessionView| vec![int(it.id), Value::Bool(false), Value::Bool(false)];
+    let row = |session: SessionView| vec![int(session.id), Value::Bool(false), Value::Bool(false)];
     let columns = &["pid", "gss_authenticated", "encrypted"];
     SparseRows::new(columns, visible(view).map(row).collect())
 }
 
 pub(crate) fn prepared_transactions(view: &CatalogView) -> SparseRows {
-    let rows = view.live.prepared().into_iter().map(|it| {
+    let rows = view.live.prepared().into_iter().map(|transaction| {
         vec![
-            Value::Int(it.number),
-            Value::text(it.name.as_str()),
-            Value::Timestamptz(it.prepared_at),
-            Value::text(view.role_name(it.user.oid())),
+            Value::Int(transaction.number),
+            Value::text(transaction.name.as_str()),
+            Value::Timestamptz(transaction.prepared_at),
+            Value::text(view.role_name(transaction.user.oid())),
             Value::text(view.database_name(&view.cluster)),
         ]
     });
@@ -166,23 +172,29 @@ pub(crate) fn locks(view: &CatalogView) -> SparseRows {
     let transactions = view.live.transactions();
     for transaction in transactions
         .iter()
-        .filter(|it| it.cluster == view.cluster.id)
+        .filter(|transaction| transaction.cluster == view.cluster.id)
     {
         let process = transaction
             .client
             .as_ref()
-            .map_or(Value::Null, |it| int(it.id));
+            .map_or(Value::Null, |client| int(client.id));
         for (target, mode, is_granted) in locks_of(transaction) {
             let mut row = lock(view, &target, process.clone(), mode, is_granted);
             row.push(Value::text(format!("{}/1", transaction.session)));
             rows.push(row);
         }
     }
-    rows.extend(view.live.locks().into_iter().map(|it| {
-        let key = it.lock.key;
-        let target = LockTag::Advisory((key >> 32) as u32, key as u32, it.lock.is_pair);
-        let process = Value::Int(it.process.into());
-        lock(view, &target, process, it.lock.mode_name(), it.is_granted)
+    rows.extend(view.live.locks().into_iter().map(|advisory| {
+        let key = advisory.lock.key;
+        let target = LockTag::Advisory((key >> 32) as u32, key as u32, advisory.lock.is_pair);
+        let process = Value::Int(advisory.process.into());
+        lock(
+            view,
+            &target,
+            process,
+            advisory.lock.mode_name(),
+            advisory.is_granted,
+        )
     }));
     SparseRows::new(COLUMNS, rows)
 }
@@ -204,8 +216,8 @@ fn locks_of(transaction: &TransactionView) -> Vec<(LockTag, &'static str, bool)>
         match (transaction.awaited, transaction.blocked_by.first()) {
             (Some(WaitTarget::Table(id, mode)), _) => Some((LockTag::Table(id), mode, false)),
             (Some(WaitTarget::Schema), _) => Some((LockTag::Schema, "AccessExclusiveLock", false)),
-            (Some(WaitTarget::Row), Some(it)) => {
-                Some((LockTag::Transaction(*it), "ShareLock", false))
+            (Some(WaitTarget::Row), Some(blocker)) => {
+                Some((LockTag::Transaction(*blocker), "ShareLock", false))
             }
             _ => None,
         },
@@ -218,7 +230,7 @@ fn lock(view: &CatalogView, target: &LockTag, process: Value, mode: &str, is_gra
     let database = oid(view.cluster.id.oid());
     let (kind, object) = match *target {
         LockTag::Table(id) => ("relation", [database, oid(id.0), NULL, NULL, NULL, NULL]),
-        LockTag::Transaction(it) => ("transactionid", [NULL, NULL, int(it), NULL, NULL, NULL]),
+        LockTag::Transaction(id) => ("transactionid", [NULL, NULL, int(id), NULL, NULL, NULL]),
         LockTag::Schema => ("object", [database, NULL, NULL, NULL, NULL, NULL]),
         LockTag::Advisory(high, low, is_pair) => {
             let form = int(1 + u64::from(is_pair));

@@ -23,20 +23,31 @@ const COLUMNS: &[&str] = &[
 
 pub(crate) fn aggregates(view: &CatalogView) -> SparseRows {
     let start = |id, kind| vec![oid(id), letter(kind), letter('r'), letter('r')];
-    let built_in = registry::all().filter(|it| {
-        (it.is_aggregate() || it.is_ordered_set())
-            && view.schema.namespace_of(it.extension).is_some()
+    let built_in = registry::all().filter(|function| {
+        (function.is_aggregate() || function.is_ordered_set())
+            && view.schema.namespace_of(function.extension).is_some()
     });
-    let built_in =
-        built_in.map(|it| start(oids::of(&it), if it.is_aggregate() { 'n' } else { 'o' }));
+    let built_in = built_in.map(|function| {
+        start(
+            oids::of(&function),
+            if function.is_aggregate() { 'n' } else { 'o' },
+        )
+    });
     let own = view.schema.routines.values().filter_map(|routine| {
-        let it = routine.aggregate.as_ref()?;
+        let aggregate = routine.aggregate.as_ref()?;
         let mut row = start(routine.id.0, 'n');
-        row.extend([Some(&it.step), it.finish.as_ref(), it.combine.as_ref()].map(function));
+        row.extend(
+            [
+                Some(&aggregate.step),
+                aggregate.finish.as_ref(),
+                aggregate.combine.as_ref(),
+            ]
+            .map(function),
+        );
         row.extend([
-            Value::Bool(it.has_extra),
-            oid(it.state),
-            optional(it.initial.as_deref()),
+            Value::Bool(aggregate.has_extra),
+            oid(aggregate.state),
+            optional(aggregate.initial.as_deref()),
         ]);
         Some(row)
     });
@@ -46,7 +57,9 @@ pub(crate) fn aggregates(view: &CatalogView) -> SparseRows {
 fn function(callee: Option<&Callee>) -> Value {
     oid(match callee {
         Some(Callee::Routine(id)) => id.0,
-        Some(Callee::BuiltIn(id)) => registry::by_sql_id(id).map_or(0, |it| oids::of(&it)),
+        Some(Callee::BuiltIn(id)) => {
+            registry::by_sql_id(id).map_or(0, |function| oids::of(&function))
+        }
         None => 0,
     })
 }

@@ -68,7 +68,7 @@ pub(crate) fn classes(view: &CatalogView) -> SparseRows {
         view.schema
             .types
             .values()
-            .filter_map(|it| composite_row(view, it)),
+            .filter_map(|user_type| composite_row(view, user_type)),
     );
     SparseRows::new(CLASS_COLUMNS, rows)
 }
@@ -108,7 +108,11 @@ pub(super) fn options(parameters: &[(String, String)]) -> Value {
 }
 
 fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
-    let natts = user.defined.attributes().last().map_or(0, |it| it.0.into());
+    let natts = user
+        .defined
+        .attributes()
+        .last()
+        .map_or(0, |attribute| attribute.0.into());
     let what = ClassRow {
         oid: user.relation()?,
         name: &user.defined.name,
@@ -316,13 +320,13 @@ pub(crate) fn attributes(view: &CatalogView) -> SparseRows {
 /// The type that PostgreSQL stores in an index for a column, as far as that type exists here.
 fn key_type(class: Option<&OperatorClass>, column: &Type) -> Type {
     match class {
-        Some(it) if it.method == IndexMethod::Hash => Type::Int4,
-        Some(it) if it.method == IndexMethod::Gin && it.input == "anyarray" => {
+        Some(class) if class.method == IndexMethod::Hash => Type::Int4,
+        Some(class) if class.method == IndexMethod::Gin && class.input == "anyarray" => {
             column.element().clone()
         }
         _ => class
-            .and_then(|it| Type::from_oid(it.key_type))
-            .filter(|it| !it.same_base(column))
+            .and_then(|class| Type::from_oid(class.key_type))
+            .filter(|ty| !ty.same_base(column))
             .unwrap_or_else(|| column.clone()),
     }
 }
@@ -339,7 +343,7 @@ fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row
     }
     row[14] = properties
         .statistics_target
-        .filter(|it| *it >= 0)
+        .filter(|target| *target >= 0)
         .map_or(Value::Null, Value::Int);
     row.push(properties.compression.map_or(Value::text(""), letter));
     row.push(options(&properties.parameters));
@@ -408,9 +412,9 @@ fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -
     } else {
         None
     };
-    let bound = table.and_then(|it| binding::canonical_expression(text, it, &binding).ok());
+    let bound = table.and_then(|table| binding::canonical_expression(text, table, &binding).ok());
     let to = column.declared();
-    match bound.map(|it| it.0.ty) {
+    match bound.map(|bound| bound.0.ty) {
         Some(ty) if to.is_string() && to.modifier() >= 0 && !ty.same_base(to) => 2,
         Some(ty) => usize::from(ty != *to && ty.without_modifier() != *to),
         None => 0,
@@ -427,8 +431,8 @@ fn key_collation(
 ) -> u32 {
     let named = index
         .definition
-        .and_then(|it| *it.options.collations.get(at)?);
-    let chosen = match index.columns.get(at).map(|it| &it.key) {
+        .and_then(|definition| *definition.options.collations.get(at)?);
+    let chosen = match index.columns.get(at).map(|column| &column.key) {
         Some(IndexKey::Column(id)) => named.or(view.schema.column_collation(table, *id)),
         Some(IndexKey::Expression(..)) => named,
         None => return 0,
@@ -497,7 +501,7 @@ pub(crate) fn indexes(view: &CatalogView) -> SparseRows {
                 oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
                     index
                         .class(relation.table, at)
-                        .map_or_else(|| pg_type::operator_class(&ty.base()), |it| it.oid)
+                        .map_or_else(|| pg_type::operator_class(&ty.base()), |class| class.oid)
                 })),
                 int2_vector(index.columns.iter().map(option)),
                 view.node_tree(expressions, Some(relation.table)),

@@ -48,8 +48,9 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
         } else {
             cluster.locale.as_ref()
         };
-        let text =
-            |part: fn(&Definition) -> &Option<String>| locale.and_then(|it| part(it).as_deref());
+        let text = |part: fn(&Definition) -> &Option<String>| {
+            locale.and_then(|locale| part(locale).as_deref())
+        };
         vec![
             oid(cluster.id.oid()),
             Value::text(view.database_name(cluster)),
@@ -59,14 +60,14 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
                 cluster.owner.oid()
             }),
             Value::Int(UTF8),
-            letter(locale.map_or('c', |it| it.provider())),
+            letter(locale.map_or('c', |locale| locale.provider())),
             Value::Bool(true),
             Value::Int(-1),
             oid(TABLESPACE),
-            Value::text(text(|it| &it.collate).unwrap_or("C")),
-            Value::text(text(|it| &it.ctype).unwrap_or("C")),
-            optional(text(|it| &it.icu_locale)),
-            optional(text(|it| &it.version)),
+            Value::text(text(|locale| &locale.collate).unwrap_or("C")),
+            Value::text(text(|locale| &locale.ctype).unwrap_or("C")),
+            optional(text(|locale| &locale.icu_locale)),
+            optional(text(|locale| &locale.version)),
             if is_system {
                 access::system_database(view)
             } else {
@@ -127,18 +128,18 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
         vec![
             Value::text(name),
             Value::Bool(admin),
-            Value::Bool(options.is_none_or(|it| !it.no_inherit)),
-            Value::Bool(admin || options.is_some_and(|it| it.creates_roles)),
-            Value::Bool(options.is_some_and(|it| !it.no_login && !it.no_createdb)),
-            Value::Bool(options.is_some_and(|it| !it.no_login)),
+            Value::Bool(options.is_none_or(|options| !options.no_inherit)),
+            Value::Bool(admin || options.is_some_and(|options| options.creates_roles)),
+            Value::Bool(options.is_some_and(|options| !options.no_login && !options.no_createdb)),
+            Value::Bool(options.is_some_and(|options| !options.no_login)),
             Value::Bool(false),
             Value::Int(
                 options
-                    .and_then(|it| it.connection_limit)
+                    .and_then(|options| options.connection_limit)
                     .map_or(-1, i64::from),
             ),
             password.clone(),
-            Value::Bool(options.is_some_and(|it| it.bypasses_row_security)),
+            Value::Bool(options.is_some_and(|options| options.bypasses_row_security)),
             options.map_or(Value::Null, valid_until),
             oid(number),
         ]
@@ -149,7 +150,7 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
     ];
     let users = visible_users(view).into_iter();
     let predefined = PREDEFINED.map(|(name, id)| role(name, id.oid(), false, None));
-    let users = users.filter(|it| !is_predefined(it.id)).map(|user| {
+    let users = users.filter(|user| !is_predefined(user.id)).map(|user| {
         let is_admin = user.kind == UserKind::Admin;
         let mut row = role(&user.name, user.id.oid(), is_admin, Some(&user.options));
         row.push(own_settings(view, user));
@@ -175,19 +176,20 @@ fn own_settings(view: &CatalogView, user: &User) -> Value {
 
 pub(super) fn defaults(view: &CatalogView) -> SparseRows {
     let users = visible_users(view);
-    let all = view.catalog.defaults.iter().filter(|it| {
-        it.of
+    let all = view.catalog.defaults.iter().filter(|defaults| {
+        defaults
+            .of
             .user
-            .is_none_or(|id| users.iter().any(|it| it.id == id))
-            && it
+            .is_none_or(|id| users.iter().any(|user| user.id == id))
+            && defaults
                 .of
                 .cluster
-                .is_none_or(|id| view.clusters().any(|it| it.id == id))
+                .is_none_or(|id| view.clusters().any(|cluster| cluster.id == id))
     });
-    let rows = all.map(|it| {
-        let cluster = it.of.cluster.map_or(0, |id| id.oid());
-        let user = it.of.user.map_or(0, |id| id.oid());
-        vec![oid(cluster), oid(user), options(&it.settings)]
+    let rows = all.map(|defaults| {
+        let cluster = defaults.of.cluster.map_or(0, |id| id.oid());
+        let user = defaults.of.user.map_or(0, |id| id.oid());
+        vec![oid(cluster), oid(user), options(&defaults.settings)]
     });
     SparseRows::new(&["setdatabase", "setrole", "setconfig"], rows.collect())
 }
@@ -221,7 +223,10 @@ pub(crate) fn users(view: &CatalogView) -> SparseRows {
     let users = visible_users(view).into_iter();
     SparseRows::new(
         COLUMNS,
-        users.filter(|it| !it.options.no_login).map(row).collect(),
+        users
+            .filter(|user| !user.options.no_login)
+            .map(row)
+            .collect(),
     )
 }
 
@@ -229,10 +234,10 @@ pub(crate) fn users(view: &CatalogView) -> SparseRows {
 pub(super) fn memberships(view: &CatalogView) -> SparseRows {
     let users = visible_users(view);
     let mut rows = Vec::new();
-    let visible: BTreeSet<_> = users.iter().map(|it| it.id).collect();
+    let visible: BTreeSet<_> = users.iter().map(|user| user.id).collect();
     for member in users {
         let roles = member.options.member_of.iter();
-        for (role, option) in roles.filter(|it| visible.contains(it.0)) {
+        for (role, option) in roles.filter(|membership| visible.contains(membership.0)) {
             let own = role.oid().rotate_left(16) ^ member.id.oid();
             let oids = [own, role.oid(), member.id.oid(), SYSTEM_ROLE].map(oid);
             let options = [*option, !member.options.no_inherit, true].map(Value::Bool);

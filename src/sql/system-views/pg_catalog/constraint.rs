@@ -53,10 +53,13 @@ pub(super) fn constraints(view: &CatalogView) -> SparseRows {
             row[4] = Value::Bool(index.deferrable);
             row[5] = Value::Bool(index.initially_deferred);
             row[15] = numbers(index.numbers());
-            if let Some(index) = index.definition.filter(|it| it.is_exclusion()) {
+            if let Some(index) = index
+                .definition
+                .filter(|definition| definition.is_exclusion())
+            {
                 let operators = index.operators(relation.table).map(|(symbol, ty)| {
                     let resolved = resolve::operator(symbol, &[ty.clone(), ty.clone()]);
-                    oid(resolved.map_or(0, |it| oids::operator(&it.function)))
+                    oid(resolved.map_or(0, |resolved| oids::operator(&resolved.function)))
                 });
                 row[3] = letter('x');
                 row.push(oid(0));
@@ -151,7 +154,7 @@ fn foreign_key(
             Type::Oid,
             pairs
                 .clone()
-                .map(|it| oid(equalities.between(it[left], it[right]))),
+                .map(|pair| oid(equalities.between(pair[left], pair[right]))),
         )
     }));
     if !key.delete_columns.is_empty() {

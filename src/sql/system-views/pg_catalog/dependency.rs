@@ -62,7 +62,7 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
         found.constraints(&table);
         object::indexes(&table)
             .iter()
-            .for_each(|it| found.index(&table, it));
+            .for_each(|index| found.index(&table, index));
         found.triggers(&table);
         found.policies(&table);
     }
@@ -109,7 +109,7 @@ impl Dependencies<'_> {
             self.view
                 .schema
                 .type_with(ty)
-                .is_some_and(|it| it.element().is_of_extension())
+                .is_some_and(|ty| ty.element().is_of_extension())
         };
         if ty >= FIRST_USER_OID || is_of_extension() {
             self.add(of, (TYPE, ty, 0), NORMAL);
@@ -193,7 +193,7 @@ impl Dependencies<'_> {
             }
         }
         let key = self.view.schema.partition_key(table.id);
-        for part in key.into_iter().flat_map(|it| &it.parts) {
+        for part in key.into_iter().flat_map(|key| &key.parts) {
             let columns = match part {
                 KeyPart::Column(id) => vec![*id],
                 KeyPart::Expression(text, ty) => {
@@ -236,7 +236,10 @@ impl Dependencies<'_> {
                 IndexKey::Column(id) => columns.push(*id),
                 IndexKey::Expression(text, _) => self.on_expression(own, table, text, AUTOMATIC),
             }
-            if let Some(class) = index.class(table, at).filter(|it| it.extension.is_some()) {
+            if let Some(class) = index
+                .class(table, at)
+                .filter(|class| class.extension.is_some())
+            {
                 self.add(own, (OPERATOR_CLASS, class.oid, 0), NORMAL);
             }
         }
@@ -314,10 +317,10 @@ impl Dependencies<'_> {
             let own = (CLASS, sequence.id.0, 0);
             self.in_namespace(own, sequence.namespace);
             if let Some((table, column)) = sequence.owner
-                && let Some(column) = schema.table(table).and_then(|it| it.column(column))
+                && let Some(column) = schema.table(table).and_then(|table| table.column(column))
             {
                 let identity = column.identity.as_ref();
-                let is_identity = identity.is_some_and(|it| it.sequence == sequence.id);
+                let is_identity = identity.is_some_and(|identity| identity.sequence == sequence.id);
                 let kind = if is_identity { INTERNAL } else { AUTOMATIC };
                 self.add(own, (CLASS, table.0, column.id.0), kind);
             }
@@ -334,8 +337,8 @@ impl Dependencies<'_> {
                 self.on_relation(own, *relation, columns, NORMAL);
             }
             for (ty, number) in &view.attributes {
-                let user = schema.type_with(*ty).and_then(|it| schema.user_type(&it));
-                if let Some(relation) = user.and_then(|it| it.relation()) {
+                let user = schema.type_with(*ty).and_then(|ty| schema.user_type(&ty));
+                if let Some(relation) = user.and_then(|user_type| user_type.relation()) {
                     self.add(own, (CLASS, relation, *number), NORMAL);
                 }
             }
@@ -344,8 +347,10 @@ impl Dependencies<'_> {
                 .for_each(|id| self.add(own, (CONSTRAINT, id.0, 0), NORMAL));
             self.on_text(own, &view.query);
             // The columns themselves depend on their types.
-            let columns = schema.heading(view.id).map_or(&[][..], |it| &it.columns);
-            let is_other = |ty: &&u32| columns.iter().all(|it| it.declared().oid() != **ty);
+            let columns = schema
+                .heading(view.id)
+                .map_or(&[][..], |heading| &heading.columns);
+            let is_other = |ty: &&u32| columns.iter().all(|column| column.declared().oid() != **ty);
             view.types
                 .iter()
                 .filter(is_other)
@@ -362,7 +367,7 @@ impl Dependencies<'_> {
             if let Some(extension) = user
                 .ty()
                 .extension()
-                .and_then(|it| schema.extensions.get(it))
+                .and_then(|extension| schema.extensions.get(extension))
             {
                 self.add(own, (EXTENSION, extension.id.0, 0), MEMBER);
             }
@@ -371,7 +376,9 @@ impl Dependencies<'_> {
                 Shape::Multirange(range) => self.add(own, (TYPE, range.oid(), 0), INTERNAL),
                 _ => {}
             }
-            user.default.iter().for_each(|it| self.on_text(own, it));
+            user.default
+                .iter()
+                .for_each(|default| self.on_text(own, default));
             for check in &user.checks {
                 self.add((CONSTRAINT, check.id.0, 0), own, AUTOMATIC);
                 self.on_text((CONSTRAINT, check.id.0, 0), &check.expression);
@@ -392,7 +399,7 @@ impl Dependencies<'_> {
             self.in_namespace(own, object.namespace);
             for oid in object
                 .dictionaries()
-                .filter(|it| *it >= FIRST_USER_OID || *it == UNACCENT_OID)
+                .filter(|dictionary| *dictionary >= FIRST_USER_OID || *dictionary == UNACCENT_OID)
             {
                 self.add(
                     own,
@@ -400,18 +407,27 @@ impl Dependencies<'_> {
                     NORMAL,
                 );
             }
-            if let Some(it) = object.statistics() {
+            if let Some(statistics) = object.statistics() {
                 self.on_columns(
                     own,
-                    it.table.0,
-                    &Vec::from_iter(it.used_columns()),
+                    statistics.table.0,
+                    &Vec::from_iter(statistics.used_columns()),
                     AUTOMATIC,
                 );
-                it.expressions.iter().for_each(|sql| self.on_text(own, sql));
+                statistics
+                    .expressions
+                    .iter()
+                    .for_each(|sql| self.on_text(own, sql));
             }
-            let is_it = |it: Option<Collation>| it.is_some_and(|it| it.oid() == own.1);
+            let is_it = |collation: Option<Collation>| {
+                collation.is_some_and(|collation| collation.oid() == own.1)
+            };
             for table in schema.visible_tables() {
-                for column in table.columns.iter().filter(|it| is_it(it.collation)) {
+                for column in table
+                    .columns
+                    .iter()
+                    .filter(|column| is_it(column.collation))
+                {
                     self.add((CLASS, table.id.0, column.id.0), own, NORMAL);
                 }
             }
@@ -429,9 +445,12 @@ impl Dependencies<'_> {
             routine.types().for_each(|ty| self.on_type(own, ty));
             routine
                 .callees()
-                .for_each(|it| self.add(own, (FUNCTION, it.0, 0), NORMAL));
-            let defaults = routine.parameters.iter().flat_map(|it| &it.default);
-            defaults.for_each(|it| self.on_text(own, it));
+                .for_each(|callee| self.add(own, (FUNCTION, callee.0, 0), NORMAL));
+            let defaults = routine
+                .parameters
+                .iter()
+                .flat_map(|parameter| &parameter.default);
+            defaults.for_each(|default| self.on_text(own, default));
             for statement in routine.statements() {
                 self.on_text(own, &statement.sql);
                 for (relation, columns) in &statement.uses {
@@ -460,10 +479,10 @@ impl Dependencies<'_> {
             }
         }
         let schema = Namespace::Pyql.oid();
-        let relations = object::relations(view).filter(|it| it.namespace() == schema);
-        let own = (relations.map(|it| (CLASS, it.oid(), 0)))
-            .chain(Procedure::ALL.map(|it| (FUNCTION, it.oid(), 0)))
+        let relations = object::relations(view).filter(|relation| relation.namespace() == schema);
+        let own = (relations.map(|relation| (CLASS, relation.oid(), 0)))
+            .chain(Procedure::ALL.map(|procedure| (FUNCTION, procedure.oid(), 0)))
             .chain([(NAMESPACE, schema, 0)]);
-        own.for_each(|it| self.add(it, (EXTENSION, OWN_EXTENSION, 0), MEMBER));
+        own.for_each(|member| self.add(member, (EXTENSION, OWN_EXTENSION, 0), MEMBER));
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn extensions(view: &CatalogView) -> SparseRows {
     let shown = view
         .schema
         .all_extensions()
-        .filter(|it| is_dump || it.1.id.0 != OWN_EXTENSION);
+        .filter(|extension| is_dump || extension.1.id.0 != OWN_EXTENSION);
     let rows = shown.map(|(available, extension)| {
         let is_created = available.permanent().is_none();
         vec![
@@ -57,9 +57,11 @@ pub(super) fn extensions(view: &CatalogView) -> SparseRows {
 
 pub(super) fn available(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["name", "default_version", "comment", "installed_version"];
-    let row = |it: &Available| {
-        let mut row = described(it);
-        row.push(optional(is_installed(view, it).then_some(it.version)));
+    let row = |extension: &Available| {
+        let mut row = described(extension);
+        row.push(optional(
+            is_installed(view, extension).then_some(extension.version),
+        ));
         row
     };
     SparseRows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
@@ -76,50 +78,61 @@ pub(super) fn versions(view: &CatalogView) -> SparseRows {
         "relocatable",
         "schema",
     ];
-    let row = |it: &Available| {
-        let mut row = described(it);
-        let fixed = it.permanent();
-        row.extend([is_installed(view, it), true, true, fixed.is_none()].map(Value::Bool));
-        row.push(optional(fixed.as_ref().map(|it| it.namespace.name())));
+    let row = |extension: &Available| {
+        let mut row = described(extension);
+        let fixed = extension.permanent();
+        row.extend([is_installed(view, extension), true, true, fixed.is_none()].map(Value::Bool));
+        row.push(optional(
+            fixed.as_ref().map(|installed| installed.namespace.name()),
+        ));
         row
     };
     SparseRows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
 }
 
-fn described(it: &Available) -> Row {
-    [it.name, it.version, it.comment].map(Value::text).into()
+fn described(extension: &Available) -> Row {
+    [extension.name, extension.version, extension.comment]
+        .map(Value::text)
+        .into()
 }
 
-fn is_installed(view: &CatalogView, it: &Available) -> bool {
-    it.permanent().is_some() || view.schema.extensions.contains_key(it.name)
+fn is_installed(view: &CatalogView, extension: &Available) -> bool {
+    extension.permanent().is_some() || view.schema.extensions.contains_key(extension.name)
 }
 
 /// The rows of `pg_description` for extensions.
 pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
-    view.schema.all_extensions().filter_map(|(_, it)| {
-        let text = Value::text(it.comment?);
-        Some(vec![oid(it.id.0), oid(EXTENSION), Value::Int(0), text])
+    view.schema.all_extensions().filter_map(|(_, extension)| {
+        let text = Value::text(extension.comment?);
+        Some(vec![
+            oid(extension.id.0),
+            oid(EXTENSION),
+            Value::Int(0),
+            text,
+        ])
     })
 }
 
 /// The members of an extension, each as the oid of its catalog and its own. pg_dump leaves
 /// them to CREATE EXTENSION.
 pub(super) fn members(name: &str) -> Vec<(u32, u32)> {
-    let classes = OperatorClass::all().filter(|it| it.extension == Some(name));
+    let classes = OperatorClass::all().filter(|class| class.extension == Some(name));
     let mut members: Vec<_> = classes
-        .flat_map(|it| [(OPERATOR_CLASS, it.oid), (OPERATOR_FAMILY, it.family)])
+        .flat_map(|class| [(OPERATOR_CLASS, class.oid), (OPERATOR_FAMILY, class.family)])
         .collect();
     if name == Language::PlPgSql.name() {
         let functions = super::support::PLPGSQL_FUNCTIONS
             .into_iter()
             .flat_map(oids::named);
-        members.extend(functions.map(|it| (FUNCTION, it)));
+        members.extend(functions.map(|function| (FUNCTION, function)));
         members.push((LANGUAGE, Language::PlPgSql.oid()));
     }
     if name == UNACCENT {
         members.push((ObjectKind::SearchDictionary.catalog().1, UNACCENT_OID));
     }
-    for function in registry::all().filter(|it| it.extension == Some(name) && it.is_listed()) {
+    for function in
+        registry::all().filter(|function| function.extension == Some(name) && function.is_listed())
+    {
         members.push((FUNCTION, oids::of(&function)));
         members.extend(
             function

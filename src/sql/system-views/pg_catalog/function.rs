@@ -55,14 +55,22 @@ struct FunctionDescription<'a> {
 
 pub(crate) fn functions(view: &CatalogView) -> SparseRows {
     let own = registry::all()
-        .filter(|it| it.is_listed() && !registry::spreads_operator(it) && !oids::omits_defaults(it))
-        .filter_map(|it| {
-            let namespace = if is_helper(it.name) {
+        .filter(|function| {
+            function.is_listed()
+                && !registry::spreads_operator(function)
+                && !oids::omits_defaults(function)
+        })
+        .filter_map(|function| {
+            let namespace = if is_helper(function.name) {
                 Namespace::InformationSchema
             } else {
-                view.schema.namespace_of(it.extension)?
+                view.schema.namespace_of(function.extension)?
             };
-            Some(described(&it, namespace, Types::of(&it, &view.schema)))
+            Some(described(
+                &function,
+                namespace,
+                Types::of(&function, &view.schema),
+            ))
         });
     let support = oids::support().iter().map(|function| {
         FunctionDescription {
@@ -82,7 +90,7 @@ pub(crate) fn functions(view: &CatalogView) -> SparseRows {
         .schema
         .routines
         .values()
-        .map(|it| super::routine::described(it, view));
+        .map(|routine| super::routine::described(routine, view));
     SparseRows::new(
         COLUMNS,
         own.chain(support)
@@ -104,14 +112,19 @@ fn called(procedure: Procedure) -> Row {
         set: false,
         volatility: 'v',
         types: Types {
-            arguments: parameters.iter().map(|it| it.ty.oid()).collect(),
+            arguments: parameters
+                .iter()
+                .map(|parameter| parameter.ty.oid())
+                .collect(),
             variadic: None,
             result: Type::Void.oid(),
         },
     }
     .row(None);
     if let Some(argument_names) = row.last_mut() {
-        let names = parameters.iter().map(|it| Value::text(it.name));
+        let names = parameters
+            .iter()
+            .map(|parameter| Value::text(parameter.name));
         *argument_names = list(Type::Text, names);
     }
     row

@@ -67,11 +67,11 @@ pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
     rows.extend(super::extension::descriptions(view));
     rows.extend(super::routine::descriptions(view));
-    rows.extend(view.schema.objects.values().filter_map(|it| {
-        let text = Value::text(it.comment.as_deref()?);
+    rows.extend(view.schema.objects.values().filter_map(|object| {
+        let text = Value::text(object.comment.as_deref()?);
         Some(vec![
-            oid(it.id.0),
-            oid(it.kind().catalog().1),
+            oid(object.id.0),
+            oid(object.kind().catalog().1),
             Value::Int(0),
             text,
         ])
@@ -180,7 +180,8 @@ pub(super) fn sequences(view: &CatalogView) -> SparseRows {
     ];
     let row = |sequence: &pyql_catalog::schema::Sequence| {
         let sequence_value = view.sequence_values.get(&sequence.id);
-        let called = sequence_value.filter(|it| it.is_called && view.may_see_position(sequence.id));
+        let called = sequence_value
+            .filter(|position| position.is_called && view.may_see_position(sequence.id));
         vec![
             Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),

@@ -25,7 +25,8 @@ const EQUAL: u32 = 3;
 
 /// The classes of the access methods and of the created extensions, with their schemas.
 fn present(view: &CatalogView) -> impl Iterator<Item = (&'static OperatorClass, Namespace)> {
-    OperatorClass::all().filter_map(|it| Some((it, view.schema.namespace_of(it.extension)?)))
+    OperatorClass::all()
+        .filter_map(|class| Some((class, view.schema.namespace_of(class.extension)?)))
 }
 
 pub(crate) fn classes(view: &CatalogView) -> SparseRows {
@@ -49,7 +50,7 @@ pub(crate) fn classes(view: &CatalogView) -> SparseRows {
             oid(namespace.oid()),
             oid(SYSTEM_ROLE),
             oid(class.family),
-            oid(defined.map_or_else(|| built_in::type_oid(class.input), |it| it.oid())),
+            oid(defined.map_or_else(|| built_in::type_oid(class.input), |ty| ty.oid())),
             Value::Bool(class.is_default),
             oid(class.key_type),
         ]
@@ -59,7 +60,7 @@ pub(crate) fn classes(view: &CatalogView) -> SparseRows {
 
 pub(crate) fn families(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "opfmethod", "opfname", "opfnamespace", "opfowner"];
-    let families: BTreeMap<_, _> = present(view).map(|it| (it.0.family, it)).collect();
+    let families: BTreeMap<_, _> = present(view).map(|entry| (entry.0.family, entry)).collect();
     let rows = families.into_values().map(|(class, namespace)| {
         vec![
             oid(class.family),
@@ -102,7 +103,7 @@ pub(crate) fn functions(_: &CatalogView) -> SparseRows {
 
 fn numbers(line: &str) -> impl Iterator<Item = u32> {
     line.split(' ')
-        .map(|it| it.parse().expect("the lists are constant"))
+        .map(|number| number.parse().expect("the lists are constant"))
 }
 
 /// The oids of the operators `=` of B-trees by their operand types.
@@ -122,7 +123,7 @@ impl Equalities {
     pub(super) fn between(&self, left: &Type, right: &Type) -> u32 {
         let [left, right] = [left, right].map(|ty| {
             let class = IndexMethod::Btree.default_class(ty);
-            class.map_or(0, |it| built_in::type_oid(it.input))
+            class.map_or(0, |class| built_in::type_oid(class.input))
         });
         let found = self.0.get(&(left, right)).or(self.0.get(&(left, left)));
         found.copied().unwrap_or(0)

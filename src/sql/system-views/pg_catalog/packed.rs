@@ -40,9 +40,11 @@ pub(crate) fn ranges(view: &CatalogView) -> SparseRows {
         .schema
         .types
         .values()
-        .map(|it| it.ty())
+        .map(|user_type| user_type.ty())
         .filter_map(|multirange| {
-            let range = multirange.own_range().filter(|it| **it != multirange)?;
+            let range = multirange
+                .own_range()
+                .filter(|range| **range != multirange)?;
             let bound = range.kind()?.subtype()?.ty();
             let oids = [
                 range.oid(),
@@ -63,8 +65,14 @@ pub(crate) fn ranges(view: &CatalogView) -> SparseRows {
 /// The oid, the name and the namespace of each configuration.
 fn all_configurations(view: &CatalogView) -> impl Iterator<Item = (u32, &str, Namespace)> {
     let own = view.schema.objects_of_kind(ObjectKind::SearchConfiguration);
-    let built_in = Configuration::all().map(|it| (it.oid(), it.name(), Namespace::PgCatalog));
-    built_in.chain(own.map(|it| (it.id.0, it.name.as_str(), it.namespace)))
+    let built_in = Configuration::all().map(|configuration| {
+        (
+            configuration.oid(),
+            configuration.name(),
+            Namespace::PgCatalog,
+        )
+    });
+    built_in.chain(own.map(|object| (object.id.0, object.name.as_str(), object.namespace)))
 }
 
 /// The first columns of a configuration or a dictionary.
@@ -79,7 +87,8 @@ fn named(view: &CatalogView, (id, name, namespace): (u32, &str, Namespace)) -> R
 
 pub(crate) fn configurations(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "cfgname", "cfgnamespace", "cfgowner", "cfgparser"];
-    let rows = all_configurations(view).map(|it| [named(view, it), vec![oid(PARSER.0)]].concat());
+    let rows = all_configurations(view)
+        .map(|configuration| [named(view, configuration), vec![oid(PARSER.0)]].concat());
     SparseRows::new(COLUMNS, rows.collect())
 }
 
@@ -87,12 +96,12 @@ pub(crate) fn mappings(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for (id, ..) in all_configurations(view) {
         for (token, dictionaries) in configuration::mapping(id, &view.schema) {
-            let row = |(number, it)| {
+            let row = |(number, dictionary)| {
                 vec![
                     oid(id),
                     Value::Int(token.into()),
                     Value::Int(number),
-                    oid(it),
+                    oid(dictionary),
                 ]
             };
             rows.extend((1..).zip(dictionaries).map(row));
@@ -110,16 +119,23 @@ pub(crate) fn dictionaries(view: &CatalogView) -> SparseRows {
         "dicttemplate",
         "dictinitoption",
     ];
-    let row = |it: Dictionary| {
+    let row = |dictionary: Dictionary| {
         let option = |(name, value): &(String, String)| {
             format!("{} = '{}'", identifier(name), value.replace('\'', "''"))
         };
-        let options = Vec::from_iter(it.definition.options.iter().map(option)).join(", ");
+        let options = Vec::from_iter(dictionary.definition.options.iter().map(option)).join(", ");
         let rest = vec![
-            oid(it.template()),
-            optional(Some(options.as_str()).filter(|it| !it.is_empty())),
+            oid(dictionary.template()),
+            optional(Some(options.as_str()).filter(|options| !options.is_empty())),
         ];
-        [named(view, (it.oid, &it.name, it.namespace)), rest].concat()
+        [
+            named(
+                view,
+                (dictionary.oid, &dictionary.name, dictionary.namespace),
+            ),
+            rest,
+        ]
+        .concat()
     };
     SparseRows::new(COLUMNS, Dictionary::all(&view.schema).map(row).collect())
 }
@@ -145,6 +161,6 @@ pub(crate) fn parsers(_: &CatalogView) -> SparseRows {
         "prslextype",
     ];
     let steps = ["start", "nexttoken", "end", "headline", "lextype"];
-    let functions = steps.map(|it| function(&format!("prsd_{it}")));
+    let functions = steps.map(|step| function(&format!("prsd_{step}")));
     SparseRows::new(COLUMNS, vec![built_in(PARSER, functions)])
 }

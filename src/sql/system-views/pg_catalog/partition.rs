@@ -35,16 +35,20 @@ pub(super) fn tables(view: &CatalogView) -> SparseRows {
                 }
             });
         }
-        let types = key.parts.iter().map(|it| table.type_of_part(it));
+        let types = key.parts.iter().map(|part| table.type_of_part(part));
         let classes = types.clone().map(|ty| match key.strategy {
-            Strategy::Hash => IndexMethod::Hash.default_class(ty).map_or(0, |it| it.oid),
+            Strategy::Hash => IndexMethod::Hash
+                .default_class(ty)
+                .map_or(0, |class| class.oid),
             _ => pg_type::operator_class(ty),
         });
         Some(vec![
             oid(id.0),
             letter(key.strategy.name().chars().next()?),
             int(key.parts.len() as u64),
-            oid(schema.default_partition(*id).map_or(0, |it| it.0)),
+            oid(schema
+                .default_partition(*id)
+                .map_or(0, |partition| partition.0)),
             int2_vector(numbers),
             oid_vector(classes),
             oid_vector(types.map(|ty| pg_type::described(ty).collation)),
@@ -65,14 +69,14 @@ pub(crate) fn inherits(view: &CatalogView) -> SparseRows {
 pub(super) fn links(schema: &Schema) -> Vec<(u32, u32, u32)> {
     let mut links = Vec::new();
     for (id, own) in &schema.partitioning {
-        links.extend(own.above().map(|it| (id.0, it.0, id.0)));
+        links.extend(own.above().map(|parent| (id.0, parent.0, id.0)));
         let indexes = schema
             .table(*id)
             .into_iter()
-            .flat_map(|it| it.relations().skip(1));
-        links.extend(
-            indexes.filter_map(|it| Some((it.oid, own.inherited.get(&ObjectId(it.oid))?.0, id.0))),
-        );
+            .flat_map(|table| table.relations().skip(1));
+        links.extend(indexes.filter_map(|index| {
+            Some((index.oid, own.inherited.get(&ObjectId(index.oid))?.0, id.0))
+        }));
     }
     links
 }

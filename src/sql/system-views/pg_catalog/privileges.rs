@@ -14,14 +14,20 @@ use crate::{CatalogView, access};
 
 fn all(view: &CatalogView) -> impl Iterator<Item = (&Table, &Policy)> {
     let tables = view.schema.privileges.iter();
-    let tables = tables.filter_map(|(id, it)| Some((view.schema.table(TableId(*id))?, it)));
-    tables.flat_map(|(table, privileges)| privileges.policies.iter().map(move |it| (&**table, it)))
+    let tables =
+        tables.filter_map(|(id, privileges)| Some((view.schema.table(TableId(*id))?, privileges)));
+    tables.flat_map(|(table, privileges)| {
+        privileges
+            .policies
+            .iter()
+            .map(move |policy| (&**table, policy))
+    })
 }
 
 /// The letter and the keyword of the command to which a policy applies.
 fn command(policy: &Policy) -> (char, &'static str) {
     let one = policy.command.into_iter().flat_map(Privileges::each).next();
-    one.map_or(('*', "ALL"), |it| (it.1, it.2))
+    one.map_or(('*', "ALL"), |privilege| (privilege.1, privilege.2))
 }
 
 pub(crate) fn policies(view: &CatalogView) -> SparseRows {
@@ -47,7 +53,7 @@ pub(crate) fn policies(view: &CatalogView) -> SparseRows {
             Value::Bool(policy.is_permissive),
             list(
                 Type::Oid,
-                policy.roles.iter().map(|it| oid(roles::oid(*it))),
+                policy.roles.iter().map(|role| oid(roles::oid(*role))),
             ),
             tree(&policy.using),
             tree(&policy.check),
@@ -55,7 +61,7 @@ pub(crate) fn policies(view: &CatalogView) -> SparseRows {
     };
     // psql lists them in the order in which they were created.
     let mut all: Vec<_> = all(view).collect();
-    all.sort_by_key(|it| it.1.id);
+    all.sort_by_key(|entry| entry.1.id);
     SparseRows::new(COLUMNS, all.into_iter().map(row).collect())
 }
 

@@ -15,28 +15,28 @@ use crate::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
 pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
     let all = &routine.parameters;
     let options = &routine.options;
-    let has_modes = all.iter().any(|it| it.mode != Mode::In);
-    let has_names = all.iter().any(|it| !it.name.is_empty());
+    let has_modes = all.iter().any(|parameter| parameter.mode != Mode::In);
+    let has_names = all.iter().any(|parameter| !parameter.name.is_empty());
     let only_if = |is_there: bool, value| if is_there { value } else { Value::Null };
     let variadic = all
         .iter()
-        .find(|it| it.mode == Mode::Variadic)
-        .and_then(|it| view.schema.type_with(it.ty));
+        .find(|parameter| parameter.mode == Mode::Variadic)
+        .and_then(|parameter| view.schema.type_with(parameter.ty));
     let defaults: Vec<_> = all
         .iter()
         .flat_map(|parameter| &parameter.default)
         .collect();
     let settings = options.settings.iter().map(|(name, values)| {
-        let values = values.iter().map(|it| {
+        let values = values.iter().map(|value| {
             if name == "search_path" {
-                quote_identifier(it)
+                quote_identifier(value)
             } else {
-                it.clone()
+                value.clone()
             }
         });
         Value::text(format!("{name}={}", values.collect::<Vec<_>>().join(", ")))
     });
-    let modes = all.iter().map(|it| match it.mode {
+    let modes = all.iter().map(|parameter| match parameter.mode {
         Mode::In => 'i',
         Mode::Out => 'o',
         Mode::InOut => 'b',
@@ -58,7 +58,7 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         oid(language),
         Value::Float(options.cost.into()),
         Value::Float(options.rows.into()),
-        oid(variadic.map_or(0, |it| it.element().oid())),
+        oid(variadic.map_or(0, |ty| ty.element().oid())),
         letter(routine.kind()),
         Value::Bool(options.is_strict),
         Value::Bool(routine.returns_set),
@@ -68,7 +68,10 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         oid(routine.declared_result()),
         oid_vector(routine.signature()),
         Value::text(routine.body.as_str()),
-        only_if(has_modes, list(Type::Oid, all.iter().map(|it| oid(it.ty)))),
+        only_if(
+            has_modes,
+            list(Type::Oid, all.iter().map(|parameter| oid(parameter.ty))),
+        ),
         only_if(has_modes, list(Type::InternalChar, modes.map(letter))),
         only_if(has_names, list(Type::Text, names)),
         Value::Bool(options.is_security_definer),
@@ -101,33 +104,33 @@ pub(super) fn triggers(view: &CatalogView) -> SparseRows {
         "tgoldtable",
         "tgnewtable",
     ];
-    let rows = view.schema.all_triggers().map(|(table, it)| {
-        let events: i64 = it.events.iter().map(|it| *it as i64).sum();
-        let timing = if it.options.is_instead {
+    let rows = view.schema.all_triggers().map(|(table, trigger)| {
+        let events: i64 = trigger.events.iter().map(|event| *event as i64).sum();
+        let timing = if trigger.options.is_instead {
             64
         } else {
-            2 * i64::from(it.is_before)
+            2 * i64::from(trigger.is_before)
         };
-        let arguments: Vec<u8> = it
+        let arguments: Vec<u8> = trigger
             .arguments
             .iter()
-            .flat_map(|it| it.bytes().chain([0]))
+            .flat_map(|argument| argument.bytes().chain([0]))
             .collect();
         vec![
-            oid(it.id.0),
+            oid(trigger.id.0),
             oid(table.id.0),
-            Value::text(it.name.as_str()),
-            oid(it.routine.0),
-            Value::Int(i64::from(it.is_for_rows) + timing + events),
-            letter(it.enabled),
-            int(it.arguments.len() as u64),
-            int2_vector(it.columns.iter().map(|it| it.0.into())),
+            Value::text(trigger.name.as_str()),
+            oid(trigger.routine.0),
+            Value::Int(i64::from(trigger.is_for_rows) + timing + events),
+            letter(trigger.enabled),
+            int(trigger.arguments.len() as u64),
+            int2_vector(trigger.columns.iter().map(|column| column.0.into())),
             Value::Bytes(arguments.into()),
-            view.node_tree(&it.condition, Some(table)),
-            Value::Bool(it.options.deferrable),
-            Value::Bool(it.options.initially_deferred),
-            optional(it.options.old_table.as_deref()),
-            optional(it.options.new_table.as_deref()),
+            view.node_tree(&trigger.condition, Some(table)),
+            Value::Bool(trigger.options.deferrable),
+            Value::Bool(trigger.options.initially_deferred),
+            optional(trigger.options.old_table.as_deref()),
+            optional(trigger.options.new_table.as_deref()),
         ]
     });
     SparseRows::new(COLUMNS, rows.collect())
@@ -139,13 +142,17 @@ pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
         .schema
         .routines
         .values()
-        .map(|it| (it.id, FUNCTION, &it.comment));
+        .map(|routine| (routine.id, FUNCTION, &routine.comment));
     let triggers = view
         .schema
         .all_triggers()
-        .map(|(_, it)| (it.id, TRIGGER, &it.comment));
-    let policies = view.schema.privileges.values().flat_map(|it| &it.policies);
-    let policies = policies.map(|it| (it.id, POLICY, &it.comment));
+        .map(|(_, trigger)| (trigger.id, TRIGGER, &trigger.comment));
+    let policies = view
+        .schema
+        .privileges
+        .values()
+        .flat_map(|privileges| &privileges.policies);
+    let policies = policies.map(|policy| (policy.id, POLICY, &policy.comment));
     routines
         .chain(triggers)
         .chain(policies)

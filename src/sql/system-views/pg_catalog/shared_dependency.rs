@@ -26,22 +26,30 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
     let schema = &view.schema;
     let mut all = BTreeSet::new();
     let others = |grants: &Grants, owner: u32| {
-        let named = grants.roles().filter(|it| *it != Role::Owner);
+        let named = grants.roles().filter(|role| *role != Role::Owner);
         named
             .map(roles::oid)
-            .filter(|it| *it != owner)
+            .filter(|role| *role != owner)
             .collect::<Vec<_>>()
     };
     for (class, id) in owned(view) {
         let owner = view.owner_of(id);
         let privileges = schema.privileges_of(id);
         all.insert((class, id, 0, owner, 'o'));
-        let of_columns = privileges.columns.iter().map(|(column, it)| (column.0, it));
-        for (column, grants) in privileges.grants.iter().map(|it| (0, it)).chain(of_columns) {
+        let of_columns = privileges
+            .columns
+            .iter()
+            .map(|(column, grants)| (column.0, grants));
+        for (column, grants) in privileges
+            .grants
+            .iter()
+            .map(|grant| (0, grant))
+            .chain(of_columns)
+        {
             all.extend(
                 others(grants, owner)
                     .into_iter()
-                    .map(|it| (class, id, column, it, 'a')),
+                    .map(|role| (class, id, column, role, 'a')),
             );
         }
         for policy in &privileges.policies {
@@ -49,7 +57,7 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
                 policy
                     .roles
                     .iter()
-                    .map(|it| (POLICY, policy.id.0, 0, roles::oid(*it), 'r')),
+                    .map(|role| (POLICY, policy.id.0, 0, roles::oid(*role), 'r')),
             );
         }
     }
@@ -57,7 +65,7 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
         let owner = roles::oid(view.owning(defaults.owner));
         let grantees = others(&defaults.grants, owner)
             .into_iter()
-            .map(|it| (it, 'a'));
+            .map(|role| (role, 'a'));
         let named = grantees.chain([(owner, 'o')]);
         all.extend(named.map(|(role, kind)| (DEFAULT_PRIVILEGES, id.0, 0, role, kind)));
     }
@@ -65,10 +73,10 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
         schema
             .extensions
             .values()
-            .map(|it| (EXTENSION, it.id.0, 0, view.owner(), 'o')),
+            .map(|extension| (EXTENSION, extension.id.0, 0, view.owner(), 'o')),
     );
     // Nothing is recorded for PUBLIC and for the roles that cannot be dropped.
-    all.retain(|it| ![0, SYSTEM_ROLE, DATABASE_OWNER_ROLE].contains(&it.3));
+    all.retain(|dependency| ![0, SYSTEM_ROLE, DATABASE_OWNER_ROLE].contains(&dependency.3));
     let rows = all.into_iter().map(|(class, id, column, role, kind)| {
         let oids = [view.cluster.id.oid(), class, id, column.into(), ROLE, role];
         oids.into_iter().map(oid).chain([letter(kind)]).collect()
@@ -79,16 +87,18 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
 /// The catalog and the oid of each object that has an owner of its own.
 fn owned(view: &CatalogView) -> impl Iterator<Item = (u32, u32)> {
     let schema = &view.schema;
-    let namespaces = schema.namespaces().filter(|it| !it.is_system());
-    (object::tables(view).map(|it| (CLASS, it.oid())))
-        .chain(object::sequences(schema).map(|it| (CLASS, it.id.0)))
-        .chain(schema.types.keys().map(|it| (TYPE, it.0)))
-        .chain(schema.routines.keys().map(|it| (FUNCTION, it.0)))
+    let namespaces = schema
+        .namespaces()
+        .filter(|namespace| !namespace.is_system());
+    (object::tables(view).map(|table| (CLASS, table.oid())))
+        .chain(object::sequences(schema).map(|sequence| (CLASS, sequence.id.0)))
+        .chain(schema.types.keys().map(|id| (TYPE, id.0)))
+        .chain(schema.routines.keys().map(|id| (FUNCTION, id.0)))
         .chain(
             schema
                 .objects
                 .values()
-                .map(|it| (it.kind().catalog().1, it.id.0)),
+                .map(|object| (object.kind().catalog().1, object.id.0)),
         )
-        .chain(namespaces.map(|it| (NAMESPACE, it.oid())))
+        .chain(namespaces.map(|namespace| (NAMESPACE, namespace.oid())))
 }

@@ -39,8 +39,10 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
     let sessions = view.live.sessions();
     let row = |cluster: &Cluster| {
         let counts = view.live.database(cluster.id)?;
-        let sessions = sessions.iter().filter(|it| it.database == cluster.id.oid());
-        let rows = |kind: usize| counts.tables.values().map(|it| it.all()[kind]).sum();
+        let sessions = sessions
+            .iter()
+            .filter(|session| session.database == cluster.id.oid());
+        let rows = |kind: usize| counts.tables.values().map(|table| table.all()[kind]).sum();
         let mut row = named(view, cluster);
         let events = [
             counts.commits,
@@ -67,7 +69,7 @@ pub(crate) fn conflicts(view: &CatalogView) -> SparseRows {
         "confl_deadlock",
         "confl_active_logicalslot",
     ];
-    let row = |it| [named(view, it), vec![ZERO; 6]].concat();
+    let row = |cluster| [named(view, cluster), vec![ZERO; 6]].concat();
     SparseRows::new(COLUMNS, view.clusters().map(row).collect())
 }
 
@@ -115,7 +117,7 @@ pub(crate) fn user_tables(view: &CatalogView) -> SparseRows {
 pub(crate) fn system_tables(view: &CatalogView) -> SparseRows {
     tables(
         view,
-        object::relations(view).filter(|it| it.table.namespace.is_system()),
+        object::relations(view).filter(|relation| relation.table.namespace.is_system()),
     )
 }
 
@@ -156,14 +158,17 @@ fn tables<'a>(
     };
     SparseRows::new(
         COLUMNS,
-        tables.filter(|it| it.kind != 'v').map(row).collect(),
+        tables
+            .filter(|relation| relation.kind != 'v')
+            .map(row)
+            .collect(),
     )
 }
 
 pub(crate) fn sequences(view: &CatalogView) -> SparseRows {
-    let row = |it: &Sequence| {
-        let names = [it.namespace.name(), &it.name].map(Value::text);
-        [oid(it.id.0)].into_iter().chain(names).collect()
+    let row = |sequence: &Sequence| {
+        let names = [sequence.namespace.name(), &sequence.name].map(Value::text);
+        [oid(sequence.id.0)].into_iter().chain(names).collect()
     };
     let rows = object::sequences(&view.schema).map(row).collect();
     SparseRows::new(&["relid", "schemaname", "relname"], rows)
@@ -194,7 +199,9 @@ const UNCOUNTED: [(&str, Type); 19] = [
 
 /// The relation that the extension `pg_stat_statements` adds to its schema.
 pub(crate) fn statements_relation() -> Relation {
-    let times = |of| ["total", "min", "max", "mean", "stddev"].map(|it| format!("{it}_{of}_time"));
+    let times = |of| {
+        ["total", "min", "max", "mean", "stddev"].map(|measure| format!("{measure}_{of}_time"))
+    };
     let planning = times("plan");
     let running = times("exec");
     let mut columns = vec![
@@ -206,7 +213,7 @@ pub(crate) fn statements_relation() -> Relation {
     ];
     for (count, times) in [("plans", &planning), ("calls", &running)] {
         columns.push((count, Type::Int8));
-        columns.extend(times.iter().map(|it| (it.as_str(), Type::Float8)));
+        columns.extend(times.iter().map(|name| (name.as_str(), Type::Float8)));
     }
     columns.push(("rows", Type::Int8));
     columns.extend(UNCOUNTED);
@@ -234,19 +241,29 @@ fn statements(view: &CatalogView) -> SparseRows {
         "stddev_plan_time",
         "plans",
     ];
-    let row = |it: StatementCounts| {
-        let (id, text) =
-            if view.may(|user| is_admin(user) || it.user == user.id.oid()) || view.is_monitor() {
-                (Value::Int(it.id), Value::Text(it.text))
-            } else {
-                (Value::Null, Value::text(HIDDEN))
-            };
+    let row = |counts: StatementCounts| {
+        let (id, text) = if view.may(|user| is_admin(user) || counts.user == user.id.oid())
+            || view.is_monitor()
+        {
+            (Value::Int(counts.id), Value::Text(counts.text))
+        } else {
+            (Value::Null, Value::text(HIDDEN))
+        };
         let database = oid(view.cluster.id.oid());
-        let calls = it.calls as f64;
-        let mut row = vec![oid(it.user), database, Value::Bool(true), id, text];
-        row.extend([it.calls, it.rows].map(int));
-        let deviation = (it.squares / calls).sqrt();
-        row.extend([it.mean * calls, it.least, it.most, it.mean, deviation].map(Value::Float));
+        let calls = counts.calls as f64;
+        let mut row = vec![oid(counts.user), database, Value::Bool(true), id, text];
+        row.extend([counts.calls, counts.rows].map(int));
+        let deviation = (counts.squares / calls).sqrt();
+        row.extend(
+            [
+                counts.mean * calls,
+                counts.least,
+                counts.most,
+                counts.mean,
+                deviation,
+            ]
+            .map(Value::Float),
+        );
         // As with `track_planning = off`.
         row.extend([0.0; 5].map(Value::Float));
         row.push(ZERO);
@@ -259,7 +276,8 @@ fn statements(view: &CatalogView) -> SparseRows {
 }
 
 pub(crate) fn zone_names(view: &CatalogView) -> SparseRows {
-    let row = |it: ZoneListing| [vec![Value::text(it.name.as_str())], zone_meaning(it)].concat();
+    let row =
+        |zone: ZoneListing| [vec![Value::text(zone.name.as_str())], zone_meaning(zone)].concat();
     let rows = zone::names(view.context.transaction_time).map(row);
     SparseRows::new(&["name", "abbrev", "utc_offset", "is_dst"], rows.collect())
 }
@@ -296,22 +314,27 @@ pub(super) fn objects(view: &CatalogView) -> SparseRows {
         "stxexprs",
     ];
     let rows = view.schema.objects.values().filter_map(|object| {
-        let it = object.statistics()?;
-        let expressions =
-            Vec::from_iter(statistics_object::expressions(it, &view.context, false).map(|it| it.0));
-        let kinds = it.kinds.chars().chain(expressions.first().map(|_| 'e'));
+        let statistics = object.statistics()?;
+        let expressions = Vec::from_iter(
+            statistics_object::expressions(statistics, &view.context, false)
+                .map(|expression| expression.0),
+        );
+        let kinds = statistics
+            .kinds
+            .chars()
+            .chain(expressions.first().map(|_| 'e'));
         Some(vec![
             oid(object.id.0),
-            oid(it.table.0),
+            oid(statistics.table.0),
             Value::text(object.name.as_str()),
             oid(object.namespace.oid()),
             oid(view.owner_of(object.id.0)),
-            if it.target < 0 {
+            if statistics.target < 0 {
                 Value::Null
             } else {
-                Value::Int(it.target.into())
+                Value::Int(statistics.target.into())
             },
-            int2_vector(it.columns.iter().map(|id| id.0.into())),
+            int2_vector(statistics.columns.iter().map(|id| id.0.into())),
             list(Type::InternalChar, kinds.map(letter)),
             expressions
                 .first()

@@ -28,8 +28,8 @@ pub(crate) fn access_methods(view: &CatalogView) -> SparseRows {
     let methods = IndexMethod::ALL
         .into_iter()
         .zip(handlers)
-        .filter(|it| view.schema.namespace_of(it.0.extension()).is_some());
-    let methods = methods.map(|(it, handler)| (it.oid(), it.name(), handler, 'i'));
+        .filter(|pair| view.schema.namespace_of(pair.0.extension()).is_some());
+    let methods = methods.map(|(method, handler)| (method.oid(), method.name(), handler, 'i'));
     let rows = [(2, "heap", 3, 't')].into_iter().chain(methods);
     let row = |(number, name, handler, kind): (u32, &str, u32, char)| {
         vec![oid(number), Value::text(name), oid(handler), letter(kind)]
@@ -89,7 +89,7 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
         let provider = definition.map_or('d', Definition::provider);
         let is_for_utf8 = provider == 'c' && !matches!(collation, Collation::C | Collation::Posix);
         let text = |part: fn(&Definition) -> &Option<String>| {
-            optional(definition.and_then(|it| part(it).as_deref()))
+            optional(definition.and_then(|definition| part(definition).as_deref()))
         };
         let mut row = vec![
             oid(collation.oid()),
@@ -107,10 +107,10 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
             } else {
                 -1
             }),
-            text(|it| &it.collate),
-            text(|it| &it.ctype),
-            text(|it| &it.icu_locale),
-            text(|it| &it.version),
+            text(|locale| &locale.collate),
+            text(|locale| &locale.ctype),
+            text(|locale| &locale.icu_locale),
+            text(|locale| &locale.version),
         ];
         if collation == Collation::UcsBasic {
             row[4] = letter('b');

@@ -10,13 +10,13 @@ pub(super) fn labels(view: &CatalogView) -> SparseRows {
     let mut rows = Vec::new();
     for user in view.schema.types.values() {
         let mut labels: Vec<_> = user.defined.labels().iter().collect();
-        labels.sort_by_key(|it| it.oid);
-        rows.extend(labels.iter().map(|it| {
+        labels.sort_by_key(|label| label.oid);
+        rows.extend(labels.iter().map(|label| {
             vec![
-                oid(it.oid),
+                oid(label.oid),
                 oid(user.defined.oid),
-                Value::Float(f32::from_bits(it.sort_order).into()),
-                Value::text(label::text(&it.value)),
+                Value::Float(f32::from_bits(label.sort_order).into()),
+                Value::text(label::text(&label.value)),
             ]
         }));
     }

@@ -29,7 +29,7 @@ pub(crate) fn materialized(view: &CatalogView) -> SparseRows {
             .schema
             .views
             .get(&relation.table.id)
-            .filter(|it| it.is_materialized())?;
+            .filter(|definition| definition.is_materialized())?;
         let mut row = listed(view, relation);
         row.extend([!relation.table.indexes.is_empty(), defined.is_populated()].map(Value::Bool));
         Some(row)
@@ -59,13 +59,22 @@ pub(super) fn rules(view: &CatalogView) -> SparseRows {
     ];
     /// The distance from the oid of a system view to the oid of its rule, as in PostgreSQL.
     const RULE_OFFSET: u32 = 3;
-    let own = view
-        .schema
-        .views
-        .values()
-        .map(|it| (it.rule.0, it.id.0, view.node_tree([&it.query], None)));
-    let system = object::relations(view).filter(|it| it.is_system() && it.kind == 'v');
-    let system = system.map(|it| (it.oid() + RULE_OFFSET, it.oid(), Value::text("<>")));
+    let own = view.schema.views.values().map(|definition| {
+        (
+            definition.rule.0,
+            definition.id.0,
+            view.node_tree([&definition.query], None),
+        )
+    });
+    let system =
+        object::relations(view).filter(|relation| relation.is_system() && relation.kind == 'v');
+    let system = system.map(|relation| {
+        (
+            relation.oid() + RULE_OFFSET,
+            relation.oid(),
+            Value::text("<>"),
+        )
+    });
     let rows = own.chain(system).map(|(rule, of, query)| {
         vec![
             oid(rule),

@@ -90,7 +90,7 @@ pub fn encode_in(
 /// The value of an expression that only a node can evaluate, if it is the same for all rows.
 fn session_value(part: &Expression, parameters: &[Value], context: &Context) -> Option<Value> {
     need_for_node(part, true)?;
-    let mut is_harmless = |it: &Expression| match &it.kind {
+    let mut is_harmless = |expression: &Expression| match &expression.kind {
         ExpressionKind::Call { function, .. } => {
             function.volatility != Volatility::Volatile
                 && !function.calls_routine()
@@ -172,7 +172,7 @@ fn need_for_node(part: &Expression, is_native: bool) -> Option<String> {
     };
     let function = functions
         .iter()
-        .find(|it| !(is_portable(it) || is_native && is_of_server(it)))?;
+        .find(|function| !(is_portable(function) || is_native && is_of_server(function)))?;
     Some(if function.calls_routine() {
         "a user's function".to_owned()
     } else {
@@ -188,7 +188,7 @@ fn is_of_server(function: &Function) -> bool {
 
 /// Hashes what a query relies on when it names columns by their positions.
 fn layout(table: &Table) -> Result<u64, String> {
-    let columns = Vec::from_iter(table.columns.iter().map(|it| (it.id, &it.ty)));
+    let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, &column.ty)));
     let bytes = msgpack::encode(&columns).map_err(|_| "its form")?;
     Ok(xxh3_64(&bytes))
 }
@@ -202,7 +202,9 @@ pub fn decode(bytes: &[u8], schema: &Schema) -> Result<Query, String> {
     let (layouts, mut query) = decoded.map_err(|_| "a form that the agent cannot read")?;
     let mut tables = BTreeMap::new();
     for (id, expected) in layouts {
-        let table = schema.table(id).filter(|it| layout(it) == Ok(expected));
+        let table = schema
+            .table(id)
+            .filter(|table| layout(table) == Ok(expected));
         tables.extend(table.map(|table| (id, table)));
     }
     let mut is_complete = true;
@@ -228,7 +230,7 @@ fn each_table(query: &mut Query, visit: &mut dyn FnMut(&mut Arc<Table>)) {
         }
     }
     if let Body::Select(select) = &mut query.body {
-        select.from.iter_mut().for_each(|it| of_item(it, visit));
+        select.from.iter_mut().for_each(|item| of_item(item, visit));
     }
     visit::subqueries_mut(query, &mut |inner| each_table(inner, visit));
 }
@@ -288,8 +290,8 @@ struct SentVariables(Vec<(String, String)>);
 
 impl Variables for SentVariables {
     fn get(&self, name: &str) -> Option<String> {
-        let found = self.0.iter().find(|it| it.0 == name);
-        found.map(|it| it.1.clone())
+        let found = self.0.iter().find(|setting| setting.0 == name);
+        found.map(|setting| setting.1.clone())
     }
 }
 

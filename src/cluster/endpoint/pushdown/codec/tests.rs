@@ -69,11 +69,11 @@ fn with_stack(test: fn()) {
 fn queries_are_the_same_after_decoding() {
     with_stack(|| {
         let schema = schema();
-        let cases = QUERIES.lines().filter_map(|it| it.split(" => ").next());
+        let cases = QUERIES.lines().filter_map(|line| line.split(" => ").next());
         let mut count = 0;
         for sql in cases.chain(MORE) {
-            let sent =
-                query(sql, &schema).and_then(|it| Some((encode(&it, &[], &schema).ok()?, it)));
+            let sent = query(sql, &schema)
+                .and_then(|query| Some((encode(&query, &[], &schema).ok()?, query)));
             let Some((bytes, query)) = sent else {
                 assert!(!MORE.contains(&sql), "{sql} is not sent");
                 continue;

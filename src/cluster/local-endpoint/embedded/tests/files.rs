@@ -22,7 +22,13 @@ async fn a_copy_that_nobody_waits_for_leaves_no_file() {
     drop(replica.embedded.copy_out(progress.clone()).now_or_never());
     let has_copy = || {
         let mut files = std::fs::read_dir(replica.embedded.path().parent().unwrap()).unwrap();
-        files.any(|it| it.unwrap().file_name().to_string_lossy().contains(".copy-"))
+        files.any(|entry| {
+            entry
+                .unwrap()
+                .file_name()
+                .to_string_lossy()
+                .contains(".copy-")
+        })
     };
     let cleared = tokio::time::timeout(Duration::from_secs(60), async {
         // The job holds the counter until it has ended.

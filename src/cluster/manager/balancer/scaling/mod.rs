@@ -111,7 +111,7 @@ impl Demand {
         for member in cluster.group.assignment.members.keys() {
             let node = usage.nodes.get(&member.node);
             demand.has_silent_member |= node.is_none();
-            if let Some(own) = node.and_then(|it| it.clusters.get(&cluster.id)) {
+            if let Some(own) = node.and_then(|usage| usage.clusters.get(&cluster.id)) {
                 demand.serving += u32::from(own.busy.is_some());
                 demand.busy += own.busy.unwrap_or(0.0);
                 demand.reads += own.reads;
@@ -154,7 +154,7 @@ impl Scaler {
             };
             if let Some(old) = earlier
                 .remove(&cluster.id)
-                .filter(|it| it.version == version)
+                .filter(|state| state.version == version)
             {
                 if demand.mean_without(0) >= BUSY_MIN {
                     trend.busy_for = old.busy_for + facts.usage.interval;
@@ -198,9 +198,9 @@ impl Facts<'_> {
         let moving = self
             .in_flight
             .iter()
-            .filter_map(|it| self.catalog.cluster(*it));
+            .filter_map(|id| self.catalog.cluster(*id));
         self.in_flight.len() < WISHED_MOVES_MAX
-            && moving.filter(|it| it.owner == cluster.owner).count() < OWNER_MOVES_MAX
+            && moving.filter(|other| other.owner == cluster.owner).count() < OWNER_MOVES_MAX
     }
 
     /// The usage of the `taken` nodes is out of date, because this round has changed their members.
@@ -228,12 +228,14 @@ impl Facts<'_> {
         }
         let loads = Loads::empty(self.catalog, self.health);
         let open = loads.open_nodes(&cluster.placement);
-        let mut nodes = Vec::from_iter(open.filter(|it| self.has_room(cluster, *it)));
+        let mut nodes = Vec::from_iter(open.filter(|node| self.has_room(cluster, *node)));
         if nodes.is_empty() {
             return hold("no other node qualifies and has spare CPU time, memory and disk space");
         }
-        nodes.retain(|it| !taken.contains(it));
-        let node = nodes.into_iter().min_by_key(|it| self.cpu_percent(*it))?;
+        nodes.retain(|node| !taken.contains(node));
+        let node = nodes
+            .into_iter()
+            .min_by_key(|node| self.cpu_percent(*node))?;
         Some(ScalingDecision {
             at: self.unix_micros,
             action: ScalingAction::Add(node),
@@ -267,8 +269,10 @@ impl Facts<'_> {
     fn hold(&self, cluster: &Cluster, reason: String) -> Option<ScalingDecision> {
         let history = cluster.group.scaling.iter().rev();
         let is_known = history
-            .take_while(|it| it.action == ScalingAction::Hold)
-            .any(|it| it.reason == reason && self.unix_micros - it.at < HOLD_REPEAT_MICROS);
+            .take_while(|event| event.action == ScalingAction::Hold)
+            .any(|event| {
+                event.reason == reason && self.unix_micros - event.at < HOLD_REPEAT_MICROS
+            });
         (!is_known).then(|| ScalingDecision {
             at: self.unix_micros,
             action: ScalingAction::Hold,
@@ -280,9 +284,11 @@ impl Facts<'_> {
     fn is_over_quota(&self, cluster: &Cluster) -> bool {
         let limit = Limit::StorageBytesPerUser;
         let counted = self.catalog.counted(limit, cluster.owner);
-        let used: u64 = counted.map(|it| it.group.report.storage_bytes).sum();
+        let used: u64 = counted
+            .map(|cluster| cluster.group.report.storage_bytes)
+            .sum();
         let quota = self.catalog.limit(limit, cluster.owner, self.disk_bytes);
-        quota.is_some_and(|it| used >= it)
+        quota.is_some_and(|quota| used >= quota)
     }
 
     fn has_room(&self, cluster: &Cluster, id: NodeId) -> bool {
@@ -291,24 +297,31 @@ impl Facts<'_> {
             return false;
         };
         let clusters = self.catalog.clusters.values();
-        let hosted = Vec::from_iter(clusters.filter(|it| it.group.assignment.on(id).is_some()));
+        let hosted =
+            Vec::from_iter(clusters.filter(|cluster| cluster.group.assignment.on(id).is_some()));
         // The copies of moving data clusters may still be on their way.
-        let arriving = hosted.iter().filter(|it| it.group.is_moving());
-        let bytes = arriving.fold(weight(cluster), |sum, it| sum.saturating_add(weight(it)));
+        let arriving = hosted.iter().filter(|cluster| cluster.group.is_moving());
+        let bytes = arriving.fold(weight(cluster), |sum, cluster| {
+            sum.saturating_add(weight(cluster))
+        });
         let needed = bytes.saturating_mul(DISK_FACTOR * u64::from(node.replicas));
         cluster.group.assignment.on(id).is_none()
             && self.health.get(&id) >= Some(&Health::Answers)
             && node.replicas > 0
-            && node.members_max().is_none_or(|it| it > hosted.len() as u64)
+            && node
+                .members_max()
+                .is_none_or(|members_max| members_max > hosted.len() as u64)
             && usage.cpu < TARGET_CPU_MAX
-            && usage.free_disk_bytes.is_none_or(|it| it >= needed)
+            && usage
+                .free_disk_bytes
+                .is_none_or(|free_bytes| free_bytes >= needed)
     }
 
     fn cpu_percent(&self, node: NodeId) -> Option<u32> {
         self.usage
             .nodes
             .get(&node)
-            .map(|it| (100.0 * it.cpu) as u32)
+            .map(|usage| (100.0 * usage.cpu) as u32)
     }
 }
 

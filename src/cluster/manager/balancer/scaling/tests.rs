@@ -141,14 +141,26 @@ fn obstacles_are_recorded_once() {
         disturb,
         ..Run::new(1, 0, 3)
     };
-    disturbed(|it| it.cpu = 0.9).assert_holds("no other node");
-    disturbed(|it| it.free_disk_bytes = Some(1 << 20)).assert_holds("no other node");
-    disturbed(|it| it.clusters.values_mut().for_each(|it| it.writes = 2000)).assert_holds("writes");
-    disturbed(|it| it.clusters.values_mut().for_each(|it| it.busy = None)).assert_holds("external");
+    disturbed(|usage| usage.cpu = 0.9).assert_holds("no other node");
+    disturbed(|usage| usage.free_disk_bytes = Some(1 << 20)).assert_holds("no other node");
+    disturbed(|usage| {
+        usage
+            .clusters
+            .values_mut()
+            .for_each(|cluster| cluster.writes = 2000)
+    })
+    .assert_holds("writes");
+    disturbed(|usage| {
+        usage
+            .clusters
+            .values_mut()
+            .for_each(|cluster| cluster.busy = None)
+    })
+    .assert_holds("external");
 
     let mut run = Run::new(1, 0, 3);
     let nodes = Arc::make_mut(&mut run.world.catalog).nodes.values_mut();
-    nodes.for_each(|it| it.memory = 1);
+    nodes.for_each(|node| node.memory = 1);
     run.assert_holds("no other node");
 
     let mut run = Run::new(1, 0, 3);

@@ -57,7 +57,7 @@ impl CatalogMachine {
             CatalogCommand::ForgetMembers { node, numbers } => {
                 let numbers = BTreeSet::from_iter(numbers);
                 let tombstones = &mut self.node_mut(*node)?.tombstones;
-                tombstones.retain(|it| !numbers.contains(&it.number));
+                tombstones.retain(|tombstone| !numbers.contains(&tombstone.number));
             }
             CatalogCommand::BarMembers(node) => {
                 self.node_mut(*node)?.barred_below = self.catalog.last_member + 1;
@@ -114,7 +114,9 @@ impl CatalogMachine {
             replicas: (0..*replicas).map(|_| self.new_replica()).collect(),
         };
         let founders: Vec<_> = nodes.iter().map(&mut founder).collect();
-        let voters = founders.iter().map(|it| (it.member, MemberRole::Voter));
+        let voters = founders
+            .iter()
+            .map(|founder| (founder.member, MemberRole::Voter));
         let version = Assignment::version_at(self.catalog.recoveries, index);
         Ok(GroupRecord {
             assignment: Assignment {
@@ -146,8 +148,12 @@ impl CatalogMachine {
         joined: Option<uuid::Uuid>,
     ) -> Result<ReplicaId> {
         if let Some(endpoint) = joined {
-            let mut others = self.catalog.clusters.values().filter(|it| it.id != cluster);
-            if let Some(other) = others.find(|it| it.joined.contains(&endpoint)) {
+            let mut others = self
+                .catalog
+                .clusters
+                .values()
+                .filter(|other| other.id != cluster);
+            if let Some(other) = others.find(|other| other.joined.contains(&endpoint)) {
                 let name = &other.name;
                 let message =
                     format!("endpoint {endpoint} has a replica of data cluster \"{name}\"");
@@ -173,7 +179,9 @@ impl CatalogMachine {
             let node = survivor.node;
             return Err(refused(format!("the database is not on node {node}")));
         }
-        others.into_iter().for_each(|it| self.bury(id, it, None));
+        others
+            .into_iter()
+            .for_each(|member| self.bury(id, member, None));
         let spare_replica = self.new_replica();
         let group = self.group_mut(id)?;
         group.continue_from(version, Some(survivor));
@@ -202,7 +210,7 @@ impl CatalogMachine {
         // A retiring member has no tombstone yet, and so all its state. It may stay after all.
         for node in roles
             .keys()
-            .filter(|it| cluster.group.assignment.on(**it).is_none() || kept(**it).is_none())
+            .filter(|node| cluster.group.assignment.on(**node).is_none() || kept(**node).is_none())
         {
             self.check_stays(*node)?;
         }
@@ -213,10 +221,12 @@ impl CatalogMachine {
         let group = self.group_mut(id)?;
         let earlier = group.assignment.members.keys();
         group.retiring.extend(earlier);
-        group.retiring.retain(|it| !members.contains_key(it));
+        group
+            .retiring
+            .retain(|member| !members.contains_key(member));
         group
             .successor
-            .take_if(|it| roles.get(it) != Some(&MemberRole::Voter));
+            .take_if(|successor| roles.get(successor) != Some(&MemberRole::Voter));
         group.assignment = Assignment { version, members };
         Ok(())
     }
@@ -282,7 +292,7 @@ impl CatalogMachine {
         group.assignment.members.insert(new, role);
         group.assignment.version = version;
         group.retiring.insert(old);
-        group.successor.take_if(|it| *it == node);
+        group.successor.take_if(|successor| *successor == node);
         group.reason = format!("its log on node {node} was damaged");
         Ok(())
     }
@@ -299,18 +309,24 @@ impl CatalogMachine {
 
     fn report(&mut self, cluster: ClusterId, report: &GroupReport) -> Result<()> {
         let group = self.group_mut(cluster)?;
-        let is_member = group.members().any(|it| report.leader == Some(it.node));
+        let is_member = group
+            .members()
+            .any(|member| report.leader == Some(member.node));
         if !is_member || report.fencing_index < group.report.fencing_index {
             return Ok(());
         }
-        group.successor.take_if(|it| report.leader == Some(*it));
+        group
+            .successor
+            .take_if(|successor| report.leader == Some(*successor));
         group.report = GroupReport {
             fulfilled: report.fulfilled.max(group.report.fulfilled),
             ..report.clone()
         };
         if !group.is_moving() {
             group.recovery = None;
-            group.damaged.retain(|it| !group.retiring.contains(it));
+            group
+                .damaged
+                .retain(|member| !group.retiring.contains(member));
             for member in std::mem::take(&mut group.retiring) {
                 self.bury(cluster, member, None);
             }
@@ -321,7 +337,7 @@ impl CatalogMachine {
     fn bury(&mut self, cluster: ClusterId, member: MemberId, dropped_at: Option<i64>) {
         let catalog = &self.catalog;
         let listed = catalog.cluster(cluster);
-        let charged_to = listed.map(|it| catalog.account_of(it.owner));
+        let charged_to = listed.map(|cluster| catalog.account_of(cluster.owner));
         if let Ok(node) = self.node_mut(member.node) {
             node.tombstones.push(Tombstone {
                 cluster,

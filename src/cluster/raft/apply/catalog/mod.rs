@@ -74,7 +74,10 @@ pub fn preview_checked<'a>(
 impl CatalogMachine {
     pub(super) fn apply(&mut self, index: Index, change: &CatalogChange) -> Answer {
         let mut answers = self.answers.iter().rev();
-        if let Some((_, answer)) = change.id.and_then(|id| answers.find(|it| it.0 == id)) {
+        if let Some((_, answer)) = change
+            .id
+            .and_then(|id| answers.find(|answer| answer.0 == id))
+        {
             return answer.clone();
         }
         let answer = self.refusal(change).unwrap_or_else(|| {
@@ -340,7 +343,9 @@ impl CatalogMachine {
 
     /// Fails with 42P04 if another data cluster of the owner has this name.
     fn refuse_duplicate(&self, id: ClusterId, name: &str, owner: UserId) -> Result<()> {
-        let same = |it: &Arc<Cluster>| it.id != id && it.owner == owner && it.name == name;
+        let same = |cluster: &Arc<Cluster>| {
+            cluster.id != id && cluster.owner == owner && cluster.name == name
+        };
         if name == SYSTEM_CLUSTER || self.catalog.clusters.values().any(same) {
             Err(duplicate_database(name))
         } else {
@@ -352,7 +357,11 @@ impl CatalogMachine {
         let user = self.catalog.users.get(&id).ok_or_else(|| no_user(id))?;
         let mut gone = vec![id];
         let accounts = self.catalog.users.values();
-        gone.extend(accounts.filter(|it| it.parent == Some(id)).map(|it| it.id));
+        gone.extend(
+            accounts
+                .filter(|account| account.parent == Some(id))
+                .map(|account| account.id),
+        );
         let mut clusters = self.catalog.clusters.values();
         if let Some(owned) = clusters.find(|cluster| gone.contains(&cluster.owner)) {
             return Err(Error::new(

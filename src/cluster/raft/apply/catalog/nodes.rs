@@ -44,10 +44,12 @@ impl CatalogMachine {
         if let Some(new) = peer.as_ref()
             && !nodes.contains_key(&id)
         {
-            let same = nodes
-                .values_mut()
-                .filter(|it| it.peer.as_ref().is_some_and(|it| it.address == new.address));
-            same.for_each(|it| it.successor = Some(id));
+            let same = nodes.values_mut().filter(|node| {
+                node.peer
+                    .as_ref()
+                    .is_some_and(|peer| peer.address == new.address)
+            });
+            same.for_each(|node| node.successor = Some(id));
         }
         let known = nodes.remove(&id);
         nodes.insert(
@@ -61,12 +63,12 @@ impl CatalogMachine {
                 memory: *memory,
                 since: index,
                 version: version.clone(),
-                is_leaving: known.as_ref().is_some_and(|it| it.is_leaving),
+                is_leaving: known.as_ref().is_some_and(|node| node.is_leaving),
                 successor: None,
                 zone: zone.clone(),
                 labels: labels.clone(),
-                barred_below: known.as_ref().map_or(0, |it| it.barred_below),
-                tombstones: known.map(|it| it.tombstones).unwrap_or_default(),
+                barred_below: known.as_ref().map_or(0, |node| node.barred_below),
+                tombstones: known.map(|node| node.tombstones).unwrap_or_default(),
             },
         );
         Ok(())
@@ -79,7 +81,8 @@ impl CatalogMachine {
     }
 
     pub(super) fn remove_node(&mut self, id: NodeId) -> Result<()> {
-        let is_there = |cluster: &Arc<Cluster>| cluster.group.members().any(|it| it.node == id);
+        let is_there =
+            |cluster: &Arc<Cluster>| cluster.group.members().any(|member| member.node == id);
         if self.catalog.clusters.values().any(is_there) {
             let message = format!("node {id} still has a data cluster");
             return Err(Error::new(
@@ -87,13 +90,13 @@ impl CatalogMachine {
                 message,
             ));
         }
-        self.forget_nodes(|it| it == id);
+        self.forget_nodes(|node| node == id);
         Ok(())
     }
 
     fn forget_nodes(&mut self, is_gone: impl Fn(NodeId) -> bool) {
         let mut gone = self.catalog.reachable();
-        gone.retain(|it| is_gone(it.id));
+        gone.retain(|node| is_gone(node.id));
         let catalog = Arc::make_mut(&mut self.catalog);
         Arc::make_mut(&mut catalog.removed).extend(gone);
         catalog.nodes.retain(|id, _| !is_gone(*id));
@@ -112,7 +115,7 @@ impl CatalogMachine {
         } else {
             kept
         };
-        self.forget_nodes(|it| it != survivor && !kept.contains(&it));
+        self.forget_nodes(|node| node != survivor && !kept.contains(&node));
         let before = self.catalog.clone();
         let catalog = Arc::make_mut(&mut self.catalog);
         catalog.recoveries += 1;
@@ -129,7 +132,7 @@ impl CatalogMachine {
         for cluster in catalog.clusters.values_mut().map(Arc::make_mut) {
             if kept
                 .iter()
-                .any(|it| before.member_on(cluster, *it).is_some())
+                .any(|node| before.member_on(cluster, *node).is_some())
             {
                 // The balancer replaces the lost members.
                 cluster.group.assignment.version = version;

@@ -28,7 +28,7 @@ fn parts(command: &CatalogCommand) -> Option<(Sharing, Vec<Uuid>, &[UserId])> {
     match command {
         CatalogCommand::Roles(change) => {
             let objects = match &change.granted {
-                Granted::Roles(roles, _) => roles.iter().map(|it| it.0).collect(),
+                Granted::Roles(roles, _) => roles.iter().map(|role| role.0).collect(),
                 Granted::OnCluster(cluster, _) => vec![cluster.0],
             };
             let kind = if change.is_revoke {
@@ -74,11 +74,13 @@ impl Revocations {
         };
         match kind {
             Sharing::Grant => return,
-            Sharing::Revoke => self.grantees.extend(users.iter().map(|it| (*it, index))),
+            Sharing::Revoke => self
+                .grantees
+                .extend(users.iter().map(|user| (*user, index))),
             Sharing::Replace => self.everybody = index,
         }
         self.objects
-            .extend(objects.into_iter().map(|it| (it, index)));
+            .extend(objects.into_iter().map(|object| (object, index)));
         self.grantees.retain(|id, _| catalog.users.contains_key(id));
         self.objects.retain(|id, _| {
             catalog.users.contains_key(&UserId(*id)) || catalog.cluster(ClusterId(*id)).is_some()
@@ -87,12 +89,14 @@ impl Revocations {
 
     /// Whether something that a command grants may have been revoked after an index.
     pub(super) fn overtake(&self, command: &CatalogCommand, checked_at: Index) -> bool {
-        let is_later = |index: Option<&Index>| index.is_some_and(|it| *it > checked_at);
+        let is_later = |index: Option<&Index>| index.is_some_and(|index| *index > checked_at);
         parts(command).is_some_and(|(kind, objects, users)| {
             kind != Sharing::Revoke
-                && objects.iter().any(|it| is_later(self.objects.get(it)))
+                && objects
+                    .iter()
+                    .any(|object| is_later(self.objects.get(object)))
                 && (self.everybody > checked_at
-                    || users.iter().any(|it| is_later(self.grantees.get(it))))
+                    || users.iter().any(|user| is_later(self.grantees.get(user))))
         })
     }
 }

@@ -27,7 +27,7 @@ impl CatalogMachine {
     }
 
     pub(super) fn expect_users(&self, ids: &[UserId]) -> Result<()> {
-        match ids.iter().find(|it| !self.catalog.users.contains_key(it)) {
+        match ids.iter().find(|id| !self.catalog.users.contains_key(id)) {
             Some(id) => {
                 let message = format!("role {id} does not exist");
                 Err(Error::new(SqlState::UNDEFINED_OBJECT, message))
@@ -56,7 +56,10 @@ impl CatalogMachine {
             for role in roles {
                 match (is_revoke, option) {
                     (false, _) => *own.entry(*role).or_default() |= option,
-                    (true, true) => own.get_mut(role).into_iter().for_each(|it| *it = false),
+                    (true, true) => own
+                        .get_mut(role)
+                        .into_iter()
+                        .for_each(|has_option| *has_option = false),
                     (true, false) => drop(own.remove(role)),
                 }
             }
@@ -72,12 +75,15 @@ impl CatalogMachine {
         members.extend(grantees);
         let cycle = roles
             .iter()
-            .find(|it| members.contains(it))
+            .find(|role| members.contains(role))
             .and_then(|role| {
                 let reached = BTreeSet::from_iter(memberships(users, *role, false));
-                Some([role, grantees.iter().find(|it| reached.contains(it))?])
+                Some([
+                    role,
+                    grantees.iter().find(|grantee| reached.contains(grantee))?,
+                ])
             });
-        let Some([role, member]) = cycle.map(|ids| ids.map(|it| &users[it].name)) else {
+        let Some([role, member]) = cycle.map(|ids| ids.map(|id| &users[id].name)) else {
             return Ok(());
         };
         let message = format!("role \"{role}\" is a member of role \"{member}\"");
@@ -106,7 +112,7 @@ impl CatalogMachine {
         let owner = cluster.owner;
         cluster
             .granted
-            .retain(|user, it| !it.is_empty() && *user != owner);
+            .retain(|user, privileges| !privileges.is_empty() && *user != owner);
         Ok(())
     }
 
@@ -135,8 +141,8 @@ impl CatalogMachine {
         let mut changed = Vec::new();
         for cluster in self.catalog.clusters.values() {
             let granted = cluster.granted.iter();
-            let granted = granted.filter(|it| it.1.contains(Privileges::CONNECT));
-            let direct = granted.map(|it| *it.0);
+            let granted = granted.filter(|grant| grant.1.contains(Privileges::CONNECT));
+            let direct = granted.map(|grant| *grant.0);
             let sharers = cluster.access.iter().copied().chain([cluster.owner]);
             let mut guests = graph.members(direct.clone().chain(sharers));
             guests.extend(direct);
@@ -155,5 +161,5 @@ impl CatalogMachine {
 /// Removes repetitions, so that a role that is named twice is changed once.
 fn distinct(ids: &[UserId]) -> Vec<UserId> {
     let mut seen = BTreeSet::new();
-    ids.iter().copied().filter(|it| seen.insert(*it)).collect()
+    ids.iter().copied().filter(|id| seen.insert(*id)).collect()
 }

@@ -47,15 +47,14 @@ impl Loss {
         let runtime = group.runtime.clone();
         self.lose_leader(&mut group, seed).await;
         let began = runtime.now();
-        let elected = async {
-            while !group
-                .logs
-                .values()
-                .any(|it| it.is_leader() && it.position().applied.0 >= *it.appended().borrow())
-            {
-                runtime.sleep(Duration::from_millis(10)).await;
-            }
-        };
+        let elected =
+            async {
+                while !group.logs.values().any(|log| {
+                    log.is_leader() && log.position().applied.0 >= *log.appended().borrow()
+                }) {
+                    runtime.sleep(Duration::from_millis(10)).await;
+                }
+            };
         tokio::select! {
             biased;
             _ = runtime.timeout(Duration::from_secs(20), elected) => {}
@@ -67,7 +66,7 @@ impl Loss {
             cut_offs: group
                 .logs
                 .values()
-                .map(|it| it.connectivity.borrow().cut_offs)
+                .map(|log| log.connectivity.borrow().cut_offs)
                 .sum(),
         };
         group.end().await;
@@ -91,7 +90,7 @@ impl Loss {
         let (runtime, lost) = (group.runtime.clone(), leader.node().0);
         runtime.sleep(Duration::from_millis(200)).await;
         leader.prove_leadership().await.expect("it leads");
-        let followers = Vec::from_iter((1..=count).filter(|it| *it != lost));
+        let followers = Vec::from_iter((1..=count).filter(|node| *node != lost));
         let receiver = NodeId(followers[seed as usize / 2 % followers.len()]);
         let complete = seed % 2 * u64::from(self.work != Work::Write);
         let from = Index(leader.position().applied.0 + 1 + complete);
@@ -225,7 +224,7 @@ fn leader_accepts_writes_again_after_a_transfer_that_nobody_takes() {
         let leader = group.leader().await;
         // A late proof would end the yielding.
         group.runtime.sleep(PROOF_AGE_MAX.get()).await;
-        for other in group.logs.values().filter(|it| !it.is_leader()) {
+        for other in group.logs.values().filter(|log| !log.is_leader()) {
             other.node.retire();
             other.election.yield_for(Duration::from_secs(60));
         }

@@ -40,12 +40,15 @@ struct Links {
 
 impl Links {
     fn keeps_back(&self, call: &Call) -> bool {
-        let Some((from, _)) = self.only_receiver.filter(|it| it.1 != call.target) else {
+        let Some((from, _)) = self
+            .only_receiver
+            .filter(|receiver| receiver.1 != call.target)
+        else {
             return false;
         };
         let envelope: Envelope = codec::decode(&call.body).expect("a node has sent it");
         let is_late = |entry: &raft::Entry| entry.log_id.index >= from.0;
-        matches!(envelope.request, Request::Append(_, it) if it.entries.iter().any(is_late))
+        matches!(envelope.request, Request::Append(_, append) if append.entries.iter().any(is_late))
     }
 
     fn loses(&mut self, call: &Call) -> bool {
@@ -53,7 +56,8 @@ impl Links {
             return false;
         };
         let envelope: Envelope = codec::decode(&call.body).expect("a node has sent it");
-        let is_lost = matches!(envelope.request, Request::Append(_, it) if it.entries.is_empty());
+        let is_lost =
+            matches!(envelope.request, Request::Append(_, append) if append.entries.is_empty());
         *count += usize::from(is_lost);
         is_lost
     }
@@ -100,7 +104,7 @@ impl Group {
                     let isolated = links.isolated.contains(&from) || links.isolated.contains(&to);
                     let is_too_large = links
                         .size_limit
-                        .is_some_and(|it| it.0 == from && call.body.len() > it.1);
+                        .is_some_and(|limit| limit.0 == from && call.body.len() > limit.1);
                     let arrives = !isolated && !is_too_large && !links.keeps_back(&call);
                     if arrives {
                         links.nodes.get(&to).cloned()
@@ -150,8 +154,12 @@ impl Group {
     /// Stops a node, and undoes what it writes at its shutdown.
     async fn crash(&mut self, node: u64) {
         let files = std::fs::read_dir(self.directory.path().join(node.to_string()));
-        let paths = files.expect("it has run").flatten().map(|it| it.path());
-        let saved = Vec::from_iter(paths.map(|it| (std::fs::read(&it).expect("it is a file"), it)));
+        let paths = files
+            .expect("it has run")
+            .flatten()
+            .map(|entry| entry.path());
+        let saved =
+            Vec::from_iter(paths.map(|path| (std::fs::read(&path).expect("it is a file"), path)));
         self.links.lock().isolated.insert(node);
         self.stop(node).await;
         self.links.lock().isolated.remove(&node);
@@ -248,7 +256,7 @@ fn a_group_survives_the_loss_of_its_leader() {
         let follower = group.logs.values().find(|log| !log.is_leader());
         let refused = follower.expect("there are two").propose(write(99)).await;
         assert_eq!(
-            refused.map_err(|it| it.kind()),
+            refused.map_err(|error| error.kind()),
             Err(pyql_base::error::Kind::Unavailable)
         );
         for other in 1..=3 {
@@ -360,7 +368,7 @@ fn nobody_is_elected_while_a_proof_is_valid() {
             let other = group
                 .logs
                 .values()
-                .find(|it| !it.is_leader())
+                .find(|log| !log.is_leader())
                 .expect("there are two");
             group.runtime.sleep(Duration::from_secs(1)).await;
             group.links.lock().isolated.insert(other.node().0);
@@ -400,7 +408,7 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
         let unknown = ended.expect("it does not panic");
         group.links.lock().isolated.clear();
         assert_eq!(
-            unknown.map_err(|it| it.kind()),
+            unknown.map_err(|error| error.kind()),
             Err(pyql_base::error::Kind::OutcomeUnknown)
         );
         group.wait_for(old.node().0, done.index).await;

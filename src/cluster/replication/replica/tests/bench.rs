@@ -103,7 +103,7 @@ impl Fake {
         let faults = *self.faults.lock();
         if !request.entries.is_empty() {
             let speculative = self.speculative.lock().pop();
-            if speculative.is_some_and(|it| request.begins_with(&it)) {
+            if speculative.is_some_and(|speculative| request.begins_with(&speculative)) {
                 self.foreseen.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -547,12 +547,20 @@ impl Bench {
 
     pub(super) fn states(&self) -> Vec<ReplicaState> {
         let definition = self.replicas.definition().expect("it is there");
-        definition.replicas.values().map(|it| it.state).collect()
+        definition
+            .replicas
+            .values()
+            .map(|replica| replica.state)
+            .collect()
     }
 
     pub(super) async fn await_all_in_sync(&self) {
         for _ in 0..200 {
-            if self.states().iter().all(|it| *it == ReplicaState::InSync) {
+            if self
+                .states()
+                .iter()
+                .all(|state| *state == ReplicaState::InSync)
+            {
                 return;
             }
             self.runtime.sleep(Duration::from_millis(50)).await;

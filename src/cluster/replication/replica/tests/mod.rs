@@ -312,7 +312,12 @@ fn logged_writes_time_out_while_the_last_replica_fails() {
         );
         assert!(bench.replicas.health.is_stalled());
         let in_sync = bench.states().into_iter();
-        assert_eq!(in_sync.filter(|it| *it == ReplicaState::InSync).count(), 1);
+        assert_eq!(
+            in_sync
+                .filter(|state| *state == ReplicaState::InSync)
+                .count(),
+            1
+        );
         bench
             .fakes
             .iter()
@@ -439,7 +444,7 @@ fn background_verification_finds_damaged_rows() {
                 definition
                     .replicas
                     .values()
-                    .map(|it| it.incarnation)
+                    .map(|replica| replica.incarnation)
                     .collect()
             };
             let before = lives(bench);
@@ -456,7 +461,7 @@ fn background_verification_finds_damaged_rows() {
             let reports: usize = definition
                 .replicas
                 .values()
-                .map(|it| it.diverged_at.len())
+                .map(|replica| replica.diverged_at.len())
                 .sum();
             assert_eq!(reports, lost);
         });
@@ -545,7 +550,12 @@ fn incomplete_comparison_takes_no_replica_out() {
         });
         bench.replicas.verifier().verify().await;
         bench.settle().await;
-        assert!(bench.states().iter().all(|it| *it == ReplicaState::InSync));
+        assert!(
+            bench
+                .states()
+                .iter()
+                .all(|state| *state == ReplicaState::InSync)
+        );
     });
 }
 

@@ -55,7 +55,7 @@ impl AppendedRows {
         });
         parts
             .collect::<Option<Vec<_>>>()
-            .filter(|it| *it > self.highest_key)
+            .filter(|parts| *parts > self.highest_key)
     }
 
     /// Adds a row if its key is certainly new. Returns whether it is.
@@ -94,7 +94,7 @@ impl AppendedRows {
         let values = params![layout.number, self.first.cast_signed(), block];
         let insert = writer.prepare_cached("INSERT INTO blocks VALUES (?, ?, ?)");
         insert
-            .and_then(|mut it| it.execute(values))
+            .and_then(|mut statement| statement.execute(values))
             .map(drop)
             .map_err(broken)
     }

@@ -143,17 +143,20 @@ impl ScratchLayout {
 
     /// Counts a search that the primary key does not serve.
     pub(super) fn note_search(&self, equal: &[(usize, Value)]) {
-        let positions = Vec::from_iter(equal.iter().map(|it| it.0));
+        let positions = Vec::from_iter(equal.iter().map(|condition| condition.0));
         if self
             .key
             .iter()
             .take(positions.len())
-            .all(|it| positions.contains(it))
+            .all(|position| positions.contains(position))
         {
             return;
         }
         let mut searches = self.searches.lock();
-        if let Some(known) = searches.iter_mut().find(|it| it.positions == positions) {
+        if let Some(known) = searches
+            .iter_mut()
+            .find(|search| search.positions == positions)
+        {
             known.count += 1;
         } else if searches.len() < INDEXES_MAX {
             searches.push(Search {
@@ -168,11 +171,12 @@ impl ScratchLayout {
     pub(super) fn take_due_index(&self) -> Option<String> {
         let mut searches = self.searches.lock();
         let mut numbered = searches.iter_mut().enumerate();
-        let (number, search) =
-            numbered.find(|it| !it.1.has_index && it.1.count >= super::SCANS_BEFORE_INDEX)?;
+        let (number, search) = numbered
+            .find(|entry| !entry.1.has_index && entry.1.count >= super::SCANS_BEFORE_INDEX)?;
         search.has_index = true;
         let (latest, older) = (self.latest(), self.older());
-        let [names, key] = [&search.positions, &self.key].map(|it| self.names(it.iter().copied()));
+        let [names, key] =
+            [&search.positions, &self.key].map(|positions| self.names(positions.iter().copied()));
         Some(format!(
             "CREATE INDEX {latest}_searched_{number} ON {latest} ({names}, {key});
              CREATE INDEX {older}_searched_{number} ON {older} ({names}, _pyql_over);"

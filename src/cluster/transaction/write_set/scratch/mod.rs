@@ -200,7 +200,7 @@ impl Scratch {
             .appended
             .lock()
             .get(&table)
-            .is_some_and(|it| it.lacks(key))
+            .is_some_and(|appended| appended.lacks(key))
         {
             return Ok(None);
         }
@@ -293,8 +293,8 @@ impl Scratch {
     ) -> Result<()> {
         let appended = self.appended.get_mut();
         appended.retain(|table, _| has(*table));
-        let undone = appended.iter().filter(|it| it.1.last > number);
-        for table in Vec::from_iter(undone.map(|it| *it.0)) {
+        let undone = appended.iter().filter(|entry| entry.1.last > number);
+        for table in Vec::from_iter(undone.map(|entry| *entry.0)) {
             self.unpack(table, number)?;
         }
         self.tables.retain(|table, _| has(*table));
@@ -379,8 +379,12 @@ impl Scratch {
     pub(crate) fn view(&mut self, number: u64) -> Result<Arc<dyn SpilledRows>> {
         self.tables
             .keys()
-            .try_for_each(|it| self.unpack(*it, u64::MAX))?;
-        for sql in self.tables.values().filter_map(|it| it.take_due_index()) {
+            .try_for_each(|table| self.unpack(*table, u64::MAX))?;
+        for sql in self
+            .tables
+            .values()
+            .filter_map(|table| table.take_due_index())
+        {
             let create = || self.file.lock()?.execute_batch(&sql).map_err(broken);
             offload_if_large(&self.file.path.to_string_lossy(), usize::MAX, create)??;
         }

@@ -214,7 +214,7 @@ fn repeated_searches_and_rollbacks_get_indexes() {
         .file
         .lock()
         .unwrap()
-        .query_row(sql, [], |it| it.get(0))
+        .query_row(sql, [], |row| row.get(0))
         .unwrap();
     assert_eq!(indexes, 4);
 }

@@ -121,8 +121,8 @@ pub fn names_current_time(text: &str, ty: &Type) -> bool {
     const WORDS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
     match ty {
         Type::Array(element) => names_current_time(text, element),
-        Type::Packed(..) | Type::Defined(_) => (ty.kind().and_then(|it| it.subtype()))
-            .is_some_and(|it| names_current_time(text, &it.ty())),
+        Type::Packed(..) | Type::Defined(_) => (ty.kind().and_then(|kind| kind.subtype()))
+            .is_some_and(|subtype| names_current_time(text, &subtype.ty())),
         Type::Date
         | Type::Time(_)
         | Type::Timetz(_)

@@ -42,11 +42,11 @@ pub fn parse(text: &str) -> Result<Path> {
 
 impl Parser<'_> {
     fn token(&self) -> Option<&Token> {
-        self.tokens.get(self.at).map(|it| &it.0)
+        self.tokens.get(self.at).map(|token| &token.0)
     }
 
     fn unexpected(&self) -> Error {
-        unexpected(self.tokens.get(self.at).map(|it| it.1))
+        unexpected(self.tokens.get(self.at).map(|token| token.1))
     }
 
     /// Takes this mark or keyword if it comes next.
@@ -111,7 +111,7 @@ impl Parser<'_> {
                 Some(Token::Word(word)) if word.eq_ignore_ascii_case("like_regex") => "==",
                 _ => "",
             };
-            let Some(own) = priority(operator).filter(|it| *it >= least) else {
+            let Some(own) = priority(operator).filter(|priority| *priority >= least) else {
                 self.depth -= 1;
                 return Ok(left);
             };
@@ -151,7 +151,7 @@ impl Parser<'_> {
         if flags.contains('x') {
             return Err(Error::unsupported("the flag x of like_regex"));
         }
-        if !flags.chars().all(|it| "ismq".contains(it)) {
+        if !flags.chars().all(|flag| "ismq".contains(flag)) {
             let message = "invalid input syntax for type jsonpath";
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }
@@ -162,7 +162,7 @@ impl Parser<'_> {
         {
             return Err(error);
         }
-        let flags = "ismq".chars().filter(|it| flags.contains(*it));
+        let flags = "ismq".chars().filter(|flag| flags.contains(*flag));
         Ok(Condition::Like(left, pattern, flags.collect()))
     }
 
@@ -172,9 +172,11 @@ impl Parser<'_> {
             let negated = Condition::Not(Box::new(self.as_condition(term)?));
             return Ok(Term::Condition(Box::new(negated)));
         }
-        if let Some(sign) = ["+", "-"].into_iter().find(|it| self.take(it)) {
+        if let Some(sign) = ["+", "-"].into_iter().find(|sign| self.take(sign)) {
             return Ok(match (sign, self.operand(SIGN)?) {
-                ("-", Term::Literal(Json::Number(it))) => Term::Literal(Json::Number(it.neg())),
+                ("-", Term::Literal(Json::Number(number))) => {
+                    Term::Literal(Json::Number(number.neg()))
+                }
                 (_, number @ Term::Literal(Json::Number(_))) => number,
                 (_, other) => Term::Sign(sign, Box::new(other)),
             });
@@ -311,7 +313,10 @@ impl Parser<'_> {
         if self.take("last") {
             return Ok(LAST_LEVEL);
         }
-        let level = self.tokens.get(self.at).and_then(|it| it.1.parse().ok());
+        let level = self
+            .tokens
+            .get(self.at)
+            .and_then(|token| token.1.parse().ok());
         let level = level.ok_or_else(|| self.unexpected())?;
         self.at += 1;
         Ok(level)

@@ -63,7 +63,7 @@ impl Display for Term {
                     Term::Literal(Json::Number(_)) | Term::Condition(_) => write!(f, "({first})")?,
                     _ => first.within(SIGN).fmt(f)?,
                 }
-                steps.iter().try_for_each(|it| it.fmt(f))
+                steps.iter().try_for_each(|step| step.fmt(f))
             }
             Term::Sign(sign, term) => write!(f, "{sign}{}", term.within(SIGN)),
             Term::Arithmetic(operator, both) => binary(operator, both, f),

@@ -42,7 +42,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(Token, &str)>> {
 
 /// The error for a token, or for the end.
 pub(super) fn unexpected(text: Option<&str>) -> Error {
-    let location = text.map_or("end".to_owned(), |it| format!("or near \"{it}\""));
+    let location = text.map_or("end".to_owned(), |text| format!("or near \"{text}\""));
     let message = format!("syntax error at {location} of jsonpath input");
     Error::new(SqlState::SYNTAX_ERROR, message)
 }
@@ -50,14 +50,14 @@ pub(super) fn unexpected(text: Option<&str>) -> Error {
 /// The first token and its length.
 fn first(text: &str) -> Result<(Token, usize)> {
     let digits = text.strip_prefix('.').unwrap_or(text);
-    if digits.starts_with(|it: char| it.is_ascii_digit()) {
+    if digits.starts_with(|character: char| character.is_ascii_digit()) {
         let length = number_length(text);
         if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) {
             return Err(unexpected(text.get(..length)));
         }
         return Ok((Token::Number(Numeric::parse(&text[..length])?), length));
     }
-    if let Some(mark) = MARKS.into_iter().find(|it| text.starts_with(it)) {
+    if let Some(mark) = MARKS.into_iter().find(|mark| text.starts_with(mark)) {
         let same = if mark == "<>" { "!=" } else { mark };
         return Ok((Token::Mark(same), mark.len()));
     }
@@ -65,10 +65,12 @@ fn first(text: &str) -> Result<(Token, usize)> {
         return string(text).map(|(text, length)| (Token::String(text), length));
     }
     let name = text.strip_prefix('$');
-    if let Some(quoted) = name.filter(|it| it.starts_with('"')) {
+    if let Some(quoted) = name.filter(|name| name.starts_with('"')) {
         return string(quoted).map(|(name, length)| (Token::Variable(name), length + 1));
     }
-    let ends = |it: char| it.is_ascii_whitespace() || "?%$.[]{}()|&!=<>@#,*:-+/\\\"".contains(it);
+    let ends = |character: char| {
+        character.is_ascii_whitespace() || "?%$.[]{}()|&!=<>@#,*:-+/\\\"".contains(character)
+    };
     let word = name.unwrap_or(text).split(ends).next().unwrap_or_default();
     match (name, word) {
         (Some(_), "") => Ok((Token::Mark("$"), 1)),

@@ -103,14 +103,15 @@ impl Method {
 
     pub(super) fn named(name: &str) -> Option<Method> {
         let mut all = Method::NAMES.into_iter();
-        all.find(|it| it.1.eq_ignore_ascii_case(name))
-            .map(|it| it.0)
+        all.find(|entry| entry.1.eq_ignore_ascii_case(name))
+            .map(|entry| entry.0)
     }
 
     /// The name in a path, without the dot and the parentheses.
     pub fn name(self) -> &'static str {
         let mut all = Method::NAMES.into_iter();
-        all.find(|it| it.0 == self).map_or("", |it| it.1)
+        all.find(|entry| entry.0 == self)
+            .map_or("", |entry| entry.1)
     }
 }
 

@@ -63,7 +63,7 @@ impl<'a> Lquery<'a> {
                 while end < labels.len().min(start + most) && item.matches(labels[end])? {
                     end += 1;
                 }
-                let unseen = reached.last().map_or(0, |it| it + 1);
+                let unseen = reached.last().map_or(0, |position| position + 1);
                 reached.extend((start + least).max(unseen)..=end);
             }
         }
@@ -134,7 +134,7 @@ fn read_counts(reader: &mut Reader<'_>) -> Result<(usize, usize)> {
 }
 
 fn read_count(reader: &mut Reader<'_>) -> Result<Option<usize>> {
-    let digits = reader.take_while(|it| it.is_ascii_digit());
+    let digits = reader.take_while(|character| character.is_ascii_digit());
     match digits.parse::<usize>() {
         Ok(count) if count <= LABELS_MAX => Ok(Some(count)),
         _ if digits.is_empty() => Ok(None),

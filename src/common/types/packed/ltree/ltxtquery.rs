@@ -43,7 +43,7 @@ impl<'a> Ltxtquery<'a> {
             if !needs_operand {
                 let is_and = reader.take('&');
                 let next = Some(if is_and { Operator::And } else { Operator::Or });
-                while let Some(earlier) = waiting.pop_if(|it| *it >= next) {
+                while let Some(earlier) = waiting.pop_if(|operator| *operator >= next) {
                     steps.extend(earlier.map(Step::Apply));
                 }
                 if is_and || reader.take('|') {
@@ -107,9 +107,9 @@ impl<'a> Ltxtquery<'a> {
             let mut operand = || results.pop() == Some(true);
             let result = match step {
                 Step::Word(word) => {
-                    let mut tests = labels.iter().map(|it| word.matches(it));
+                    let mut tests = labels.iter().map(|label| word.matches(label));
                     tests
-                        .find(|it| !matches!(it, Ok(false)))
+                        .find(|result| !matches!(result, Ok(false)))
                         .unwrap_or(Ok(false))?
                 }
                 Step::Apply(Operator::Not) => !operand(),

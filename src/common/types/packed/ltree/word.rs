@@ -31,11 +31,11 @@ impl<'a> Word<'a> {
 
     pub(super) fn matches(&self, label: &str) -> Result<bool> {
         spend(self.text.len() + label.len())?;
-        let [own, label] = [self.text, label].map(|it| {
+        let [own, label] = [self.text, label].map(|text| {
             if self.ignores_case {
-                Cow::Owned(unicode::lower(it))
+                Cow::Owned(unicode::lower(text))
             } else {
-                Cow::Borrowed(it)
+                Cow::Borrowed(text)
             }
         });
         let fits =
@@ -44,8 +44,8 @@ impl<'a> Word<'a> {
             return Ok(fits(&own, &label));
         }
         spend(own.len() * label.len())?;
-        let mut parts = own.split('_').filter(|it| !it.is_empty());
-        Ok(parts.all(|part| label.split('_').any(|it| fits(part, it))))
+        let mut parts = own.split('_').filter(|part| !part.is_empty());
+        Ok(parts.all(|part| label.split('_').any(|label_part| fits(part, label_part))))
     }
 }
 
@@ -59,8 +59,8 @@ impl fmt::Display for Word<'_> {
         ];
         marks
             .iter()
-            .filter(|it| it.0)
-            .try_for_each(|it| f.write_str(it.1))
+            .filter(|mark| mark.0)
+            .try_for_each(|mark| f.write_str(mark.1))
     }
 }
 
@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn take_while(&mut self, test: fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|it: char| !test(it));
+        let end = self.rest.find(|character: char| !test(character));
         let (taken, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         self.rest = rest;
         taken
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn word(&mut self) -> Result<Word<'a>> {
         let text = self.label()?;
-        let marks = self.take_while(|it| matches!(it, '%' | '@' | '*'));
+        let marks = self.take_while(|character| matches!(character, '%' | '@' | '*'));
         Ok(Word {
             text,
             is_by_parts: marks.contains('%'),

@@ -160,7 +160,8 @@ mod tests {
                     1.0 - (product(one, other) / norms).min(1.0),
                     scalar_sum(one, other, |a, b| (a - b).abs()),
                 ];
-                let found = Metric::ALL.map(|it| Target::new(other).distance(it, one).unwrap());
+                let found =
+                    Metric::ALL.map(|metric| Target::new(other).distance(metric, one).unwrap());
                 assert_eq!(found, expected, "{kind:?}({count})");
             }
         }

@@ -55,7 +55,7 @@ impl<'a> Vector<'a> {
 
     /// The elements in single precision.
     pub fn elements(self) -> impl Iterator<Item = f32> + 'a {
-        self.words().map(move |it| from_word(it, self.kind))
+        self.words().map(move |word| from_word(word, self.kind))
     }
 
     /// Fails unless another operand has as many elements.
@@ -82,7 +82,7 @@ impl<'a> Vector<'a> {
 
     /// Converts to `real[]`.
     pub fn to_array(self) -> Value {
-        let values = self.elements().map(|it| Value::Float(it.into()));
+        let values = self.elements().map(|element| Value::Float(element.into()));
         Value::Array(Array::one_dimensional(Type::Float4, values.collect()).into())
     }
 
@@ -127,16 +127,18 @@ pub fn pack(kind: Kind, elements: impl IntoIterator<Item = Result<f32>>) -> Resu
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         let word = match element? {
-            it if it.is_nan() => return Err(invalid(format!("NaN not allowed in {name}"))),
-            it if it.is_infinite() => {
+            element if element.is_nan() => {
+                return Err(invalid(format!("NaN not allowed in {name}")));
+            }
+            element if element.is_infinite() => {
                 return Err(invalid(format!("infinite value not allowed in {name}")));
             }
-            it if overflows(it, kind) => {
+            element if overflows(element, kind) => {
                 let mut text = String::new();
-                float::write_f32(it, 1, &mut text);
+                float::write_f32(element, 1, &mut text);
                 return Err(out_of_range(&text, kind));
             }
-            it => to_word(it, kind),
+            element => to_word(element, kind),
         };
         let key = if word > SIGN { !word } else { word | SIGN };
         bytes.extend_from_slice(&key.to_be_bytes()[..width(kind)]);
@@ -168,7 +170,7 @@ pub(super) fn parse(text: &str, kind: Kind) -> Result<Value> {
     };
     let read = |word: &str| {
         let number: f32 = word.parse().map_err(|_| wrong())?;
-        if overflows(number, kind) && word.bytes().any(|it| it.is_ascii_digit()) {
+        if overflows(number, kind) && word.bytes().any(|byte| byte.is_ascii_digit()) {
             return Err(out_of_range(word, kind));
         }
         Ok(number)

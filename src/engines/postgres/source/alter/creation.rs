@@ -24,33 +24,39 @@ pub(in crate::source) fn creation(schema: &Schema) -> Creation {
         last: schema,
     };
     let mut creation = Creation::from([(NO_TABLE, other_objects(step, context))]);
-    for it in schema.views.values() {
-        creation.insert(it.id, or_failure(view(it, step, context)));
+    for stored_view in schema.views.values() {
+        creation.insert(stored_view.id, or_failure(view(stored_view, step, context)));
     }
-    for it in schema.tables.values() {
+    for stored_table in schema.tables.values() {
         let mut out = Alteration::default();
-        if schema.views.contains_key(&it.id) {
+        if schema.views.contains_key(&stored_table.id) {
             out.now.extend(
-                it.indexes
+                stored_table
+                    .indexes
                     .iter()
-                    .map(|index| table::add_index(it, index, context)),
+                    .map(|index| table::add_index(stored_table, index, context)),
             );
         } else {
-            table::create(it, step, context, &mut out);
-            out.now.extend(release_partitions::attachment(it, context));
-            let privileges = schema.privileges_of(it.id.0);
+            table::create(stored_table, step, context, &mut out);
+            out.now
+                .extend(release_partitions::attachment(stored_table, context));
+            let privileges = schema.privileges_of(stored_table.id.0);
             // Without its policies, the table must show no rows rather than all.
             out.now.extend(
                 privileges
                     .has_row_security
-                    .then(|| objects::row_security(it, privileges)),
+                    .then(|| objects::row_security(stored_table, privileges)),
             );
             let mut unforced = privileges.clone();
             (unforced.has_row_security, unforced.is_forced) = (false, false);
-            out.now
-                .extend(or_failure(policies(it.id, &unforced, step, context)));
+            out.now.extend(or_failure(policies(
+                stored_table.id,
+                &unforced,
+                step,
+                context,
+            )));
         }
-        creation.entry(it.id).or_default().extend(out.now);
+        creation.entry(stored_table.id).or_default().extend(out.now);
     }
     for (on, trigger) in schema.all_triggers() {
         if !table::is_inherited(step, on.id, trigger.id) {
@@ -79,33 +85,40 @@ fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
         schema
             .created_namespaces
             .iter()
-            .map(|it| format!("CREATE SCHEMA {}", quote(it.name()))),
+            .map(|namespace| format!("CREATE SCHEMA {}", quote(namespace.name()))),
     );
     statements.extend(
         schema
             .extensions
             .iter()
-            .map(|(name, it)| create_extension(name, it.namespace.name())),
+            .map(|(name, extension)| create_extension(name, extension.namespace.name())),
     );
     statements.extend(
         schema
             .objects
             .values()
-            .map(|it| named_objects::create(it, context).join("; ")),
+            .map(|object| named_objects::create(object, context).join("; ")),
     );
     statements.extend(
         schema
             .types
             .values()
-            .map(|it| or_failure(user_type(it, step.before, context)).join("; ")),
+            .map(|ty| or_failure(user_type(ty, step.before, context)).join("; ")),
     );
-    statements.extend(schema.sequences.values().flat_map(|it| sequence(it, step)));
-    let routines = schema.routines.values().filter(|it| !it.is_constructor());
-    // A routine that the source still has keeps its body and its grants.
     statements.extend(
-        routines
-            .map(|it| objects::create_routine(it, None, context).replacen(" OR REPLACE", "", 1)),
+        schema
+            .sequences
+            .values()
+            .flat_map(|stored_sequence| sequence(stored_sequence, step)),
     );
+    let routines = schema
+        .routines
+        .values()
+        .filter(|routine| !routine.is_constructor());
+    // A routine that the source still has keeps its body and its grants.
+    statements.extend(routines.map(|routine| {
+        objects::create_routine(routine, None, context).replacen(" OR REPLACE", "", 1)
+    }));
     statements
 }
 

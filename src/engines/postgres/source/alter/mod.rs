@@ -48,54 +48,63 @@ pub(super) fn locale_checks(step: SchemaStep<'_>) -> Vec<String> {
     let named = step
         .collations()
         .into_iter()
-        .filter_map(|it| it.built_in_name());
-    let named = named.map(|it| format!("collname = {}", quote_literal(it)));
+        .filter_map(|collation| collation.built_in_name());
+    let named = named.map(|name| format!("collname = {}", quote_literal(name)));
     let created = match step.change {
-        SchemaChange::Objects(ObjectChange::Put(it))
-            if !step.before.objects.contains_key(&it.id) =>
+        SchemaChange::Objects(ObjectChange::Put(object))
+            if !step.before.objects.contains_key(&object.id) =>
         {
-            it.collation()
+            object.collation()
         }
         _ => None,
     };
-    let created =
-        created
-            .filter(|it| it.collator.is_some())
-            .map(|it| match (&it.icu_locale, &it.collate) {
+    let created = created
+        .filter(|definition| definition.collator.is_some())
+        .map(
+            |definition| match (&definition.icu_locale, &definition.collate) {
                 (None, Some(name)) => format!(
                     "replace(lower(collcollate), '-', '') = replace(lower({}), '-', '')",
                     quote_literal(name)
                 ),
                 _ => "collprovider = 'i'".to_owned(),
-            });
+            },
+        );
     let conditions = named.chain(created);
     conditions
-        .map(|it| format!("SELECT 1 FROM pg_collation WHERE {it} LIMIT 1"))
+        .map(|condition| format!("SELECT 1 FROM pg_collation WHERE {condition} LIMIT 1"))
         .collect()
 }
 
 fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
     let before = step.before;
-    let signature = |it| objects::signature(it, &constant_context(before));
+    let signature = |routine| objects::signature(routine, &constant_context(before));
     Ok(match step.change {
-        SchemaChange::CreateNamespace(it) => vec![format!("CREATE SCHEMA {}", quote(it.name()))],
-        SchemaChange::DropNamespace(it) => vec![format!("DROP SCHEMA {}", quote(it.name()))],
+        SchemaChange::CreateNamespace(namespace) => {
+            vec![format!("CREATE SCHEMA {}", quote(namespace.name()))]
+        }
+        SchemaChange::DropNamespace(namespace) => {
+            vec![format!("DROP SCHEMA {}", quote(namespace.name()))]
+        }
         SchemaChange::Extension { name, state: None } => {
             vec![format!("DROP EXTENSION IF EXISTS {}", quote(name))]
         }
         SchemaChange::Extension {
             name,
-            state: Some(it),
-        } => vec![create_extension(name, it.namespace.name())],
-        SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => sequence(it, step),
+            state: Some(extension),
+        } => vec![create_extension(name, extension.namespace.name())],
+        SchemaChange::CreateSequence(changed) | SchemaChange::AlterSequence(changed) => {
+            sequence(changed, step)
+        }
         SchemaChange::DropSequence(id) => {
             let own = before
                 .sequences
                 .get(id)
-                .filter(|it| !it.hidden && !release::is_of_identity(it, before));
-            Vec::from_iter(own.map(|it| format!("DROP SEQUENCE IF EXISTS {}", it.qualified())))
+                .filter(|sequence| !sequence.hidden && !release::is_of_identity(sequence, before));
+            Vec::from_iter(
+                own.map(|sequence| format!("DROP SEQUENCE IF EXISTS {}", sequence.qualified())),
+            )
         }
-        SchemaChange::PutView(it) => view(it, step, context)?,
+        SchemaChange::PutView(changed) => view(changed, step, context)?,
         SchemaChange::DropView(id) => {
             let kind = if before.table(*id).is_some() {
                 "MATERIALIZED VIEW"
@@ -105,31 +114,46 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             Vec::from_iter(
                 before
                     .heading(*id)
-                    .map(|it| format!("DROP {kind} IF EXISTS {}", it.qualified())),
+                    .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified())),
             )
         }
         SchemaChange::PutTypes(types) => {
-            let each = types.iter().map(|it| user_type(it, before, context));
+            let each = types.iter().map(|ty| user_type(ty, before, context));
             each.collect::<Translation<Vec<_>>>()?.concat()
         }
         SchemaChange::DropType(id) => {
-            let own = before.types.get(id).filter(|it| !is_part_of_other(it));
-            Vec::from_iter(own.map(|it| format!("DROP TYPE IF EXISTS {}", it.ty())))
+            let own = before
+                .types
+                .get(id)
+                .filter(|user_type| !is_part_of_other(user_type));
+            Vec::from_iter(own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty())))
         }
         // The server creates and drops the constructors of a range type with that type.
-        SchemaChange::PutRoutine(it) if it.is_constructor() => Vec::new(),
-        SchemaChange::PutRoutine(it) => match before.routines.get(&it.id) {
-            Some(old) if (old.namespace, &old.name) != (it.namespace, &it.name) => {
-                moved(&signature(old), old.namespace, it.namespace, &it.name)
-            }
-            old => vec![objects::create_routine(it, old.map(|it| &**it), context)],
+        SchemaChange::PutRoutine(routine) if routine.is_constructor() => Vec::new(),
+        SchemaChange::PutRoutine(routine) => match before.routines.get(&routine.id) {
+            Some(old) if (old.namespace, &old.name) != (routine.namespace, &routine.name) => moved(
+                &signature(old),
+                old.namespace,
+                routine.namespace,
+                &routine.name,
+            ),
+            old => vec![objects::create_routine(
+                routine,
+                old.map(|old| &**old),
+                context,
+            )],
         },
         SchemaChange::DropRoutine(id) => Vec::from_iter(
             before
                 .routines
                 .get(id)
-                .filter(|it| !it.is_constructor())
-                .map(|it| format!("DROP {}", signature(it).replacen(' ', " IF EXISTS ", 1))),
+                .filter(|routine| !routine.is_constructor())
+                .map(|routine| {
+                    format!(
+                        "DROP {}",
+                        signature(routine).replacen(' ', " IF EXISTS ", 1)
+                    )
+                }),
         ),
         SchemaChange::PutTriggers {
             table,
@@ -156,9 +180,9 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
             }
             Some(old) => named_objects::redefine(old, new, &context.schema),
         },
-        ObjectChange::Drop(id) => Vec::from_iter(before.objects.get(id).map(|it| {
-            let name = it.namespace.qualify(&it.name);
-            format!("{} IF EXISTS {name}", it.kind().tags()[2])
+        ObjectChange::Drop(id) => Vec::from_iter(before.objects.get(id).map(|object| {
+            let name = object.namespace.qualify(&object.name);
+            format!("{} IF EXISTS {name}", object.kind().tags()[2])
         })),
         // It is that of the source.
         ObjectChange::Locale(_) | ObjectChange::Native(_) => Vec::new(),
@@ -226,7 +250,7 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
     let name = heading.qualified();
     let query = deparse_stored::view_query(view, context, false, 0);
     let query = query.trim_end_matches(';');
-    let columns = joined(heading.visible().map(|(_, it)| quote(&it.name)));
+    let columns = joined(heading.visible().map(|(_, column)| quote(&column.name)));
     let old = step
         .before
         .views
@@ -304,7 +328,7 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
         let checks = new
             .checks
             .iter()
-            .map(|it| release_types::add_check(new, it, context));
+            .map(|check| release_types::add_check(new, check, context));
         return Ok([release_types::create(new, context)]
             .into_iter()
             .chain(checks)
@@ -318,9 +342,10 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
             &new.defined.name,
         ));
     }
-    let fields = |it: &UserType| {
+    let fields = |user_type: &UserType| {
         Vec::from_iter(
-            it.defined
+            user_type
+                .defined
                 .attributes()
                 .map(|(_, name, ty)| (name.to_owned(), ty.oid())),
         )
@@ -331,16 +356,16 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
     let text = |value: &str| quote_literal(label::text(value));
     let (had, has) = (old.defined.labels(), new.defined.labels());
     let mut statements = Vec::new();
-    for (position, it) in has.iter().enumerate() {
+    for (position, new_label) in has.iter().enumerate() {
         match had
             .iter()
-            .find(|old| label::rank(&old.value) == label::rank(&it.value))
+            .find(|old| label::rank(&old.value) == label::rank(&new_label.value))
         {
-            Some(old) if old.value == it.value => {}
+            Some(old) if old.value == new_label.value => {}
             Some(old) => statements.push(format!(
                 "ALTER TYPE {ty} RENAME VALUE {} TO {}",
                 text(&old.value),
-                text(&it.value)
+                text(&new_label.value)
             )),
             None => {
                 let place = has
@@ -348,16 +373,23 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
                     .map_or_else(String::new, |next| format!("BEFORE {}", text(&next.value)));
                 statements.push(format!(
                     "ALTER TYPE {ty} {ADD_LABEL} {} {place}",
-                    text(&it.value)
+                    text(&new_label.value)
                 ));
             }
         }
     }
-    let gone = old.checks.iter().filter(|it| !new.checks.contains(it));
-    statements
-        .extend(gone.map(|it| format!("ALTER DOMAIN {ty} DROP CONSTRAINT {}", quote(&it.name))));
-    let added = new.checks.iter().filter(|it| !old.checks.contains(it));
-    statements.extend(added.map(|it| release_types::add_check(new, it, context)));
+    let gone = old
+        .checks
+        .iter()
+        .filter(|check| !new.checks.contains(check));
+    statements.extend(
+        gone.map(|check| format!("ALTER DOMAIN {ty} DROP CONSTRAINT {}", quote(&check.name))),
+    );
+    let added = new
+        .checks
+        .iter()
+        .filter(|check| !old.checks.contains(check));
+    statements.extend(added.map(|check| release_types::add_check(new, check, context)));
     Ok(statements)
 }
 
@@ -370,23 +402,23 @@ fn triggers(
     let table = step.after.heading(id).ok_or("a trigger without a table")?;
     let old = step.before.triggers_of(id);
     // The server copies the triggers of a partitioned table itself.
-    let is_own = |it: &&Trigger| !table::is_inherited(step, id, it.id);
+    let is_own = |trigger: &&Trigger| !table::is_inherited(step, id, trigger.id);
     let gone = old
         .iter()
-        .map(|it| &**it)
+        .map(|trigger| &**trigger)
         .filter(is_own)
-        .filter(|it| !new.contains(it));
-    let mut statements = Vec::from_iter(gone.map(|it| {
+        .filter(|trigger| !new.contains(trigger));
+    let mut statements = Vec::from_iter(gone.map(|trigger| {
         format!(
             "DROP TRIGGER IF EXISTS {} ON {}",
-            quote(&it.name),
+            quote(&trigger.name),
             table.qualified()
         )
     }));
     for added in new
         .iter()
         .filter(is_own)
-        .filter(|it| old.iter().all(|old| **old != **it))
+        .filter(|trigger| old.iter().all(|old| **old != **trigger))
     {
         if matches!(added.enabled, 'A' | 'R') {
             return Err("a trigger that fires for a replica's writes".to_owned());
@@ -408,15 +440,22 @@ fn policies(
     if new.is_forced && !old.is_forced {
         return Err("FORCE ROW LEVEL SECURITY, which could hide rows from pyql".to_owned());
     }
-    let gone = old.policies.iter().filter(|it| !new.policies.contains(it));
-    let mut statements = Vec::from_iter(gone.map(|it| {
+    let gone = old
+        .policies
+        .iter()
+        .filter(|policy| !new.policies.contains(policy));
+    let mut statements = Vec::from_iter(gone.map(|policy| {
         format!(
             "DROP POLICY IF EXISTS {} ON {}",
-            quote(&it.name),
+            quote(&policy.name),
             table.qualified()
         )
     }));
-    for added in new.policies.iter().filter(|it| !old.policies.contains(it)) {
+    for added in new
+        .policies
+        .iter()
+        .filter(|policy| !old.policies.contains(policy))
+    {
         statements.push(
             objects::create_policy(added, table, context)
                 .ok_or("a policy for roles of the data cluster")?,

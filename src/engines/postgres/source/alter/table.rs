@@ -20,9 +20,12 @@ use crate::{release, release_partitions};
 
 /// Whether a partition has an index, constraint or trigger from its parent, which the server handles.
 pub(super) fn is_inherited(step: SchemaStep<'_>, table: TableId, object: ObjectId) -> bool {
-    [step.before, step.last]
-        .iter()
-        .any(|it| it.partitioning_of(table).inherited.contains_key(&object))
+    [step.before, step.last].iter().any(|schema| {
+        schema
+            .partitioning_of(table)
+            .inherited
+            .contains_key(&object)
+    })
 }
 
 pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
@@ -45,11 +48,11 @@ pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translati
     let id = step.change.table().unwrap_or(TableId(0));
     let is_view = [step.before, step.last]
         .iter()
-        .any(|it| it.views.contains_key(&id));
+        .any(|schema| schema.views.contains_key(&id));
     let (old, new) = (step.before.table(id), step.after.table(id));
     if [step.before, step.last]
         .iter()
-        .any(|it| it.is_progress_table(id.0))
+        .any(|schema| schema.is_progress_table(id.0))
         || is_view && old.zip(new).is_none()
     {
         return Ok(());
@@ -79,36 +82,42 @@ pub(super) fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out
     let columns = table.visible().map(|(_, column)| {
         let mut text = definition(column, table, context);
         text += if column.not_null { " NOT NULL" } else { "" };
-        text.extend(definitions::default(context, column).map(|it| format!(" DEFAULT {it}")));
+        text.extend(
+            definitions::default(context, column).map(|default| format!(" DEFAULT {default}")),
+        );
         text.extend(
             column
                 .identity
                 .as_ref()
-                .and_then(|it| numbering(it, step.last)),
+                .and_then(|identity| numbering(identity, step.last)),
         );
         text
     });
     let by = key_text(table.id, &constant_context(step.last))
-        .map_or_else(String::new, |it| format!("PARTITION BY {it}"));
+        .map_or_else(String::new, |key| format!("PARTITION BY {key}"));
     out.now
         .push(format!("CREATE TABLE {name} ({}) {by}", joined(columns)));
     if let PrimaryKey::Declared { id, name, .. } = &table.key {
         out.now.push(add_constraint(table, *id, name, context));
     }
-    out.now
-        .extend(table.indexes.iter().map(|it| add_index(table, it, context)));
+    out.now.extend(
+        table
+            .indexes
+            .iter()
+            .map(|index| add_index(table, index, context)),
+    );
     out.now.extend(
         table
             .checks
             .iter()
-            .map(|it| add_constraint(table, it.id, &it.name, context)),
+            .map(|check| add_constraint(table, check.id, &check.name, context)),
     );
     let keys = table
         .foreign_keys
         .iter()
-        .filter(|it| !is_inherited(step, table.id, it.id));
+        .filter(|key| !is_inherited(step, table.id, key.id));
     out.now
-        .extend(keys.map(|it| add_constraint(table, it.id, &it.name, context)));
+        .extend(keys.map(|key| add_constraint(table, key.id, &key.name, context)));
     out.now.extend(owned_sequences(table, step, |_| true));
 }
 
@@ -120,10 +129,10 @@ fn owned_sequences(
     let owned = step
         .after
         .sequences_of(table.id)
-        .filter(|it| it.owner.is_some_and(|(_, column)| is_new(column)));
+        .filter(|sequence| sequence.owner.is_some_and(|(_, column)| is_new(column)));
     owned
-        .filter(|it| !it.hidden && !release::is_of_identity(it, step.last))
-        .map(|it| ownership(it, step.after))
+        .filter(|sequence| !sequence.hidden && !release::is_of_identity(sequence, step.last))
+        .map(|sequence| ownership(sequence, step.after))
         .collect()
 }
 
@@ -132,9 +141,9 @@ fn definition(column: &Column, table: &Table, context: &Context) -> String {
     let generated = column
         .generated
         .iter()
-        .map(|it| deparse_stored::definition(it, Some(table), context, false).text);
+        .map(|expression| deparse_stored::definition(expression, Some(table), context, false).text);
     let generated: String = generated
-        .map(|it| format!(" GENERATED ALWAYS AS ({it}) STORED"))
+        .map(|expression| format!(" GENERATED ALWAYS AS ({expression}) STORED"))
         .collect();
     let collate = collate_clause(column.collation, &context.schema);
     format!(
@@ -182,14 +191,14 @@ pub(super) fn add_index(table: &Table, index: &Index, context: &Context) -> Stri
 
 /// The name of a table's index, check or foreign key.
 fn name_of(table: &Table, id: ObjectId) -> String {
-    let checks = table.checks.iter().map(|it| (it.id.0, &*it.name));
-    let keys = table.foreign_keys.iter().map(|it| (it.id.0, &*it.name));
+    let checks = table.checks.iter().map(|check| (check.id.0, &*check.name));
+    let keys = table.foreign_keys.iter().map(|key| (key.id.0, &*key.name));
     let mut all = table
         .relations()
-        .map(|it| (it.oid, it.name))
+        .map(|relation| (relation.oid, relation.name))
         .chain(checks)
         .chain(keys);
-    quote(all.find(|(it, _)| *it == id.0).unwrap_or_default().1)
+    quote(all.find(|(oid, _)| *oid == id.0).unwrap_or_default().1)
 }
 
 struct TableChange<'a> {
@@ -209,7 +218,7 @@ impl TableChange<'_> {
 
     fn alter_at_end(&mut self, column: ColumnId, change: &str) {
         let last = self.step.last.table(self.old.id);
-        if let Some((table, column)) = last.and_then(|it| Some((it, it.column(column)?))) {
+        if let Some((table, column)) = last.and_then(|table| Some((table, table.column(column)?))) {
             self.out.at_end.push(format!(
                 "ALTER TABLE {} ALTER {} {change}",
                 table.qualified(),
@@ -230,9 +239,10 @@ impl TableChange<'_> {
             | SchemaChange::DropConstraint { constraint: id, .. }
             | SchemaChange::Validate { constraint: id, .. }
             | SchemaChange::RenameConstraint { constraint: id, .. } => Some(*id),
-            SchemaChange::DropPrimaryKey { .. } => {
-                old.relations().nth(1).map(|it| ObjectId(it.oid))
-            }
+            SchemaChange::DropPrimaryKey { .. } => old
+                .relations()
+                .nth(1)
+                .map(|relation| ObjectId(relation.oid)),
             _ => None,
         };
         let Some(id) = object else {
@@ -257,7 +267,10 @@ impl TableChange<'_> {
                 .now
                 .push(add_constraint(new, id, &key.name, context)),
             SchemaChange::DropIndex { .. }
-                if old.indexes.iter().any(|it| it.id == id && !it.constraint) =>
+                if old
+                    .indexes
+                    .iter()
+                    .any(|index| index.id == id && !index.constraint) =>
             {
                 self.out.now.push(format!("DROP INDEX IF EXISTS {index}"));
             }
@@ -310,7 +323,7 @@ impl TableChange<'_> {
                 if index.constraint
                     && is_inherited(step, id, index.id)
                     && is_attachable(step.last, new, index)
-                    && old.indexes.iter().all(|it| it.name != index.name)
+                    && old.indexes.iter().all(|other| other.name != index.name)
                 {
                     let create = definitions::index(&context, index.id).unwrap_or_default();
                     self.out.now.extend([
@@ -324,7 +337,7 @@ impl TableChange<'_> {
 
     /// A type with the collation that a column has after the change. The server would reset it.
     fn collated(&self, column: ColumnId, ty: &Type) -> String {
-        let collation = self.new.column(column).and_then(|it| it.collation);
+        let collation = self.new.column(column).and_then(|column| column.collation);
         let collation = if is_collatable(ty) { collation } else { None };
         let clause = collate_clause(collation, self.step.after);
         format!("{ty}{clause}")
@@ -332,7 +345,7 @@ impl TableChange<'_> {
 
     /// Changes the type of a column whose values stay as they are.
     fn retype(&mut self, column: ColumnId, ty: &Type) {
-        let name = quote(self.old.column(column).map_or("", |it| &it.name));
+        let name = quote(self.old.column(column).map_or("", |column| &column.name));
         self.alter(&format!("ALTER {name} TYPE {}", self.collated(column, ty)));
     }
 
@@ -346,8 +359,8 @@ impl TableChange<'_> {
     /// the new type.
     fn convert(&mut self, column: ColumnId, conversion: &str) {
         let (old, new) = (self.old.column(column), self.new.column(column));
-        let name = quote(old.map_or("", |it| &it.name));
-        let has_default = old.is_some_and(|it| it.default.is_some());
+        let name = quote(old.map_or("", |old| &old.name));
+        let has_default = old.is_some_and(|old| old.default.is_some());
         let dropped = if has_default {
             format!("ALTER {name} DROP DEFAULT, ")
         } else {
@@ -357,10 +370,10 @@ impl TableChange<'_> {
             .step
             .last
             .table(self.old.id)
-            .and_then(|it| it.column(column));
-        let stays = last.map(|it| &it.default) == new.map(|it| &it.default);
+            .and_then(|table| table.column(column));
+        let stays = last.map(|column| &column.default) == new.map(|column| &column.default);
         let default = if stays {
-            new.and_then(|it| definitions::default(self.context, it))
+            new.and_then(|column| definitions::default(self.context, column))
         } else {
             None
         };
@@ -372,7 +385,7 @@ impl TableChange<'_> {
 
     fn of_table(&mut self) -> Translation<()> {
         let (step, old) = (self.step, self.old);
-        let name = |id: &ColumnId| quote(old.column(*id).map_or("", |it| &it.name));
+        let name = |id: &ColumnId| quote(old.column(*id).map_or("", |column| &column.name));
         let has_parent = step.before.partition_parent(old.id).is_some();
         match step.change {
             SchemaChange::SetNamespace { namespace, .. } => {
@@ -386,10 +399,10 @@ impl TableChange<'_> {
                 let default = self
                     .new
                     .column(*column)
-                    .and_then(|it| definitions::default(self.context, it));
+                    .and_then(|column| definitions::default(self.context, column));
                 let change = default.map_or_else(
                     || "DROP DEFAULT".to_owned(),
-                    |it| format!("SET DEFAULT {it}"),
+                    |default| format!("SET DEFAULT {default}"),
                 );
                 self.out.now.push(format!(
                     "ALTER TABLE ONLY {} ALTER {} {change}",
@@ -463,14 +476,14 @@ impl TableChange<'_> {
         }
         self.out
             .now
-            .extend(owned_sequences(self.new, self.step, |it| it == column.id));
+            .extend(owned_sequences(self.new, self.step, |id| id == column.id));
         if column.not_null {
             self.alter_at_end(column.id, "SET NOT NULL");
         }
         if let Some(numbering) = column
             .identity
             .as_ref()
-            .and_then(|it| numbering(it, self.step.last))
+            .and_then(|identity| numbering(identity, self.step.last))
         {
             self.alter_at_end(column.id, &format!("ADD{numbering}"));
         }
@@ -502,10 +515,10 @@ impl TableChange<'_> {
                 .now
                 .extend(release_partitions::attachment(self.new, self.context)),
             (Some(parent), None) => {
-                let detach = |it: &std::sync::Arc<Table>| {
+                let detach = |parent: &std::sync::Arc<Table>| {
                     format!(
                         "ALTER TABLE {} DETACH PARTITION {}",
-                        it.qualified(),
+                        parent.qualified(),
                         self.old.qualified()
                     )
                 };

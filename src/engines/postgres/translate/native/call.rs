@@ -47,7 +47,7 @@ impl Translator<'_> {
             || is_stable && function.is_scalar() && types.is_empty() && !function.variadic
             || CATALOG_PREFIXES
                 .iter()
-                .any(|it| function.name.starts_with(it))
+                .any(|prefix| function.name.starts_with(prefix))
         {
             return refuse_function(function);
         }
@@ -106,7 +106,7 @@ impl Translator<'_> {
         arguments: &[Expression],
         ty: &Type,
     ) -> Translated {
-        let types = Vec::from_iter(arguments.iter().map(|it| &it.ty));
+        let types = Vec::from_iter(arguments.iter().map(|argument| &argument.ty));
         let symbol = self.native_operator(function, &types, ty)?;
         let mut sql = Vec::with_capacity(arguments.len());
         for argument in arguments {
@@ -223,7 +223,9 @@ impl Translator<'_> {
         let needs_default = knows_letters
             && is_collatable(&text.ty)
             && walk::names_outside(text)
-            && !self.has_column_in(text, |it| it.is_some_and(|name| name != DEFAULT));
+            && !self.has_column_in(text, |collation| {
+                collation.is_some_and(|name| name != DEFAULT)
+            });
         Ok(if needs_default {
             format!("({sql} COLLATE {DEFAULT})")
         } else {
@@ -248,7 +250,7 @@ impl Translator<'_> {
         };
         // An index serves only its own collation, even if another collation has the same letters.
         let is_default = self.server.profile.knows_only_ascii()
-            && !self.has_column_in(text, |it| it != Some(DEFAULT));
+            && !self.has_column_in(text, |collation| collation != Some(DEFAULT));
         let ascii = if is_default {
             Collation::Default
         } else {
@@ -280,7 +282,8 @@ impl Translator<'_> {
 
     /// A collation that maps case by the locale which a call has as its second argument.
     fn collation_for_case(&self, call: &Expression) -> Translated<Collation> {
-        let Some(Kind::Constant(Value::Text(tag))) = call.as_binary_call().map(|it| &it.2.kind)
+        let Some(Kind::Constant(Value::Text(tag))) =
+            call.as_binary_call().map(|binary_call| &binary_call.2.kind)
         else {
             return refuse("a computed locale");
         };
@@ -289,8 +292,8 @@ impl Translator<'_> {
             .schema
             .locale
             .as_ref()
-            .and_then(|it| it.collator.as_ref());
-        if default.is_some_and(|it| it.maps_case && it.locale.tag() == &**tag) {
+            .and_then(|locale| locale.collator.as_ref());
+        if default.is_some_and(|collator| collator.maps_case && collator.locale.tag() == &**tag) {
             return Ok(Collation::Default);
         }
         let language = tag.split("-u-").next().unwrap_or_default();
@@ -312,8 +315,8 @@ impl Translator<'_> {
         let (order, mut sql) = (self.sorted(&aggregate.order_by)?, Vec::new());
         for argument in &aggregate.arguments {
             // The server wants each sort key among the arguments.
-            let mut keys = aggregate.order_by.iter().map(|it| &it.0);
-            let key = keys.find(|it| without_key(it) == without_key(argument));
+            let mut keys = aggregate.order_by.iter().map(|key| &key.0);
+            let key = keys.find(|key| without_key(key) == without_key(argument));
             sql.push(if function.is(Intrinsic::Count) {
                 self.equality_key(argument)?
             } else {

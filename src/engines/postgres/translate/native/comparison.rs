@@ -148,7 +148,7 @@ impl Translator<'_> {
         } else {
             ("=", "ANY ", "")
         };
-        let values = list.iter().map(|it| self.constant(it));
+        let values = list.iter().map(|element| self.constant(element));
         let values = values.collect::<Translated<Option<Vec<Value>>>>()?;
         match (list, values) {
             ([only], _) => {
@@ -247,7 +247,7 @@ fn is_ordering(symbol: &str) -> bool {
 fn as_ordering(test: &Expression) -> Option<(&'static str, Vec<Pair<'_>>)> {
     let Kind::Or(alternatives) = &test.kind else {
         let (function, left, right) = test.as_binary_call()?;
-        let symbol = function.operator.filter(|it| is_ordering(it))?;
+        let symbol = function.operator.filter(|operator| is_ordering(operator))?;
         return Some((symbol, vec![[left, right]]));
     };
     let [
@@ -277,7 +277,7 @@ fn as_ordering(test: &Expression) -> Option<(&'static str, Vec<Pair<'_>>)> {
 
 /// The text of which an expression is the key or the cast to `text`, or else the expression.
 pub(super) fn without_key(expression: &Expression) -> &Expression {
-    let text = as_server_key(expression).map_or(expression, |it| it.0);
+    let text = as_server_key(expression).map_or(expression, |server_key| server_key.0);
     match &text.kind {
         Kind::Cast { operand, .. } if text.ty == Type::Text && operand.ty.is_string() => operand,
         _ => text,

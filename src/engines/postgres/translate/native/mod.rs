@@ -76,8 +76,14 @@ impl Translator<'_> {
                 upper,
             } if has_elements(&array.ty) => {
                 let array = self.expression(array)?;
-                let lower = lower.as_deref().map(|it| self.expression(it)).transpose()?;
-                let upper = upper.as_deref().map(|it| self.expression(it)).transpose()?;
+                let lower = lower
+                    .as_deref()
+                    .map(|bound| self.expression(bound))
+                    .transpose()?;
+                let upper = upper
+                    .as_deref()
+                    .map(|bound| self.expression(bound))
+                    .transpose()?;
                 let (lower, upper) = (lower.unwrap_or_default(), upper.unwrap_or_default());
                 Ok(format!("(({array})[{lower} : {upper}])"))
             }
@@ -87,21 +93,21 @@ impl Translator<'_> {
 
     /// Translates a row. Only a subquery can name its fields, as `to_json` needs it.
     fn row(&mut self, fields: &[Expression], ty: &Type) -> Translated {
-        if !fields.iter().all(|it| cast::prints_as_stored(&it.ty)) {
+        if !fields.iter().all(|field| cast::prints_as_stored(&field.ty)) {
             return refuse("a row with a composite value or hstore");
         }
         let values = self.each(fields)?;
-        let names = ty.fields().map_or(&[][..], |it| &it[..]);
+        let names = ty.fields().map_or(&[][..], |fields| &fields[..]);
         if names
             .iter()
             .zip(1..)
-            .all(|(it, number)| it.0 == format!("f{number}"))
+            .all(|(field, number)| field.0 == format!("f{number}"))
         {
             return Ok(format!("ROW({})", values.join(", ")));
         }
         // An aggregate or a window function would belong to the subquery.
-        let is_grouped = |it: &Expression| {
-            pyql_expression::visit::any(it, &mut |part| {
+        let is_grouped = |expression: &Expression| {
+            pyql_expression::visit::any(expression, &mut |part| {
                 matches!(part.kind, Kind::Aggregate(_) | Kind::Window(_))
             })
         };
@@ -111,7 +117,7 @@ impl Translator<'_> {
         let named = values
             .iter()
             .zip(names)
-            .map(|(sql, it)| format!("{sql} AS {}", quote(&it.0)));
+            .map(|(sql, field)| format!("{sql} AS {}", quote(&field.0)));
         Ok(format!(
             "(SELECT s.*::record FROM (SELECT {}) AS s)",
             joined(named)

@@ -47,7 +47,11 @@ impl KeyColumns {
 
     fn of_query(&self, query: &Query) -> Vec<Option<Collation>> {
         match &query.body {
-            Body::Select(select) => select.projection.iter().map(|it| self.of(it)).collect(),
+            Body::Select(select) => select
+                .projection
+                .iter()
+                .map(|expression| self.of(expression))
+                .collect(),
             Body::Values(_) => vec![None; query.columns.len()],
             Body::SetOperation { left, right, .. } => {
                 let both = self.of_query(left).into_iter().zip(self.of_query(right));
@@ -58,13 +62,15 @@ impl KeyColumns {
 
     fn of(&self, value: &Expression) -> Option<Collation> {
         if !is_collatable(&value.ty) || as_call(value).is_some() {
-            return as_server_key(value).map(|it| it.1);
+            return as_server_key(value).map(|server_key| server_key.1);
         }
         match &value.kind {
             Kind::Column { relation, column } => *self.relations.get(relation)?.get(*column)?,
-            Kind::Aggregate(it) => self.of(it.arguments.first()?),
-            Kind::Window(it) => self.of(it.arguments.first()?),
-            _ => walk::children(value).into_iter().find_map(|it| self.of(it)),
+            Kind::Aggregate(aggregate) => self.of(aggregate.arguments.first()?),
+            Kind::Window(window) => self.of(window.arguments.first()?),
+            _ => walk::children(value)
+                .into_iter()
+                .find_map(|child| self.of(child)),
         }
     }
 }
@@ -73,7 +79,7 @@ impl Translator<'_> {
     /// The name of a collation on this server.
     pub(super) fn collation(&self, collation: Collation) -> Translated {
         let schema = self.call.schema;
-        let expected = schema.native.profile().map(|it| &it.libraries);
+        let expected = schema.native.profile().map(|profile| &profile.libraries);
         if !collation.is_basic() && expected != Some(&self.server.profile.libraries) {
             return refuse("a replica with another version of ICU or the C library");
         }
@@ -87,20 +93,20 @@ impl Translator<'_> {
             part.ty.element().is_string()
                 && self
                     .stored(part)
-                    .is_some_and(|it| test(it.1.collation.as_deref()))
+                    .is_some_and(|stored| test(stored.1.collation.as_deref()))
         })
     }
 
     /// The collation in which these values are compared, if they are texts.
     pub(super) fn collation_of(&self, values: &[&Expression]) -> Translated {
-        if let Some(collation) = values.iter().find_map(|it| self.key_columns.of(it)) {
+        if let Some(collation) = values.iter().find_map(|value| self.key_columns.of(value)) {
             return self.collation(collation);
         }
         // An index serves only its own collation, even if another one has the same order.
         let is_default = self.server.profile.orders_by_bytes()
             && !values
                 .iter()
-                .any(|value| self.has_column_in(value, |it| it.is_none()));
+                .any(|value| self.has_column_in(value, |collation| collation.is_none()));
         Ok(if is_default { DEFAULT } else { BYTES }.to_owned())
     }
 
@@ -148,10 +154,11 @@ impl Translator<'_> {
         let names = column_names(query.columns.len());
         let projection = match &query.body {
             Body::Select(select) if select.distinct != Distinct::Rows => &select.projection[..],
-            Body::Select(_) if query.columns.iter().any(|it| it.ty.is_citext()) => {
+            Body::Select(_) if query.columns.iter().any(|column| column.ty.is_citext()) => {
                 let columns = query.columns.iter().enumerate();
-                let keys =
-                    joined(columns.map(|(at, it)| stored::compared(&format!("c{at}"), &it.ty)));
+                let keys = joined(
+                    columns.map(|(at, column)| stored::compared(&format!("c{at}"), &column.ty)),
+                );
                 body = format!(
                     "SELECT * FROM (SELECT DISTINCT ON ({keys}) * FROM ({body}) AS s{names}) AS s"
                 );
@@ -164,7 +171,7 @@ impl Translator<'_> {
             let sql = match &key.by {
                 SortBy::Expression(by) => self.native_sort_key(by)?,
                 SortBy::Column(at) => match (query.columns.get(*at), projection.get(*at)) {
-                    (Some(it), _) if is_built_in(&it.ty) && !is_collatable(&it.ty) => {
+                    (Some(column), _) if is_built_in(&column.ty) && !is_collatable(&column.ty) => {
                         (at + 1).to_string()
                     }
                     (_, Some(by)) => self.native_sort_key(by)?,

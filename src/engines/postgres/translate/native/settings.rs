@@ -44,7 +44,7 @@ pub(in crate::translate) fn formats(settings: &Settings) -> Vec<String> {
         IntervalStyle::SqlStandard => Some("sql_standard"),
         IntervalStyle::Iso8601 => Some("iso_8601"),
     };
-    all.extend(interval_style.map(|it| format!("intervalstyle = {it}")));
+    all.extend(interval_style.map(|style| format!("intervalstyle = {style}")));
     if settings.extra_float_digits <= 0 {
         all.push(format!(
             "extra_float_digits = {}",
@@ -74,8 +74,8 @@ impl Translator<'_> {
         for name in INDEX_SETTINGS {
             let setting = variables
                 .get(name)
-                .map(|it| format!("{name} = {}", quote_literal(&it)));
-            let setting = setting.filter(|it| !self.settings.contains(it));
+                .map(|value| format!("{name} = {}", quote_literal(&value)));
+            let setting = setting.filter(|setting| !self.settings.contains(setting));
             self.settings.extend(setting);
         }
         true
@@ -109,7 +109,7 @@ impl Translator<'_> {
                 ));
             }
         }
-        needed.retain(|it| !self.settings.contains(it));
+        needed.retain(|setting| !self.settings.contains(setting));
         self.settings.extend(needed);
         Ok(())
     }

@@ -68,12 +68,12 @@ fn constants(ty: &Type, texts: &str) -> Vec<Expression> {
     let values = texts.split('|').map(|text| value(text, ty));
     let values = values.chain([Value::Null]);
     values
-        .map(|it| Expression::constant(it, ty.clone()))
+        .map(|value| Expression::constant(value, ty.clone()))
         .collect()
 }
 
 fn edges(ty: &Type) -> Vec<Expression> {
-    match EDGES.iter().find(|it| it.0.same_base(ty)) {
+    match EDGES.iter().find(|entry| entry.0.same_base(ty)) {
         Some((ty, texts)) => constants(ty, texts),
         None if *ty == Type::Array(Box::new(Type::Text)) => constants(ty, ARRAYS),
         None => Vec::new(),
@@ -86,17 +86,21 @@ fn arguments(function: FunctionRef, rule: Rule) -> Vec<(Vec<Expression>, bool)> 
         Parameter::Of(ty) => edges(ty),
         Parameter::AnyArray => edges(&Type::Array(Box::new(Type::Text))),
         Parameter::Any | Parameter::AnyElement | Parameter::AnyNonArray => {
-            EDGES.iter().flat_map(|it| edges(&it.0)).collect()
+            EDGES.iter().flat_map(|entry| edges(&entry.0)).collect()
         }
         _ => Vec::new(),
     };
     let all = function.arguments.iter();
-    let mut all: Vec<_> = all.map(|it| (of_parameter(it), false)).collect();
+    let mut all: Vec<_> = all
+        .map(|parameter| (of_parameter(parameter), false))
+        .collect();
     match rule {
         Rule::Field => all[0] = (constants(&Type::Text, &FIELDS.join("|")), true),
         Rule::Utc => all[0] = (constants(&Type::Text, "UTC|Etc/UTC|gmt"), true),
         Rule::SmallCount => all[1] = (constants(&Type::Int4, "-1000|-1|0|1|1000"), true),
-        Rule::ShortTexts | Rule::IgnoresCase(_) => all[1..].iter_mut().for_each(|it| it.1 = true),
+        Rule::ShortTexts | Rule::IgnoresCase(_) => {
+            all[1..].iter_mut().for_each(|argument| argument.1 = true)
+        }
         Rule::Template => all[1] = (constants(&Type::Text, &PATTERNS.join("-")), true),
         Rule::Object => all.insert(0, (constants(&Type::Text, "é\""), true)),
         _ => {}
@@ -106,9 +110,9 @@ fn arguments(function: FunctionRef, rule: Rule) -> Vec<(Vec<Expression>, bool)> 
 
 /// A query that evaluates an expression over one row of constants.
 fn over_row(expression: &Expression, row: &[Expression]) -> Query {
-    let output = |it: &Expression| OutputColumn {
+    let output = |expression: &Expression| OutputColumn {
         name: String::new(),
-        ty: it.ty.clone(),
+        ty: expression.ty.clone(),
         collation: Default::default(),
         origin: None,
         domain: None,
@@ -165,16 +169,22 @@ impl Comparison {
             return false;
         };
         let no_values: &[Value] = &[];
-        let values = row.iter().map(|it| evaluate(it, no_values, &context));
+        let values = row
+            .iter()
+            .map(|expression| evaluate(expression, no_values, &context));
         let values: Row = values.map(Result::unwrap).collect();
         let scope = RowScope {
             relation: RELATION,
             row: &values,
             parameters: &[],
         };
-        let shown = |it: &Value| (!it.is_null()).then(|| to_text(it, &expression.ty, Io::stored()));
+        let shown = |value: &Value| {
+            (!value.is_null()).then(|| to_text(value, &expression.ty, Io::stored()))
+        };
         let expected = evaluate(expression, &scope, &context);
-        let expected = expected.map(|it| shown(&it)).map_err(|it| it.state());
+        let expected = expected
+            .map(|value| shown(&value))
+            .map_err(|error| error.state());
         let found = rows(&mut *self.reader, &query).await;
         let is_same = match &found {
             Ok(rows) => expected == Ok(shown(&rows[0][0])),
@@ -203,7 +213,7 @@ impl Comparison {
             let longer = |row: &Vec<Expression>| {
                 let each = values
                     .iter()
-                    .map(|it| [&row[..], std::slice::from_ref(it)].concat());
+                    .map(|value| [&row[..], std::slice::from_ref(value)].concat());
                 each.collect::<Vec<_>>()
             };
             rows = rows.iter().flat_map(longer).collect();
@@ -231,10 +241,10 @@ impl Comparison {
 
 /// Whether the binder chooses this operator for such operands, and not one for their exact types.
 fn is_resolved_to(function: FunctionRef, operands: &[Expression]) -> bool {
-    let types: Vec<Type> = operands.iter().map(|it| it.ty.clone()).collect();
+    let types: Vec<Type> = operands.iter().map(|operand| operand.ty.clone()).collect();
     function.operator.is_none_or(|symbol| {
         pyql_expression::function::resolve::operator(symbol, &types)
-            .is_ok_and(|it| it.function == function)
+            .is_ok_and(|resolved| resolved.function == function)
     })
 }
 
@@ -243,16 +253,17 @@ fn is_resolved_to(function: FunctionRef, operands: &[Expression]) -> bool {
 async fn functions_have_the_same_results() {
     let mut comparison = Comparison::new().await;
     let mut sent = BTreeSet::new();
-    for function in registry::all().filter(|it| it.is_scalar()) {
+    for function in registry::all().filter(|function| function.is_scalar()) {
         if let (Some(rule), Returns::Of(ty)) = (rule(&function), &function.result)
             && comparison.compare_function(function, rule, ty).await
         {
             sent.insert(function.0.sql_id.as_str());
         }
     }
-    for id in LISTED.iter().flat_map(|it| it.1.split_whitespace()) {
+    for id in LISTED.iter().flat_map(|entry| entry.1.split_whitespace()) {
         // The end-to-end tests compare aggregates and set-returning functions.
-        if registry::by_sql_id(id).is_none_or(|it| it.is_scalar() && !sent.contains(id)) {
+        if registry::by_sql_id(id).is_none_or(|function| function.is_scalar() && !sent.contains(id))
+        {
             comparison.differences.push(format!("{id} was not sent"));
         }
     }
@@ -264,7 +275,7 @@ async fn functions_have_the_same_results() {
 #[ignore = "run by ./test"]
 async fn casts_have_the_same_results() {
     let mut comparison = Comparison::new().await;
-    let targets = EDGES.map(|it| it.0);
+    let targets = EDGES.map(|entry| entry.0);
     let mut sent = 0;
     for value in targets.iter().flat_map(edges) {
         for to in targets.iter().chain(&MODIFIED) {

@@ -69,7 +69,7 @@ fn translated_for(
         layouts: &crate::layout::of_mirror(schema),
         is_source: false,
     };
-    translate(call, server).map(|it| it.0)
+    translate(call, server).map(|translation| translation.0)
 }
 
 fn translated(pair: &Pair, sql: &str) -> PushdownQuery {
@@ -124,7 +124,11 @@ async fn values_are_parameters() {
     for hidden in ["secret", "771", "now"] {
         assert!(!query.text.contains(hidden), "{}", query.text);
     }
-    let types: Vec<String> = query.parameters.iter().map(|it| it.0.to_string()).collect();
+    let types: Vec<String> = query
+        .parameters
+        .iter()
+        .map(|parameter| parameter.0.to_string())
+        .collect();
     assert_eq!(types, ["text", "integer[]", "timestamp with time zone"]);
 }
 
@@ -134,7 +138,10 @@ async fn differences_are_refused() {
     let pair = Pair::new(TABLES).await;
     let reason = |sql: &str, version, zone| {
         let translated = translated_for(&pair, &format!("SELECT {sql}"), version, zone);
-        translated.err().map(|it| it.0).unwrap_or_default()
+        translated
+            .err()
+            .map(|refusal| refusal.0)
+            .unwrap_or_default()
     };
     for (sql, expected) in [
         ("md5(name) FROM t", "function md5"),
@@ -216,7 +223,7 @@ async fn failures_are_told_apart() {
         ("SELECT (SELECT id FROM t)", SqlState::CARDINALITY_VIOLATION),
     ] {
         let found = failure(translated(&pair, sql)).await;
-        assert!(matches!(&found, QueryFailure::Statement(it) if it.state() == state));
+        assert!(matches!(&found, QueryFailure::Statement(error) if error.state() == state));
     }
     for sql in ["SELECT missing()", "SELECT 1"] {
         let found = failure(verbatim(sql)).await;

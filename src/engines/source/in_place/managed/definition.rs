@@ -53,11 +53,12 @@ pub(super) struct DeclaredColumn {
 impl Definition {
     /// Whether [`Definition::alterations`] can lead to another definition.
     pub(super) fn can_become(&self, new: &Definition) -> bool {
-        let key = |it: &Definition| {
+        let key = |definition: &Definition| {
             Vec::from_iter(
-                it.key
+                definition
+                    .key
                     .iter()
-                    .map(|at| it.columns.get(*at).map(|own| own.id)),
+                    .map(|at| definition.columns.get(*at).map(|own| own.id)),
             )
         };
         self.name == new.name && key(self) == key(new)
@@ -68,7 +69,7 @@ impl Definition {
         let (mut first, mut last) = (Vec::new(), Vec::new());
         for (at, old) in self.columns.iter().enumerate() {
             let name = quote(&old.name);
-            let Some(kept) = new.columns.iter().find(|it| it.id == old.id) else {
+            let Some(kept) = new.columns.iter().find(|column| column.id == old.id) else {
                 first.push(format!("DROP COLUMN {name}"));
                 continue;
             };
@@ -84,8 +85,10 @@ impl Definition {
         let added = new
             .columns
             .iter()
-            .filter(|it| self.columns.iter().all(|old| old.id != it.id));
-        last.extend(added.map(|it| format!("ADD COLUMN {} {}", quote(&it.name), it.ty)));
+            .filter(|column| self.columns.iter().all(|old| old.id != column.id));
+        last.extend(
+            added.map(|column| format!("ADD COLUMN {} {}", quote(&column.name), column.ty)),
+        );
         [first, last].concat()
     }
 }
@@ -195,8 +198,8 @@ fn with_names(engine: EngineKind, table: &Table) -> Table {
     }
     let is_valid = |name: &str| {
         // MySQL writes five bytes of a file's name for such a character.
-        let bytes = name.chars().map(|it| {
-            if it.is_ascii_alphanumeric() || it == '_' {
+        let bytes = name.chars().map(|character| {
+            if character.is_ascii_alphanumeric() || character == '_' {
                 1
             } else {
                 5
@@ -205,7 +208,7 @@ fn with_names(engine: EngineKind, table: &Table) -> Table {
         engine == EngineKind::Sqlite
             || bytes.sum::<usize>() <= 240
                 && name.chars().count() <= 64
-                && name.chars().all(|it| it.len_utf8() < 4)
+                && name.chars().all(|character| character.len_utf8() < 4)
                 && !name.starts_with('#')
                 && !name.ends_with(char::is_whitespace)
     };
@@ -234,19 +237,21 @@ fn with_names(engine: EngineKind, table: &Table) -> Table {
 
 fn indexes(engine: EngineKind, table: &Table, stored: &[StoredColumn]) -> BTreeMap<String, String> {
     let is_mysql = engine == EngineKind::Mysql;
-    let whole = table.built_indexes().filter(|it| it.predicate.is_none());
+    let whole = table
+        .built_indexes()
+        .filter(|index| index.predicate.is_none());
     let key = if is_mysql { table.primary_key() } else { None };
     let mut indexes = BTreeMap::new();
     for ids in key
         .into_iter()
-        .chain(whole.filter_map(|it| it.plain_columns()))
+        .chain(whole.filter_map(|index| index.plain_columns()))
         .take(INDEXES_MAX)
     {
         let mut seen = BTreeSet::new();
         let positions = ids
             .iter()
             .map_while(|id| table.position(*id))
-            .filter(|it| seen.insert(*it));
+            .filter(|position| seen.insert(*position));
         let parts = joined(
             positions
                 .take(INDEX_COLUMNS_MAX)

@@ -86,7 +86,7 @@ impl ManagedChange<'_> {
         }
 
         // Columns are matched by id, since their positions may have moved.
-        let positions = Vec::from_iter(new.columns.iter().map(|it| old.position(it.id)));
+        let positions = Vec::from_iter(new.columns.iter().map(|column| old.position(column.id)));
         let mut number = 0;
         let mut convert = |row: &Row| -> Result<Row> {
             // All replicas number the rows in the order of the old key.

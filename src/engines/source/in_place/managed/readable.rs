@@ -72,7 +72,7 @@ impl ReadableTables {
     pub(crate) async fn load(connection: &mut dyn Connection) -> Result<ReadableTables> {
         let stored = state::get(connection, entry::READABLE).await?;
         Ok(ReadableTables {
-            created: stored.map(|it| it.1).unwrap_or_default(),
+            created: stored.map(|entry| entry.1).unwrap_or_default(),
             ..ReadableTables::default()
         })
     }
@@ -83,7 +83,7 @@ impl ReadableTables {
         let source = schema.source_in(database);
         for table in schema.tables.values() {
             if !schema.is_managed_in(database, table.id)
-                || source.is_some_and(|it| it.share.is_arriving(table.id.0))
+                || source.is_some_and(|source| source.share.is_arriving(table.id.0))
             {
                 self.adopted
                     .push(ObjectName::relation(table.namespace, &table.name));
@@ -97,15 +97,18 @@ impl ReadableTables {
     /// Stops writing to a table until it is filled again; with `None`, to all tables.
     pub(crate) fn outdate(&mut self, table: Option<TableId>) {
         for (id, created) in &mut self.created {
-            created.is_current &= table.is_some_and(|it| it != *id);
+            created.is_current &= table.is_some_and(|table_id| table_id != *id);
         }
     }
 
     fn current(&self, table: TableId) -> Option<&Arc<Readable>> {
-        let created = self.created.get(&table).filter(|it| it.is_current)?;
+        let created = self
+            .created
+            .get(&table)
+            .filter(|created| created.is_current)?;
         self.wanted
             .get(&table)
-            .filter(|it| it.definition == created.definition)
+            .filter(|wanted| wanted.definition == created.definition)
     }
 
     /// Checks that the open transaction may write to a table, and empties it if asked to.
@@ -118,7 +121,7 @@ impl ReadableTables {
         // A schema change of this transaction may have given the values another meaning.
         let Some(readable) = self
             .current(table.id)
-            .filter(|it| it.table.columns == table.columns)
+            .filter(|current| current.table.columns == table.columns)
         else {
             self.outdate(Some(table.id));
             return Ok(());
@@ -152,7 +155,7 @@ impl ReadableTables {
         if self.wanted.is_empty() {
             return Ok(());
         }
-        let all = schema_of(self.wanted.values().map(|it| &it.named));
+        let all = schema_of(self.wanted.values().map(|wanted| &wanted.named));
         let are_fenced = connection.missing_triggers(&all).await?.is_empty();
         let may_be_emptied = connection.syntax().engine == EngineKind::Mysql;
         for (id, readable) in self.wanted.clone() {
@@ -188,11 +191,13 @@ impl ReadableTables {
         let Some((target, rows)) = all.shown(syntax, table.id, rows) else {
             return Ok(());
         };
-        let key = |row: &Row| Row::from_iter(target.key.iter().map(|it| row[*it].clone()));
+        let key =
+            |row: &Row| Row::from_iter(target.key.iter().map(|position| row[*position].clone()));
         let search = [target.with_keys(rows.iter().map(key).collect())];
-        let found = unless_damaged(connection.exchange(&search).await)?.and_then(|mut it| it.pop());
-        let encoded = |rows: &[Row]| BTreeSet::from_iter(rows.iter().map(|it| encode_key(it)));
-        let mut is_equal = found.is_some_and(|it| encoded(&it) == encoded(&rows));
+        let found = unless_damaged(connection.exchange(&search).await)?
+            .and_then(|mut results| results.pop());
+        let encoded = |rows: &[Row]| BTreeSet::from_iter(rows.iter().map(|row| encode_key(row)));
+        let mut is_equal = found.is_some_and(|found_rows| encoded(&found_rows) == encoded(&rows));
         if total.is_some() {
             let count =
                 state::number(connection, &format!("SELECT count(*) FROM {}", target.name)).await?;
@@ -289,8 +294,8 @@ async fn can_alter(
 ) -> Result<bool> {
     let mut kept = wanted.named.clone();
     if let Some(any) = wanted.named.columns.first() {
-        let named = old.columns.iter().map(|it| Column {
-            name: it.name.clone(),
+        let named = old.columns.iter().map(|column| Column {
+            name: column.name.clone(),
             ..any.clone()
         });
         kept.columns = named.collect();
@@ -314,7 +319,7 @@ fn creation(syntax: &Syntax, name: &str, definition: &Definition) -> String {
     let all = &definition.columns;
     let columns = joined(
         all.iter()
-            .map(|it| format!("{} {}", quote(&it.name), it.ty)),
+            .map(|column| format!("{} {}", quote(&column.name), column.ty)),
     );
     let key = joined(definition.key.iter().map(|at| quote(&all[*at].name)));
     format!(
@@ -332,16 +337,21 @@ async fn build(
 ) -> Result<()> {
     let (new, namespace) = (&readable.definition, readable.named.namespace);
     let (name, mut statements) = (&new.table, Vec::new());
-    let has_rows = old.is_some_and(|it| it.is_current && it.definition == *new);
+    let has_rows = old.is_some_and(|old| old.is_current && old.definition == *new);
     if let Some(old) = old {
         let gone = old
             .indexes
             .keys()
-            .filter(|it| !readable.indexes.contains_key(*it));
-        statements.extend(gone.map(|it| format!("DROP INDEX IF EXISTS {}", namespace.qualify(it))));
+            .filter(|index| !readable.indexes.contains_key(*index));
+        statements
+            .extend(gone.map(|index| format!("DROP INDEX IF EXISTS {}", namespace.qualify(index))));
         statements.extend((!has_rows).then(|| format!("DELETE FROM {name}")));
         let clauses = old.definition.alterations(new);
-        statements.extend(clauses.iter().map(|it| format!("ALTER TABLE {name} {it}")));
+        statements.extend(
+            clauses
+                .iter()
+                .map(|clause| format!("ALTER TABLE {name} {clause}")),
+        );
     } else {
         expect_free(connection, &new.name).await?;
         let schema = ObjectName::new(NameClass::Schema, namespace, namespace.name());

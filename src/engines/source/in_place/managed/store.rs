@@ -50,14 +50,17 @@ pub(super) fn stored_key(key: &[Value]) -> Value {
 
 /// The lists of columns, other than the key, by which rows can be found.
 fn parts(table: &Table) -> Parts {
-    let indexes = table.indexes.iter().filter_map(|it| it.plain_columns());
-    let keys = table.foreign_keys.iter().map(|it| it.columns.clone());
+    let indexes = table
+        .indexes
+        .iter()
+        .filter_map(|index| index.plain_columns());
+    let keys = table.foreign_keys.iter().map(|key| key.columns.clone());
     let (key, mut parts) = (table.key_positions(), Parts::new());
     for columns in indexes.chain(keys).chain(table.primary_key()) {
         for length in [1, columns.len()] {
             let ids = columns.iter().take(length);
-            let bytes = Vec::from_iter(ids.clone().flat_map(|it| it.0.to_be_bytes()));
-            let positions = Vec::from_iter(ids.filter_map(|it| table.position(*it)));
+            let bytes = Vec::from_iter(ids.clone().flat_map(|id| id.0.to_be_bytes()));
+            let positions = Vec::from_iter(ids.filter_map(|id| table.position(*id)));
             if positions != key {
                 parts.insert((encoded_row_hash(&bytes).0 >> 65) as i64, positions);
             }
@@ -78,7 +81,9 @@ fn entries_of(table: &Table, parts: &Parts, rows: &[Row]) -> Vec<Row> {
             vec![
                 Value::Int(table.id.0.into()),
                 Value::Int(*part),
-                entry(&Row::from_iter(positions.iter().map(|it| row[*it].clone()))),
+                entry(&Row::from_iter(
+                    positions.iter().map(|position| row[*position].clone()),
+                )),
                 stored_key(&key_of(table, row)),
             ]
         }));
@@ -88,7 +93,7 @@ fn entries_of(table: &Table, parts: &Parts, rows: &[Row]) -> Vec<Row> {
 
 /// The lowest bytes that follow all that begin with `prefix`.
 fn successor(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
-    let at = prefix.iter().rposition(|it| *it < u8::MAX)?;
+    let at = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
     prefix.truncate(at + 1);
     prefix[at] += 1;
     Some(prefix)
@@ -149,7 +154,7 @@ impl Store {
     /// The query for the rows after a key, in the order of their keys.
     pub(crate) fn ordered(&self, table: i64, after: Option<&Row>, limit: u64) -> String {
         let after =
-            after.map(|it| format!("AND row_key > {}", self.syntax.constant(&stored_key(it))));
+            after.map(|key| format!("AND row_key > {}", self.syntax.constant(&stored_key(key))));
         format!(
             "SELECT content FROM {} WHERE table_id = {table} {} ORDER BY row_key LIMIT {limit}",
             self.rows.name,
@@ -159,32 +164,33 @@ impl Store {
 
     /// The query for the rows that satisfy conditions, and perhaps others.
     pub(crate) fn filtered(&self, table: &Table, conditions: &[Condition]) -> String {
-        let fits = |it: &&Condition| {
+        let fits = |condition: &&Condition| {
             table
                 .columns
-                .get(it.position)
-                .is_some_and(|own| it.value.is_of(&own.ty))
+                .get(condition.position)
+                .is_some_and(|own| condition.value.is_of(&own.ty))
         };
         let equal = conditions
             .iter()
             .filter(fits)
-            .filter(|it| it.comparison == Comparison::Equal);
-        let (positions, values): (Vec<usize>, Row) =
-            equal.map(|it| (it.position, it.value.clone())).unzip();
+            .filter(|condition| condition.comparison == Comparison::Equal);
+        let (positions, values): (Vec<usize>, Row) = equal
+            .map(|condition| (condition.position, condition.value.clone()))
+            .unzip();
         let searches = self.searches(table, &positions, &[values], i64::MAX as u64);
-        if let Some(sql) = searches.and_then(|mut it| it.pop()) {
+        if let Some(sql) = searches.and_then(|mut searches| searches.pop()) {
             return sql;
         }
         let mut sql = format!("SELECT content FROM {}", self.rows_of(table.id));
         let first = table.key_positions().first().copied();
-        for it in conditions
+        for condition in conditions
             .iter()
             .filter(fits)
-            .filter(|it| Some(it.position) == first)
+            .filter(|condition| Some(condition.position) == first)
         {
-            let mut bytes = ordered::encode([&it.value]);
+            let mut bytes = ordered::encode([&condition.value]);
             bytes.truncate(KEY_BYTES_MAX);
-            let (operator, bound) = match it.comparison {
+            let (operator, bound) = match condition.comparison {
                 Comparison::Less | Comparison::LessOrEqual => ("<", successor(bytes)),
                 _ => (">=", Some(bytes)),
             };
@@ -205,12 +211,17 @@ impl Store {
         lists: &[Row],
         limit: u64,
     ) -> Option<Vec<String>> {
-        let is_known = |part: &[usize]| part.iter().all(|it| positions.contains(it));
+        let is_known = |part: &[usize]| part.iter().all(|position| positions.contains(position));
         let constants = |part: &[usize], encode: fn(&[Value]) -> Value| {
             let each = lists.iter().map(|list| {
-                let value =
-                    |at: &usize| list.get(positions.iter().position(|it| it == at)?).cloned();
-                let values = Row::from_iter(part.iter().map(|it| value(it).unwrap_or(Value::Null)));
+                let value = |at: &usize| {
+                    list.get(positions.iter().position(|position| position == at)?)
+                        .cloned()
+                };
+                let values = Row::from_iter(
+                    part.iter()
+                        .map(|position| value(position).unwrap_or(Value::Null)),
+                );
                 self.syntax.constant(&encode(&values))
             });
             Vec::from_iter(BTreeSet::from_iter(each))
@@ -230,9 +241,9 @@ impl Store {
                     .collect(),
             );
         }
-        let usable = parts(table).into_iter().filter(|it| is_known(&it.1));
-        let (part, own) = usable.max_by_key(|it| it.1.len())?;
-        let is_exact = positions.iter().all(|it| own.contains(it));
+        let usable = parts(table).into_iter().filter(|part| is_known(&part.1));
+        let (part, own) = usable.max_by_key(|part| part.1.len())?;
+        let is_exact = positions.iter().all(|position| own.contains(position));
         let limit = if is_exact { limit } else { i64::MAX as u64 };
         let one = |entry: &String| {
             format!(
@@ -343,7 +354,7 @@ impl Store {
         condition: &str,
     ) -> Result<()> {
         let each = [&self.rows.name, &self.entries.name]
-            .map(|it| format!("DELETE FROM {it} WHERE {condition}"));
+            .map(|table_name| format!("DELETE FROM {table_name} WHERE {condition}"));
         connection.run(&each.join("; ")).await.map(drop)
     }
 

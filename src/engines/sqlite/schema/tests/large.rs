@@ -165,13 +165,13 @@ fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
             file.change(vec![add(&index)]);
             let own = format!("FROM sqlite_schema WHERE name GLOB '_pyql_*_{}'", index.id);
             let own_roots = file.query(&format!("SELECT rootpage {own}"));
-            assert!(!own_roots.is_empty() && own_roots.iter().all(|it| roots.contains(it)));
+            assert!(!own_roots.is_empty() && own_roots.iter().all(|root| roots.contains(root)));
             file.settle();
             let contents = |file: &File| {
                 let tables = file.query(&format!("SELECT name {own} AND type = 'table'"));
                 let rows = tables
                     .iter()
-                    .map(|it| file.query(&format!("SELECT * FROM {it}")));
+                    .map(|table| file.query(&format!("SELECT * FROM {table}")));
                 let definitions = file.query(&format!("SELECT type, sql {own} ORDER BY name"));
                 (definitions, BTreeSet::from_iter(rows))
             };
@@ -189,7 +189,10 @@ fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
 
 #[test]
 fn a_build_counts_duplicates_as_they_come_and_go() {
-    for index in indexes_of_every_kind().into_iter().filter(|it| it.unique) {
+    for index in indexes_of_every_kind()
+        .into_iter()
+        .filter(|index| index.unique)
+    {
         let mut file = File::large(&[1], ROWS);
         let twin = |id| row(id, &format!("{:060}", 61), "70");
         assert_eq!(file.insert(twin(-1)), "ok");

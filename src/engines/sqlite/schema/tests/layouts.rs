@@ -169,15 +169,15 @@ fn differing_rows_are_found_in_any_order() {
         }
         assert_eq!(own.insert(changed(20)), "ok");
         assert_eq!(own.insert(super::large::numbered_row(7)), "ok");
-        let [own, agreed] = [&own, &agreed].map(|it| it.writer.path());
+        let [own, agreed] = [&own, &agreed].map(|replica| replica.writer.path());
         let found = crate::difference::find(own, agreed, &Default::default(), 0).unwrap();
         let sides = Vec::from_iter(
             found
                 .rows
                 .iter()
-                .map(|it| [it.held.is_some(), it.agreed.is_some()]),
+                .map(|row| [row.held.is_some(), row.agreed.is_some()]),
         );
-        let count = |wanted: [bool; 2]| sides.iter().filter(|it| **it == wanted).count();
+        let count = |wanted: [bool; 2]| sides.iter().filter(|side| **side == wanted).count();
         assert_eq!(
             [[true, false], [false, true], [true, true]].map(count),
             [3, 2, 1]

@@ -13,9 +13,9 @@ struct Logged(Vec<Write>, Vec<ChunkRef>);
 
 impl Logged {
     fn of(writes: &[Write]) -> Logged {
-        let entries = (1..).zip(writes.chunks(1)).map(|(index, it)| ChunkRef {
+        let entries = (1..).zip(writes.chunks(1)).map(|(index, chunk)| ChunkRef {
             index: Index(index),
-            changes: changes(it),
+            changes: changes(chunk),
         });
         Logged(writes.to_vec(), entries.collect())
     }

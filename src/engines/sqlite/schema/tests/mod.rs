@@ -553,7 +553,7 @@ fn entries_follow_their_rows_and_leave_nothing_behind() {
         assert_eq!(file.insert(row(2, "c", "0")), "ok");
         assert_eq!(file.insert(row(3, "d", "900000000")), "ok");
         assert_eq!(entries(&file), ["6,marker,0|4|1"]);
-        let amount = |it: &str| Assigned::Constant(Value::Numeric(it.parse().unwrap()));
+        let amount = |text: &str| Assigned::Constant(Value::Numeric(text.parse().unwrap()));
         assert_eq!(file.set(3, 2, amount("3")), "ok");
         assert_eq!(file.set(1, 1, Assigned::Constant(Value::text("bcd"))), "ok");
         assert_eq!(file.delete(2), "ok");

@@ -45,7 +45,7 @@ impl Printer<'_> {
 
     pub(super) fn stored_cast(&mut self, operand: &Expr, ty: &TypeName) {
         let is_literal = matches!(operand.node, Node::String(_) | Node::Null);
-        self.enclosed(!is_literal, |it| it.expression(operand));
+        self.enclosed(!is_literal, |printer| printer.expression(operand));
         self.push("::");
         self.stored_type(ty);
     }
@@ -54,10 +54,12 @@ impl Printer<'_> {
         if let ([_], Some(built_in)) = (ty.path.as_slice(), type_named(ty)) {
             return self.push(&built_in.to_string());
         }
-        self.separated(&ty.path, ".", |it, name| it.push(&quote_identifier(name)));
-        self.enclosed(!ty.modifiers.is_empty(), |it| {
-            it.separated(&ty.modifiers, ",", |it, number| {
-                it.push(&number.to_string())
+        self.separated(&ty.path, ".", |printer, name| {
+            printer.push(&quote_identifier(name))
+        });
+        self.enclosed(!ty.modifiers.is_empty(), |printer| {
+            printer.separated(&ty.modifiers, ",", |printer, number| {
+                printer.push(&number.to_string())
             });
         });
         self.push(if ty.dimensions > 0 { "[]" } else { "" });
@@ -83,23 +85,23 @@ impl Printer<'_> {
             }
             Node::Slices { operand, steps } => {
                 let is_bare = matches!(operand.node, Node::Column(_) | Node::Field { .. });
-                self.enclosed(!is_bare, |it| it.expression(operand));
+                self.enclosed(!is_bare, |printer| printer.expression(operand));
                 self.push("[");
-                let is_slice = steps.iter().any(|it| matches!(it, Step::Slice(..)));
-                self.separated(steps, "][", |it, step| match step {
+                let is_slice = steps.iter().any(|step| matches!(step, Step::Slice(..)));
+                self.separated(steps, "][", |printer, step| match step {
                     Step::Slice(lower, upper) => {
-                        it.prefixed("", lower.as_deref());
-                        it.push(":");
-                        it.prefixed("", upper.as_deref());
+                        printer.prefixed("", lower.as_deref());
+                        printer.push(":");
+                        printer.prefixed("", upper.as_deref());
                     }
-                    Step::Index(index) if !is_slice => it.expression(index),
-                    Step::Index(upper) => it.prefixed("1:", Some(&**upper)),
-                    Step::Field(_) => it.failed = true,
+                    Step::Index(index) if !is_slice => printer.expression(index),
+                    Step::Index(upper) => printer.prefixed("1:", Some(&**upper)),
+                    Step::Field(_) => printer.failed = true,
                 });
                 self.push("]");
             }
             Node::Field { operand, field } => {
-                self.enclosed(true, |it| it.expression(operand));
+                self.enclosed(true, |printer| printer.expression(operand));
                 self.push(".");
                 match field {
                     Some(field) => self.name(field),
@@ -110,20 +112,20 @@ impl Printer<'_> {
                 self.separated(path, ".", Self::name);
                 self.push(".*");
             }
-            Node::Collate { operand, collation } => self.enclosed(!self.pretty, |it| {
-                it.operand(operand, Around::Other);
-                it.push(" COLLATE ");
+            Node::Collate { operand, collation } => self.enclosed(!self.pretty, |printer| {
+                printer.operand(operand, Around::Other);
+                printer.push(" COLLATE ");
                 if let Some(name) = collation.last() {
-                    it.collation(name);
+                    printer.collation(name);
                 }
             }),
             Node::InList {
                 operand,
                 list,
                 negated,
-            } => self.enclosed(!self.pretty, |it| {
-                it.operand(operand, Around::Other);
-                it.list(if *negated { " NOT IN (" } else { " IN (" }, list, ")");
+            } => self.enclosed(!self.pretty, |printer| {
+                printer.operand(operand, Around::Other);
+                printer.list(if *negated { " NOT IN (" } else { " IN (" }, list, ")");
             }),
             Node::Grouping(keys) => self.list("GROUPING(", keys, ")"),
             _ => self.subquery(expr),
@@ -135,7 +137,7 @@ impl Printer<'_> {
             operand.node,
             Node::Column(_) | Node::Parameter(_) | Node::Subscript { .. } | Node::Field { .. }
         );
-        self.enclosed(!is_bare, |it| it.expression(operand));
+        self.enclosed(!is_bare, |printer| printer.expression(operand));
         self.push("[");
     }
 
@@ -143,14 +145,16 @@ impl Printer<'_> {
         match &expr.node {
             Node::Scalar(query) => self.query_after("", query),
             Node::ArrayQuery(query) => self.query_after("ARRAY", query),
-            Node::Exists(query) => self.enclosed(true, |it| it.query_after("EXISTS ", query)),
+            Node::Exists(query) => {
+                self.enclosed(true, |printer| printer.query_after("EXISTS ", query))
+            }
             Node::InQuery {
                 operand,
                 query,
                 negated,
             } => {
                 if *negated {
-                    self.not(|it| it.compared(operand, " IN ", query))
+                    self.not(|printer| printer.compared(operand, " IN ", query))
                 } else {
                     self.compared(operand, " IN ", query)
                 }
@@ -207,7 +211,9 @@ impl Printer<'_> {
         } else if self.form != Form::Stored && information_schema::is_helper(name) {
             self.push("information_schema.");
         } else if self.form != Form::Stored {
-            let extension = registry::named(name).next().and_then(|it| it.extension);
+            let extension = registry::named(name)
+                .next()
+                .and_then(|function| function.extension);
             self.push(&names::extension_prefix(extension, self.context));
         }
         self.push(&quote_identifier(name));
@@ -250,11 +256,13 @@ impl Printer<'_> {
             self.column_type(ty);
             self.out.split_off(start)
         });
-        let names = Vec::from_iter(json.names.iter().map(|it| quote_identifier(it)));
+        let names = Vec::from_iter(json.names.iter().map(|name| quote_identifier(name)));
         let text = json
             .form
             .print(&parts, &names, returning.as_deref().map(str::trim_start));
-        self.enclosed(kind.is_test() && !self.pretty, |it| it.push(&text));
+        self.enclosed(kind.is_test() && !self.pretty, |printer| {
+            printer.push(&text)
+        });
         self.filter_and_window(call);
     }
 
@@ -272,7 +280,11 @@ impl Printer<'_> {
 
     /// Prints what is sorted or grouped by.
     pub(super) fn key(&mut self, key: &Expr) {
-        let is_alias = |name: &Name| self.outputs.iter().any(|it| it.contains(&name.text));
+        let is_alias = |name: &Name| {
+            self.outputs
+                .iter()
+                .any(|output| output.contains(&name.text))
+        };
         let is_enclosed = match &key.node {
             Node::Column(path) if path.last().is_some_and(is_alias) => {
                 return self.separated(path, ".", Self::name);
@@ -285,20 +297,20 @@ impl Printer<'_> {
             Node::Call(_) => true,
             _ => self.pretty,
         };
-        self.enclosed(is_enclosed, |it| it.expression(key));
+        self.enclosed(is_enclosed, |printer| printer.expression(key));
     }
 
     pub(super) fn sorted(&mut self, opening: &str, items: &[SortItem]) {
         self.push(if items.is_empty() { "" } else { opening });
-        self.separated(items, ", ", |it, item| {
-            it.key(&item.by);
+        self.separated(items, ", ", |printer, item| {
+            printer.key(&item.by);
             if let Some(symbol) = &item.using {
                 let is_first = item.nulls_first.unwrap_or(item.descending);
                 let nulls = if is_first { "FIRST" } else { "LAST" };
-                it.push(&format!(" USING {symbol} NULLS {nulls}"));
+                printer.push(&format!(" USING {symbol} NULLS {nulls}"));
                 return;
             }
-            it.push(match (item.descending, item.nulls_first) {
+            printer.push(match (item.descending, item.nulls_first) {
                 (false, Some(true)) => " NULLS FIRST",
                 (false, _) => "",
                 (true, Some(false)) => " DESC NULLS LAST",

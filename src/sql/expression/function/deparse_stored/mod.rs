@@ -98,7 +98,7 @@ pub fn expression(
 
 fn is_call(expr: &Expr) -> bool {
     match &expr.node {
-        _ if expr.json_kind().is_some_and(|it| it.is_test()) => false,
+        _ if expr.json_kind().is_some_and(|kind| kind.is_test()) => false,
         Node::Call(call) => !call.has_keywords || call.registered_name() != "timezone",
         Node::Coalesce(_) | Node::Extreme { .. } | Node::NullIf(..) | Node::Special { .. } => true,
         _ => false,
@@ -184,7 +184,7 @@ impl Printer<'_> {
             Node::Integer(digits) | Node::Decimal(digits) => self.push(digits),
             Node::String(value) => self.push(&literal(value)),
             // The check of a domain.
-            Node::Column(_) if self.table.is_some_and(|it| it.name.is_empty()) => {
+            Node::Column(_) if self.table.is_some_and(|table| table.name.is_empty()) => {
                 self.push("VALUE")
             }
             Node::Column(path) => {
@@ -325,7 +325,7 @@ impl Printer<'_> {
             symbol,
             left.into_iter()
                 .chain([right])
-                .map(|it| self.operand_type(it)),
+                .map(|operand| self.operand_type(operand)),
         );
         self.mark("(");
         match left {
@@ -403,7 +403,7 @@ impl Printer<'_> {
                 self.type_of(operand)?
                     .fields()?
                     .iter()
-                    .find(|it| it.0 == name.text)?
+                    .find(|field| field.0 == name.text)?
                     .1
                     .clone(),
             ),
@@ -421,7 +421,7 @@ impl Printer<'_> {
         let is_varchar = matches!(self.type_of(left), Some(Type::Varchar(_)));
         self.mark("(");
         self.converted(left, is_varchar.then_some("text"), Around::Other);
-        let element = self.operand_type(right).map(|it| it.element().clone());
+        let element = self.operand_type(right).map(|ty| ty.element().clone());
         let name = self.operator_name(symbol, [self.operand_type(left), element]);
         self.push(&format!(" {name} {quantifier} ("));
         match (&right.node, is_varchar) {
@@ -452,12 +452,12 @@ impl Printer<'_> {
             .context
             .schema
             .stored_type(&ty.path)
-            .map(|it| {
-                super::names::with_modifier(it, ty.modifiers.first().map_or(-1, |n| *n as i32))
+            .map(|stored| {
+                super::names::with_modifier(stored, ty.modifiers.first().map_or(-1, |n| *n as i32))
             })
-            .map(|it| match ty.dimensions {
-                0 => it,
-                _ => Type::Array(Box::new(it)),
+            .map(|element| match ty.dimensions {
+                0 => element,
+                _ => Type::Array(Box::new(element)),
             });
         let Some(named) = defined.or_else(|| type_named(ty)) else {
             self.failed = true;
@@ -621,7 +621,7 @@ fn is_simple(expr: &Expr, around: Around<'_>) -> bool {
             _ => in_condition,
         },
         Node::IsNull { .. } | Node::IsTruth { .. } => in_condition,
-        _ if expr.json_kind().is_some_and(|it| it.is_test()) => in_condition,
+        _ if expr.json_kind().is_some_and(|kind| kind.is_test()) => in_condition,
         Node::IsDistinct { negated: false, .. } => in_condition,
         Node::And(_) | Node::Not(_) | Node::IsDistinct { .. } => in_junction,
         Node::Or(_) => around == Around::Or,

@@ -24,10 +24,12 @@ impl Printer<'_> {
             (Parameter::Citext, Some(ty)) => ty.is_citext(),
             (_, Some(ty)) => !ty.is_of_extension(),
         };
-        let fitting =
-            registry::operators(symbol).filter(|it| it.arguments.iter().zip(&types).all(takes));
-        match names::extension_prefix(fitting.map(|it| it.extension).min().flatten(), self.context)
-        {
+        let fitting = registry::operators(symbol)
+            .filter(|operator| operator.arguments.iter().zip(&types).all(takes));
+        match names::extension_prefix(
+            fitting.map(|operator| operator.extension).min().flatten(),
+            self.context,
+        ) {
             prefix if prefix.is_empty() => symbol.to_owned(),
             prefix => format!("OPERATOR({prefix}{symbol})"),
         }
@@ -43,7 +45,7 @@ impl Printer<'_> {
                 let [alias, column] = path.as_slice() else {
                     return None;
                 };
-                let (_, table) = self.sources.iter().rfind(|it| it.0 == alias.text)?;
+                let (_, table) = self.sources.iter().rfind(|source| source.0 == alias.text)?;
                 Some(table.column_named(&column.text)?.1.ty.clone())
             }
             _ => self.type_of(expr),

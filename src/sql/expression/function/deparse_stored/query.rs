@@ -42,9 +42,9 @@ fn aliases_over_one_relation(query: &Query) -> Option<Vec<String>> {
     let QueryBody::Select(select) = &query.body else {
         return None;
     };
-    let aliases = select.targets.iter().flat_map(|it| &it.alias);
+    let aliases = select.targets.iter().flat_map(|target| &target.alias);
     matches!(&select.from[..], [only] if !matches!(only, FromItem::Join { .. }))
-        .then(|| aliases.map(|it| it.text.clone()).collect())
+        .then(|| aliases.map(|alias| alias.text.clone()).collect())
 }
 
 /// Gives the select lists of a query the current names of the view's columns. Of a set operation,
@@ -85,18 +85,20 @@ pub fn policy_condition(stored: &str, context: &Context, pretty: bool) -> Option
         ..Printer::of(Form::Query, context)
     };
     printer.note_sources(&from);
-    printer.table = printer.sources.first().map(|it| it.1);
-    printer.finish(|it| it.expression(&condition)).ok()
+    printer.table = printer.sources.first().map(|source| source.1);
+    printer
+        .finish(|printer| printer.expression(&condition))
+        .ok()
 }
 
 /// Returns the text of a query with all names and constants as they are.
 pub fn stored_query(query: &Query, context: &Context) -> Result<String> {
-    Printer::of(Form::Stored, context).finish(|it| it.query(query))
+    Printer::of(Form::Stored, context).finish(|printer| printer.query(query))
 }
 
 /// Prints an expression in its stored form, as [`stored_query`] prints a query.
 pub fn stored_expression(expr: &Expr, context: &Context) -> Result<String> {
-    Printer::of(Form::Stored, context).finish(|it| it.expression(expr))
+    Printer::of(Form::Stored, context).finish(|printer| printer.expression(expr))
 }
 
 impl<'a> Printer<'a> {
@@ -128,7 +130,7 @@ impl<'a> Printer<'a> {
 
     pub(super) fn query_after(&mut self, text: &str, query: &Query) {
         self.push(text);
-        self.enclosed(true, |it| it.query(query));
+        self.enclosed(true, |printer| printer.query(query));
     }
 
     /// Begins a line at the left edge of the current query.
@@ -162,8 +164,10 @@ impl<'a> Printer<'a> {
             QueryBody::Values(rows) => {
                 self.indent += LEVEL;
                 self.push(" VALUES ");
-                self.separated(rows, ", ", |it, row| {
-                    it.enclosed(true, |it| it.separated(row, ",", Self::expression));
+                self.separated(rows, ", ", |printer, row| {
+                    printer.enclosed(true, |printer| {
+                        printer.separated(row, ",", Self::expression)
+                    });
                 });
             }
             QueryBody::SetOperation {
@@ -206,9 +210,9 @@ impl<'a> Printer<'a> {
 
     pub(super) fn note_sources(&mut self, item: &FromItem) {
         match item {
-            FromItem::Join { left, right, .. } => {
-                [left, right].iter().for_each(|it| self.note_sources(it))
-            }
+            FromItem::Join { left, right, .. } => [left, right]
+                .iter()
+                .for_each(|side| self.note_sources(side)),
             FromItem::Table { path, alias, .. } => {
                 self.note_source(path, alias.as_ref().map(|alias| &alias.name));
             }
@@ -234,29 +238,32 @@ impl<'a> Printer<'a> {
 
     pub(super) fn with(&mut self, with: &With) {
         self.commons
-            .extend(with.tables.iter().map(|it| it.name.text.clone()));
+            .extend(with.tables.iter().map(|table| table.name.text.clone()));
         self.indent += LEVEL;
         self.push(if with.recursive {
             " WITH RECURSIVE "
         } else {
             " WITH "
         });
-        self.separated(&with.tables, ", ", |it, common| {
-            it.name(&common.name);
-            it.columns(&common.columns, &[]);
-            it.push(match common.materialized {
+        self.separated(&with.tables, ", ", |printer, common| {
+            printer.name(&common.name);
+            printer.columns(&common.columns, &[]);
+            printer.push(match common.materialized {
                 None => " AS (",
                 Some(true) => " AS MATERIALIZED (",
                 Some(false) => " AS NOT MATERIALIZED (",
             });
-            it.line("");
+            printer.line("");
             match &common.body {
-                CommonBody::Query(query) => it.query(query),
-                CommonBody::Writes(statement) => it.statement(statement),
+                CommonBody::Query(query) => printer.query(query),
+                CommonBody::Writes(statement) => printer.statement(statement),
             }
-            it.line(")");
-            common.search.iter().for_each(|search| it.search(search));
-            common.cycle.iter().for_each(|cycle| it.cycle(cycle));
+            printer.line(")");
+            common
+                .search
+                .iter()
+                .for_each(|search| printer.search(search));
+            common.cycle.iter().for_each(|cycle| printer.cycle(cycle));
         });
         self.indent -= LEVEL;
         self.line("");
@@ -293,14 +300,14 @@ impl<'a> Printer<'a> {
             .method
             .last()
             .into_iter()
-            .for_each(|it| self.name(it));
+            .for_each(|name| self.name(name));
         self.push(" ");
-        self.enclosed(true, |it| {
-            it.separated(&sample.arguments, ", ", Self::expression)
+        self.enclosed(true, |printer| {
+            printer.separated(&sample.arguments, ", ", Self::expression)
         });
         if let Some(seed) = &sample.seed {
             self.push(" REPEATABLE ");
-            self.enclosed(true, |it| it.expression(seed));
+            self.enclosed(true, |printer| printer.expression(seed));
         }
     }
 
@@ -309,7 +316,7 @@ impl<'a> Printer<'a> {
             self.indented(left);
             self.push(" ");
         } else {
-            self.enclosed(has_clauses(left), |it| it.query(left));
+            self.enclosed(has_clauses(left), |printer| printer.query(left));
             self.line("");
         }
         self.push(match operation.0 {
@@ -322,7 +329,7 @@ impl<'a> Printer<'a> {
             return self.indented(right);
         }
         self.line("");
-        self.enclosed(has_clauses(right), |it| it.query(right));
+        self.enclosed(has_clauses(right), |printer| printer.query(right));
     }
 
     fn indented(&mut self, query: &Query) {
@@ -335,7 +342,10 @@ impl<'a> Printer<'a> {
     }
 
     fn select(&mut self, select: &Select) {
-        select.from.iter().for_each(|it| self.note_sources(it));
+        select
+            .from
+            .iter()
+            .for_each(|source| self.note_sources(source));
         self.indent += LEVEL;
         self.push(" SELECT ");
         match &select.distinct {
@@ -362,18 +372,18 @@ impl<'a> Printer<'a> {
             });
             // Here a column hides an alias.
             let aliases = self.outputs.as_mut().map(std::mem::take);
-            self.separated(&select.group_by.items, ", ", |it, item| {
-                it.group(item, false)
+            self.separated(&select.group_by.items, ", ", |printer, item| {
+                printer.group(item, false)
             });
             self.outputs = aliases;
         }
         self.optional(" HAVING ", select.having.as_ref());
         if !select.windows.is_empty() {
             self.clause("  WINDOW ");
-            self.separated(&select.windows, ", ", |it, (name, window)| {
-                it.name(name);
-                it.push(" AS ");
-                it.window(window);
+            self.separated(&select.windows, ", ", |printer, (name, window)| {
+                printer.name(name);
+                printer.push(" AS ");
+                printer.window(window);
             });
         }
     }
@@ -410,18 +420,18 @@ impl<'a> Printer<'a> {
             GroupItem::Cube(lists) => ("CUBE(", lists),
             GroupItem::Sets(items) => {
                 self.push("GROUPING SETS (");
-                self.separated(items, ", ", |it, item| it.group(item, true));
+                self.separated(items, ", ", |printer, item| printer.group(item, true));
                 return self.push(")");
             }
         };
         self.push(word);
-        self.separated(lists, ", ", |it, keys| it.keys(keys, false));
+        self.separated(lists, ", ", |printer, keys| printer.keys(keys, false));
         self.push(")");
     }
 
     fn keys(&mut self, keys: &[Expr], is_set: bool) {
-        self.enclosed(is_set || keys.len() != 1, |it| {
-            it.separated(keys, ", ", Self::key)
+        self.enclosed(is_set || keys.len() != 1, |printer| {
+            printer.separated(keys, ", ", Self::key)
         });
     }
 
@@ -464,7 +474,9 @@ impl<'a> Printer<'a> {
                 condition,
                 ..
             } => {
-                return self.enclosed(!self.pretty, |it| it.join(*kind, left, right, condition));
+                return self.enclosed(!self.pretty, |printer| {
+                    printer.join(*kind, left, right, condition)
+                });
             }
         };
         if let Some(Alias {
@@ -498,7 +510,8 @@ impl<'a> Printer<'a> {
         let namespace = self.context.schema.namespace_named(&schema.text);
         self.form == Form::Query
             && !self.commons.contains(&name.text)
-            && namespace.is_some_and(|it| names::is_visible(it, &name.text, self.context))
+            && namespace
+                .is_some_and(|namespace| names::is_visible(namespace, &name.text, self.context))
     }
 
     fn join(
@@ -518,7 +531,7 @@ impl<'a> Printer<'a> {
         });
         self.enclosed(
             self.pretty && matches!(right, FromItem::Join { .. }),
-            |it| it.item(right),
+            |printer| printer.item(right),
         );
         match condition {
             JoinCondition::None => {}
@@ -529,17 +542,20 @@ impl<'a> Printer<'a> {
             }
             JoinCondition::On(on) => {
                 self.push(" ON ");
-                self.enclosed(!self.pretty, |it| it.expression(on));
+                self.enclosed(!self.pretty, |printer| printer.expression(on));
             }
         }
     }
 
     fn columns(&mut self, names: &[Name], types: &[TypeName]) {
         let mut types = types.iter();
-        self.enclosed(!names.is_empty(), |it| {
-            it.separated(names, ", ", |it, name| {
-                it.name(name);
-                types.next().into_iter().for_each(|ty| it.column_type(ty));
+        self.enclosed(!names.is_empty(), |printer| {
+            printer.separated(names, ", ", |printer, name| {
+                printer.name(name);
+                types
+                    .next()
+                    .into_iter()
+                    .for_each(|ty| printer.column_type(ty));
             });
         });
     }

@@ -62,10 +62,12 @@ impl DateTime {
             Some(template) => read_standard(text, template)?,
             None => {
                 let local = text.strip_suffix('Z');
-                let in_utc = local.map(|it| format!("{it}+00"));
+                let in_utc = local.map(|local| format!("{local}+00"));
                 let text = in_utc.as_ref().unwrap_or(text);
-                let mut tried = TEMPLATES.iter().map(|it| read_standard(text, it));
-                let found = tried.find(|it| !it.as_ref().is_err_and(is_of_data));
+                let mut tried = TEMPLATES
+                    .iter()
+                    .map(|template| read_standard(text, template));
+                let found = tried.find(|attempt| !attempt.as_ref().is_err_and(is_of_data));
                 found.ok_or_else(unknown)??
             }
         };
@@ -106,7 +108,8 @@ impl DateTime {
         other: &DateTime,
         session: Option<Io<'_>>,
     ) -> Result<Option<Ordering>> {
-        let has_date = |it: &DateTime| !matches!(it.value, Value::Time(_) | Value::Timetz(_));
+        let has_date =
+            |datetime: &DateTime| !matches!(datetime.value, Value::Time(_) | Value::Timetz(_));
         let common = match (has_date(self), self.has_zone() || other.has_zone()) {
             _ if has_date(self) != has_date(other) => return Ok(None),
             (true, true) => Type::TIMESTAMPTZ,
@@ -116,14 +119,15 @@ impl DateTime {
         };
         if session.is_none() && self.has_zone() != other.has_zone() {
             let without = if self.has_zone() { other } else { self };
-            let [from, to] = [without.ty(), common].map(|it| it.catalog_name());
+            let [from, to] = [without.ty(), common].map(|ty| ty.catalog_name());
             let message =
                 format!("cannot convert value from {from} to {to} without time zone usage");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                 .hint("Use *_tz() function for time zone support."));
         }
         let io = session.unwrap_or(Io::stored());
-        let converted = |it: &DateTime| cast::cast(&it.value, &it.ty(), &common, false, io);
+        let converted =
+            |datetime: &DateTime| cast::cast(&datetime.value, &datetime.ty(), &common, false, io);
         Ok(Some(compare::compare(
             &converted(self)?,
             &converted(other)?,

@@ -61,7 +61,7 @@ impl<'a> Item<'a> {
         Ok(match (self, other) {
             (Item::DateTime(left), Item::DateTime(right)) if operator != "starts with" => {
                 let order = left.compare(right, session)?;
-                order.map(|it| method::holds(operator, it))
+                order.map(|order| method::holds(operator, order))
             }
             (Item::Json(_), Item::Json(_)) => method::compare(operator, left, right),
             _ if matches!(left, Json::Null) || matches!(right, Json::Null) => {

@@ -41,7 +41,11 @@ pub(super) fn numeric(method: Method, item: &Json) -> Result<Numeric> {
         (Method::Ceiling, Json::Number(number)) => number.ceil(),
         (Method::Double, Json::Number(number)) if number.to_f64().is_finite() => Ok(number.clone()),
         (Method::Double, Json::String(text)) => {
-            let number = text.trim().parse::<f64>().ok().filter(|it| it.is_finite());
+            let number = text
+                .trim()
+                .parse::<f64>()
+                .ok()
+                .filter(|float| float.is_finite());
             number.map(Numeric::from_f64).ok_or_else(|| {
                 let message = format!(
                     "string argument of jsonpath {} is not a valid representation of a double precision number",

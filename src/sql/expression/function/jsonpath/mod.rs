@@ -154,7 +154,8 @@ impl<'a> PathCall<'a> {
     /// Calls `act` with the path and a walk that starts at the target.
     fn with_walk<T>(self, act: impl FnOnce(Walk<'_>, &Path) -> Result<T>) -> Result<T> {
         let source = jsonpath::text(&self.arguments[1]);
-        let path = PATHS.with(|it| it.get(source, source.len(), || jsonpath::parse(source)))?;
+        let path =
+            PATHS.with(|paths| paths.get(source, source.len(), || jsonpath::parse(source)))?;
         let root = json::parse(text(&self.arguments[0])?)?;
         let variables = match self.arguments.get(2) {
             Some(given) => json::parse(text(given)?)?,

@@ -76,8 +76,8 @@ impl<'a> Walk<'a> {
     }
 
     fn variable(self, name: &str) -> Result<Item<'a>> {
-        let passed = self.passed.iter().find(|it| it.0 == name);
-        if let Some(time) = passed.and_then(|it| DateTime::of(it.1)) {
+        let passed = self.passed.iter().find(|variable| variable.0 == name);
+        if let Some(time) = passed.and_then(|variable| DateTime::of(variable.1)) {
             return Ok(Item::DateTime(time));
         }
         self.variables.get(name).map(Item::of).ok_or_else(|| {
@@ -95,13 +95,13 @@ impl<'a> Walk<'a> {
             Term::Literal(json) => take(&Item::of(json)),
             Term::Variable(name) => take(&self.variable(name)?),
             Term::Steps(first, steps) => {
-                self.each(first, &mut |it| self.steps(steps, it, true, take))
+                self.each(first, &mut |current| self.steps(steps, current, true, take))
             }
             Term::Sign(sign, term) => {
                 let items = self.operands(term, true)?;
                 items
                     .iter()
-                    .try_for_each(|it| take(&number(method::signed(sign, it.json())?)))
+                    .try_for_each(|operand| take(&number(method::signed(sign, operand.json())?)))
             }
             Term::Arithmetic(operator, both) => {
                 let left = self.operands(&both[0], true)?;
@@ -122,7 +122,9 @@ impl<'a> Walk<'a> {
         if let (Term::Sign(_, signed), false) = (term, self.is_strict) {
             // Items that are no numbers are skipped, since their values are not needed.
             let items = self.operands(signed, true)?;
-            return Ok(items.iter().any(|it| matches!(it.json(), Json::Number(_))));
+            return Ok(items
+                .iter()
+                .any(|item| matches!(item.json(), Json::Number(_))));
         }
         let mut found = false;
         let walked = self.each(term, &mut |_| {
@@ -181,11 +183,11 @@ impl<'a> Walk<'a> {
         {
             return elements
                 .iter()
-                .try_for_each(|it| self.steps(steps, &Item::of(it), false, take));
+                .try_for_each(|element| self.steps(steps, &Item::of(element), false, take));
         }
         let mut after = self;
         after.checks_structure &= !matches!(step, Step::Descendants(..));
-        self.step(step, item, &mut |it| after.steps(rest, it, true, take))
+        self.step(step, item, &mut |next| after.steps(rest, next, true, take))
     }
 
     fn step(self, step: &Step, item: &Item<'_>, take: Take<'_>) -> Result<()> {
@@ -226,7 +228,9 @@ impl<'a> Walk<'a> {
                 )),
             },
             (Step::Key(_), ..) => self.unsuitable(no_member, "member accessor", "an object"),
-            (Step::AnyKey, Json::Object(pairs), _) => pairs.iter().try_for_each(|it| take(&it.1)),
+            (Step::AnyKey, Json::Object(pairs), _) => {
+                pairs.iter().try_for_each(|pair| take(&pair.1))
+            }
             (Step::AnyKey, ..) => self.unsuitable(
                 SqlState::SQL_JSON_OBJECT_NOT_FOUND,
                 "wildcard member accessor",
@@ -238,7 +242,7 @@ impl<'a> Walk<'a> {
             }
             (Step::Elements(ranges), _, Some(elements)) => ranges
                 .iter()
-                .try_for_each(|it| self.range(it, elements)?.iter().try_for_each(&mut *take)),
+                .try_for_each(|range| self.range(range, elements)?.iter().try_for_each(&mut *take)),
             (Step::Elements(_), ..) => self.unsuitable(no_array, "array accessor", "an array"),
             (Step::Descendants(first, last), ..) => descendants(item, (*first, *last), take),
             (Step::Filter(_) | Step::DateTime(_), ..) => Ok(()),
@@ -286,7 +290,7 @@ impl<'a> Walk<'a> {
                     .trunc(0)?
                     .to_i64()
                     .ok()
-                    .filter(|it| i32::try_from(*it).is_ok());
+                    .filter(|index| i32::try_from(*index).is_ok());
                 whole.ok_or_else(|| invalid("out of integer range"))
             }
             _ => Err(invalid("not a single numeric value")),
@@ -341,7 +345,7 @@ impl<'a> Walk<'a> {
                     left.and(right)
                 }
             }
-            Condition::Not(condition) => self.test(condition)?.map(|it| !it),
+            Condition::Not(condition) => self.test(condition)?.map(|holds| !holds),
             Condition::IsUnknown(condition) => Some(self.test(condition)?.is_none()),
             Condition::Exists(term) => Some(self.exists(term)?),
             Condition::Compare(operator, [left, right]) => {
@@ -355,7 +359,7 @@ impl<'a> Walk<'a> {
                 self.any(
                     items
                         .iter()
-                        .map(|it| method::like(it.json(), pattern, flags)),
+                        .map(|item| method::like(item.json(), pattern, flags)),
                 )?
             }
         })
@@ -388,8 +392,10 @@ fn descendants(item: &Json, (first, last): (u32, u32), take: TakeJson<'_>) -> Re
         }
         match item {
             _ if level >= last => {}
-            Json::Array(elements) => due.extend(elements.iter().rev().map(|it| (it, level + 1))),
-            Json::Object(pairs) => due.extend(pairs.iter().rev().map(|it| (&it.1, level + 1))),
+            Json::Array(elements) => {
+                due.extend(elements.iter().rev().map(|element| (element, level + 1)))
+            }
+            Json::Object(pairs) => due.extend(pairs.iter().rev().map(|pair| (&pair.1, level + 1))),
             _ => {}
         }
     }

@@ -92,10 +92,13 @@ impl Backtracker {
         spend(automaton.memory_usage())?;
         let names = automaton.group_info().pattern_names(PatternID::ZERO);
         let marks = names.map(|name| Mark::named(name.unwrap_or("g0"), translated, ignore_case));
-        let referenced = translated.constraints.iter().filter_map(|it| match it {
-            Constraint::Reference(group) => Some(*group),
-            Constraint::Lookaround { .. } => None,
-        });
+        let referenced = translated
+            .constraints
+            .iter()
+            .filter_map(|constraint| match constraint {
+                Constraint::Reference(group) => Some(*group),
+                Constraint::Lookaround { .. } => None,
+            });
         Ok(Backtracker {
             marks: marks.collect::<Result<_>>()?,
             automaton,
@@ -196,7 +199,7 @@ impl Search<'_> {
         self.tasks
             .push(Task::Continue(automaton.start_anchored(), start));
         while let Some(task) = self.tasks.pop() {
-            let best_end = best.as_ref().map(|it| it.whole().1);
+            let best_end = best.as_ref().map(|best| best.whole().1);
             let limit = match wanted {
                 End::At(end) => end,
                 End::Shortest => best_end.unwrap_or(usize::MAX),
@@ -276,8 +279,9 @@ impl Search<'_> {
         alternatives: &[StateID],
     ) -> Result<Option<(StateID, usize)>> {
         let referenced = self.expression.referenced.iter();
-        let groups =
-            Vec::from_iter(referenced.flat_map(|it| [self.slots[2 * it], self.slots[2 * it + 1]]));
+        let groups = Vec::from_iter(
+            referenced.flat_map(|group| [self.slots[2 * group], self.slots[2 * group + 1]]),
+        );
         let bytes = VISIT_BYTES + size_of_val(groups.as_slice()) + size_of_val(alternatives);
         spend(VISIT_UNITS + groups.len() + alternatives.len())?;
         check_allocation(self.visited.len().saturating_mul(bytes))?;

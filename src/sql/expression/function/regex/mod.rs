@@ -83,7 +83,9 @@ fn positions(expression: &Hir) -> usize {
     let inner = inner.fold(0, usize::saturating_add);
     match expression.kind() {
         HirKind::Literal(text) => text.0.len(),
-        HirKind::Repetition(it) => inner.saturating_mul(it.max.unwrap_or(it.min).max(1) as usize),
+        HirKind::Repetition(repetition) => {
+            inner.saturating_mul(repetition.max.unwrap_or(repetition.min).max(1) as usize)
+        }
         _ => inner.max(1),
     }
 }
@@ -94,10 +96,13 @@ fn parsed_bytes(translated: &Translated, ignore_case: bool) -> usize {
     let named = count("\\p{");
     // The other case of each letter in a range is listed separately.
     let folded = if ignore_case { count("[") } else { 0 };
-    let lookarounds = translated.constraints.iter().map(|it| match it {
-        Constraint::Lookaround { expression, .. } => parsed_bytes(expression, ignore_case),
-        Constraint::Reference(_) => 0,
-    });
+    let lookarounds = translated
+        .constraints
+        .iter()
+        .map(|constraint| match constraint {
+            Constraint::Lookaround { expression, .. } => parsed_bytes(expression, ignore_case),
+            Constraint::Reference(_) => 0,
+        });
     translated.text.len() * PARSED_BYTES_PER_BYTE
         + (named + folded) * PARSED_CLASS_BYTES
         + lookarounds.sum::<usize>()
@@ -136,7 +141,8 @@ impl Expression {
             .transpose()?;
         let regex = build(&translated.text, flags.ignore_case)?;
         if regex.captures_len() > UNCOUNTED_GROUPS_MAX {
-            let states = thompson::NFA::new(&translated.text).map_or(0, |it| it.states().len());
+            let states = thompson::NFA::new(&translated.text)
+                .map_or(0, |automaton| automaton.states().len());
             checkpoint(states * regex.captures_len() * GROUP_BYTES_PER_STATE)?;
         }
         let has_constraints = !translated.constraints.is_empty();
@@ -144,7 +150,7 @@ impl Expression {
             (0, 0, false) | (0, 1, false) | (1, 0, false) if !has_constraints => Choice::First,
             (0, ..) if !has_constraints => Choice::Longest,
             _ => {
-                let compiled = |it| Backtracker::new(it, flags.ignore_case);
+                let compiled = |pattern| Backtracker::new(pattern, flags.ignore_case);
                 let reversed = reversed.as_ref().map(compiled).transpose()?;
                 Choice::Backtracking(Box::new((compiled(&translated)?, reversed)))
             }
@@ -153,9 +159,10 @@ impl Expression {
             regex,
             has_constraints,
             groups: translated.groups,
-            positions: syntax::parse(&translated.text).map_or(pattern.len(), |it| positions(&it)),
+            positions: syntax::parse(&translated.text)
+                .map_or(pattern.len(), |expression| positions(&expression)),
             text: translated.text,
-            reversed: reversed.map(|it| it.text),
+            reversed: reversed.map(|reversed| reversed.text),
             ignore_case: flags.ignore_case,
             choice,
             longest: OnceCell::new(),
@@ -184,7 +191,7 @@ impl Expression {
             if let Some((found, reversed)) = found.as_ref().zip(both.1.as_ref())
                 && reversed
                     .find(source, found.whole().0)?
-                    .is_none_or(|it| it.0 != found.0)
+                    .is_none_or(|other| other.0 != found.0)
             {
                 return Err(ambiguous());
             }

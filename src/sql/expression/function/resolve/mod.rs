@@ -34,8 +34,8 @@ struct Candidate<F = FunctionRef> {
 /// Resolves an operator with one argument (prefix) or two.
 pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
     let is_defined = arguments.iter().any(Type::is_defined);
-    operator_among(symbol, arguments, &|it| {
-        is_defined || it.extension.is_none()
+    operator_among(symbol, arguments, &|function| {
+        is_defined || function.extension.is_none()
     })
 }
 
@@ -52,7 +52,7 @@ pub fn operator_among(
     // No other type becomes a packed one, so most calls need not look at their operators.
     let is_plain = arguments
         .iter()
-        .any(|it| *it != Type::Unknown && it.kind().is_none());
+        .any(|argument| *argument != Type::Unknown && argument.kind().is_none());
     let candidates: Vec<Candidate> = registry::operators(symbol)
         .filter(|function| !is_plain || !function.arguments.iter().all(Parameter::is_packed))
         .filter(is_visible)
@@ -152,16 +152,19 @@ pub fn routine(
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
     let own = built_in
         .iter()
-        .filter(|it| conversion::is_possible(it, &arguments))
-        .filter_map(|it| candidate(*it, arguments.len()));
+        .filter(|function| conversion::is_possible(function, &arguments))
+        .filter_map(|function| candidate(*function, arguments.len()));
     let mut all: Vec<_> = own
-        .map(|it| Candidate {
+        .map(|built_in| Candidate {
             function: None,
-            parameters: it.parameters,
+            parameters: built_in.parameters,
         })
         .collect();
     for (position, parameters) in routines {
-        match all.iter().find(|it| it.parameters == parameters) {
+        match all
+            .iter()
+            .find(|candidate| candidate.parameters == parameters)
+        {
             None => all.push(Candidate {
                 function: Some(position),
                 parameters,
@@ -172,7 +175,7 @@ pub fn routine(
                         .parameters
                         .iter()
                         .zip(&arguments)
-                        .all(|(it, ty)| it.is(ty)) =>
+                        .all(|(parameter, ty)| parameter.is(ty)) =>
             {
                 return Err(many_functions(&signature(shown, &arguments)));
             }
@@ -420,7 +423,7 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
     // A row or literal that is compared with a composite value gets its type.
     let composite = arguments
         .iter()
-        .find(|it| candidate.function.operator.is_some() && it.is_composite());
+        .find(|argument| candidate.function.operator.is_some() && argument.is_composite());
     let targets = candidate.parameters.iter().zip(arguments);
     let arguments = targets
         .map(|(parameter, argument)| match (parameter, composite) {
@@ -434,7 +437,7 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
         Returns::Array => array_over(bound.known(&bound.element)?),
         Returns::Range if candidate.function.name == OWN_CONSTRUCTOR => {
             let subtype = bound.element.as_ref().and_then(Subtype::own);
-            bound.known(&subtype.map(|it| Type::packed(Kind::Range(it))))?
+            bound.known(&subtype.map(|subtype| Type::packed(Kind::Range(subtype))))?
         }
         Returns::Range => bound.range(Kind::Range)?,
         Returns::Multirange => bound.range(Kind::Multirange)?,
@@ -466,10 +469,10 @@ impl Ranges {
     /// Returns the subtype of an argument. `None` if it is of another kind, or does not fit the others.
     fn add(&mut self, argument: &Type, kind: fn(Subtype) -> Kind) -> Option<Type> {
         let subtype = argument.kind()?.subtype()?;
-        let family = |it: &Type| {
+        let family = |ty: &Type| {
             (
-                it.kind().and_then(Kind::subtype),
-                it.own_range().map(Type::oid),
+                ty.kind().and_then(Kind::subtype),
+                ty.own_range().map(Type::oid),
             )
         };
         self.0.push(argument.clone());
@@ -481,14 +484,14 @@ impl Ranges {
     fn of_kind(&self, kind: fn(Subtype) -> Kind, element: Option<&Type>) -> Result<Type> {
         if let Some(range) = self.0.first().and_then(Type::own_range) {
             let wanted = range.kind().and_then(Kind::subtype).map(kind);
-            let found = self.0.iter().chain([range]).find(|it| it.kind() == wanted);
+            let found = self.0.iter().chain([range]).find(|ty| ty.kind() == wanted);
             return found.cloned().ok_or_else(|| {
                 Error::unsupported(format!("a multirange as the result for {range}"))
             });
         }
         let subtype = element.and_then(Subtype::of);
         subtype
-            .map(|it| Type::packed(kind(it)))
+            .map(|subtype| Type::packed(kind(subtype)))
             .ok_or_else(undetermined)
     }
 }
@@ -549,11 +552,11 @@ impl Bound {
         let fit = |to: &Type| {
             compatible
                 .iter()
-                .all(|it| coerce::can_coerce(it.by_itself(), to.by_itself(), Strength::Implicit))
+                .all(|ty| coerce::can_coerce(ty.by_itself(), to.by_itself(), Strength::Implicit))
         };
         let compatible = match subtype
             .as_ref()
-            .or(compatible.iter().find(|it| it.is_domain()))
+            .or(compatible.iter().find(|ty| ty.is_domain()))
         {
             Some(fixed) => Some(fit(fixed).then(|| fixed.clone())?),
             None if compatible.is_empty() => None,
@@ -605,7 +608,7 @@ impl Bound {
             Parameter::Compatible => self
                 .compatible
                 .as_ref()
-                .map_or(Type::Text, |it| it.by_itself().clone()),
+                .map_or(Type::Text, |ty| ty.by_itself().clone()),
             Parameter::CompatibleArray => array_over(self.compatible.clone().unwrap_or(Type::Text)),
             Parameter::CompatibleRange => self.compatible_range(Kind::Range)?,
             Parameter::CompatibleMultirange => self.compatible_range(Kind::Multirange)?,

@@ -25,21 +25,21 @@ pub(super) fn mail(text: Text<'_>, at: usize) -> Option<usize> {
     let (labels_end, host_end) = labels(text, start);
     let continues = text
         .mark(labels_end, "@")
-        .is_some_and(|it| labels(text, it).1.is_some());
+        .is_some_and(|position| labels(text, position).1.is_some());
     if continues { None } else { host_end }
 }
 
 /// Returns the end of names that dots, hyphens and underscores join, and that of the longest
 /// host among them. A host ends with a dot, at least two letters and possibly a port.
 fn labels(text: Text<'_>, start: usize) -> (usize, Option<usize>) {
-    let label = |from| text.some(from, |it| it.is_ascii_alphanumeric());
+    let label = |from| text.some(from, |byte| byte.is_ascii_alphanumeric());
     let Some(mut end) = label(start) else {
         return (start, None);
     };
     // A number with an exponent is no label.
     if text
         .digits(start)
-        .and_then(|it| exponent(text, it))
+        .and_then(|position| exponent(text, position))
         .is_some()
     {
         return (start, None);
@@ -51,7 +51,7 @@ fn labels(text: Text<'_>, start: usize) -> (usize, Option<usize>) {
         {
             host = text
                 .mark(next, ":")
-                .and_then(|it| text.digits(it))
+                .and_then(|position| text.digits(position))
                 .or(Some(next));
         }
         end = next;
@@ -66,7 +66,7 @@ pub(super) fn exponent(text: Text<'_>, at: usize) -> Option<usize> {
 
 /// The path of a URL, from the slash after its host.
 pub(super) fn url_path(text: Text<'_>, at: usize) -> Option<usize> {
-    let is_allowed = |it: u8| it.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&it);
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte);
     text.some(text.mark(at, "/")?, is_allowed)
 }
 
@@ -138,5 +138,5 @@ fn begins_name(byte: u8) -> bool {
 }
 
 fn name(text: Text<'_>, start: usize) -> usize {
-    text.skip(start, |it| begins_name(it) || it == b'-')
+    text.skip(start, |byte| begins_name(byte) || byte == b'-')
 }

@@ -26,7 +26,8 @@ pub fn read(text: &str, schema: &Schema, context: &Context) -> Result<Value> {
             schema.find_object(KIND, &searched, &name)
         }
     };
-    own.map(|it| value_of(it, schema, context)).ok_or(missing)
+    own.map(|object| value_of(object, schema, context))
+        .ok_or(missing)
 }
 
 /// The regconfig of `default_text_search_config`.
@@ -43,7 +44,9 @@ pub fn mapping(oid: u32, schema: &Schema) -> Mapping {
         Some(built_in) => Dictionary::mapping(built_in),
         None => {
             let own = schema.object_with(KIND, oid.into());
-            own.and_then(|it| it.mapping()).cloned().unwrap_or_default()
+            own.and_then(|object| object.mapping())
+                .cloned()
+                .unwrap_or_default()
         }
     }
 }

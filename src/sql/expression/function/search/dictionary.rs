@@ -23,7 +23,7 @@ pub(in crate::function) const TABLES: &[&[Definition]] = &[&[
     rows!("ts_token_type", fn(raw<text>) -> (tokid: int4, alias: text, description: text), token_types),
     scalar!("ts_lexize", fn(Call, regdictionary, text) -> [text], lexize).stable(),
     scalar!("pg_ts_dict_is_visible", fn(Call, oid) -> bool, |call, oid| {
-        Ok(Dictionary::with_oid(oid, &call.context.schema).map(|it| it.is_visible(call.context)))
+        Ok(Dictionary::with_oid(oid, &call.context.schema).map(|dictionary| dictionary.is_visible(call.context)))
     }).stable(),
     scalar!("pg_ts_config_is_visible", fn(Call, oid) -> bool, |call, oid| {
         let own = named_object::is_visible_with(ObjectKind::SearchConfiguration, oid, call.context);
@@ -105,9 +105,9 @@ pub struct Dictionary {
 impl Dictionary {
     /// The built-in dictionaries, that of the extension, and those of users.
     pub fn all(schema: &Schema) -> impl Iterator<Item = Dictionary> {
-        let unaccent = schema.extensions.get(UNACCENT).map(|it| Dictionary {
+        let unaccent = schema.extensions.get(UNACCENT).map(|extension| Dictionary {
             oid: UNACCENT_OID,
-            namespace: it.namespace,
+            namespace: extension.namespace,
             name: UNACCENT.to_owned(),
             definition: DictionaryDefinition {
                 method: Method::Unaccent,
@@ -117,11 +117,11 @@ impl Dictionary {
         let own = schema
             .objects
             .values()
-            .filter_map(|it| match &it.definition {
+            .filter_map(|object| match &object.definition {
                 ObjectDefinition::SearchDictionary(definition) => Some(Dictionary {
-                    oid: it.id.0,
-                    namespace: it.namespace,
-                    name: it.name.clone(),
+                    oid: object.id.0,
+                    namespace: object.namespace,
+                    name: object.name.clone(),
                     definition: definition.clone(),
                 }),
                 _ => None,
@@ -139,7 +139,7 @@ impl Dictionary {
             ("language", !is_simple),
             ("stopwords", language::has_stop_words(language)),
         ];
-        let options = options.into_iter().filter(|it| it.1);
+        let options = options.into_iter().filter(|option| option.1);
         Dictionary {
             oid: oid_of(language),
             namespace: Namespace::PgCatalog,
@@ -151,7 +151,7 @@ impl Dictionary {
             definition: DictionaryDefinition {
                 method: method_of(language),
                 options: options
-                    .map(|it| (it.0.to_owned(), name.to_owned()))
+                    .map(|option| (option.0.to_owned(), name.to_owned()))
                     .collect(),
             },
         }
@@ -159,23 +159,33 @@ impl Dictionary {
 
     /// Finds a dictionary in the first of these namespaces that has one with the name.
     pub fn find(name: &str, searched: &[Namespace], schema: &Schema) -> Option<Dictionary> {
-        let named = Dictionary::all(schema).filter(|it| it.name == name);
-        let ranked = named
-            .filter_map(|it| Some((searched.iter().position(|own| *own == it.namespace)?, it)));
-        ranked.min_by_key(|it| it.0).map(|it| it.1)
+        let named = Dictionary::all(schema).filter(|dictionary| dictionary.name == name);
+        let ranked = named.filter_map(|dictionary| {
+            Some((
+                searched
+                    .iter()
+                    .position(|own| *own == dictionary.namespace)?,
+                dictionary,
+            ))
+        });
+        ranked.min_by_key(|entry| entry.0).map(|entry| entry.1)
     }
 
     /// Finds a built-in or user-defined dictionary by oid.
     pub fn with_oid(oid: i64, schema: &Schema) -> Option<Dictionary> {
-        Dictionary::all(schema).find(|it| i64::from(it.oid) == oid)
+        Dictionary::all(schema).find(|dictionary| i64::from(dictionary.oid) == oid)
     }
 
     pub(super) fn method_of(oid: u32, schema: &Schema) -> Option<Method> {
-        match schema.objects.get(&ObjectId(oid)).map(|it| &it.definition) {
-            Some(ObjectDefinition::SearchDictionary(it)) => Some(it.method),
+        match schema
+            .objects
+            .get(&ObjectId(oid))
+            .map(|object| &object.definition)
+        {
+            Some(ObjectDefinition::SearchDictionary(dictionary)) => Some(dictionary.method),
             _ if oid == UNACCENT_OID => Some(Method::Unaccent),
             _ => Configuration::all()
-                .find(|it| oid_of(*it) == oid)
+                .find(|configuration| oid_of(*configuration) == oid)
                 .map(method_of),
         }
     }
@@ -203,7 +213,7 @@ impl Dictionary {
 
     fn is_visible(&self, context: &Context) -> bool {
         let found = Dictionary::find(&self.name, &names::searched(context), &context.schema);
-        found.is_some_and(|it| it.oid == self.oid)
+        found.is_some_and(|dictionary| dictionary.oid == self.oid)
     }
 
     /// The oid of its template.
@@ -216,8 +226,8 @@ impl Dictionary {
     }
 
     pub(super) fn mapping(configuration: Configuration) -> Mapping {
-        let dictionaries = (1..).zip(TOKENS).filter_map(|(number, it)| {
-            let language = match it.2 {
+        let dictionaries = (1..).zip(TOKENS).filter_map(|(number, token)| {
+            let language = match token.2 {
                 Skipped => return None,
                 Word => configuration,
                 AsciiWord => configuration.for_ascii(),
@@ -252,19 +262,24 @@ fn method_of(language: Configuration) -> Method {
 
 /// The number of the type of tokens with a name.
 pub fn token_number(name: &str) -> Option<u8> {
-    (1..).zip(TOKENS).find(|it| it.1.0 == name).map(|it| it.0)
+    (1..)
+        .zip(TOKENS)
+        .find(|entry| entry.1.0 == name)
+        .map(|entry| entry.0)
 }
 
 /// The inverse of [`token_number`].
 pub fn token_name(number: u8) -> Option<&'static str> {
     TOKENS
         .get(usize::from(number).checked_sub(1)?)
-        .map(|it| it.0)
+        .map(|token| token.0)
 }
 
 /// The language whose stop words a name stands for.
 pub fn stop_words_named(name: &str) -> Option<Configuration> {
-    Configuration::all().find(|it| it.name() == name && language::has_stop_words(*it))
+    Configuration::all().find(|configuration| {
+        configuration.name() == name && language::has_stop_words(*configuration)
+    })
 }
 
 fn lexize(call: &Call<'_>, oid: i64, token: &str) -> Result<Value> {

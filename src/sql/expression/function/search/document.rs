@@ -115,8 +115,8 @@ impl<'a> Document<'a> {
         each_lexeme(self.configuration, text, |lexeme| {
             self.position += 1;
             has_lexemes |= lexeme.is_some();
-            lexeme.map_or(Ok(()), |it| {
-                self.vector.add(&it, [Position::new(self.position, 0)])
+            lexeme.map_or(Ok(()), |lexeme| {
+                self.vector.add(&lexeme, [Position::new(self.position, 0)])
             })
         })?;
         Ok(has_lexemes)

@@ -61,10 +61,10 @@ const CONFIGURED: &[Definition] = configured! {
     "to_tsvector", fn(jsonb) -> tsvector, in_json::vector;
     "json_to_tsvector", fn(json, jsonb) -> tsvector, in_json::vector;
     "jsonb_to_tsvector", fn(jsonb, jsonb) -> tsvector, in_json::vector;
-    "to_tsquery", fn(text) -> tsquery, |it, a| queries::with_operators(it, text(&a[0])?)?.pack();
-    "plainto_tsquery", fn(text) -> tsquery, |it, a| queries::plain(it, text(&a[0])?)?.pack();
-    "phraseto_tsquery", fn(text) -> tsquery, |it, a| queries::phrase(it, text(&a[0])?)?.pack();
-    "websearch_to_tsquery", fn(text) -> tsquery, |it, a| queries::web(it, text(&a[0])?)?.pack();
+    "to_tsquery", fn(text) -> tsquery, |configuration, a| queries::with_operators(configuration, text(&a[0])?)?.pack();
+    "plainto_tsquery", fn(text) -> tsquery, |configuration, a| queries::plain(configuration, text(&a[0])?)?.pack();
+    "phraseto_tsquery", fn(text) -> tsquery, |configuration, a| queries::phrase(configuration, text(&a[0])?)?.pack();
+    "websearch_to_tsquery", fn(text) -> tsquery, |configuration, a| queries::web(configuration, text(&a[0])?)?.pack();
     "ts_headline", fn(text, tsquery) -> text, marked;
     "ts_headline", fn(text, tsquery, text) -> text, marked;
     "ts_headline", fn(json, tsquery) -> json, marked_json;
@@ -110,7 +110,7 @@ const VECTORS: &[Definition] = &[
         let texts = Lexemes::of(vector)?
             .0
             .into_iter()
-            .map(|it| Value::text(it.text()));
+            .map(|lexeme| Value::text(lexeme.text()));
         Ok(one_dimensional(Type::Text, texts.collect()))
     }),
     rows!("unnest", fn(tsvector) -> (lexeme: text, positions: [int2], weights: [text]), |vector| {
@@ -139,7 +139,7 @@ const QUERIES: &[Definition] = &[
             .pack()
     }).operator("!!"),
     scalar!("numnode", fn(tsquery) -> int4, |query| {
-        Ok(Query::of(query).0.map_or(0, |it| it.size() as i64))
+        Ok(Query::of(query).0.map_or(0, |node| node.size() as i64))
     }),
     scalar!("tsq_mcontains", fn(tsquery, tsquery) -> bool, |left, right| {
         Ok(has_words(left, right))
@@ -170,7 +170,7 @@ fn of_text(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn marked_json(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
-    in_json::marked(configuration, arguments).map(|it| Value::Json(it.into()))
+    in_json::marked(configuration, arguments).map(|json| Value::Json(json.into()))
 }
 
 fn marked_jsonb(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
@@ -178,7 +178,13 @@ fn marked_jsonb(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Valu
 }
 
 fn marked(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
-    let options = Options::parse(arguments.get(2).map(text).transpose()?.map_or("", |it| it))?;
+    let options = Options::parse(
+        arguments
+            .get(2)
+            .map(text)
+            .transpose()?
+            .map_or("", |options| options),
+    )?;
     let document = text(&arguments[0])?;
     let query = Query::of(&arguments[1]);
     headline::headline(configuration, document, &query, &options).map(Value::text)
@@ -206,7 +212,7 @@ fn is_match(vector: &Value, query: &Value) -> Result<Value> {
 fn rebuilt(vector: &Value, change: impl Fn(Lexeme<'_>) -> Option<Vec<Position>>) -> Result<Value> {
     let mut new = Vector::default();
     for lexeme in lexemes(vector) {
-        change(lexeme).map_or(Ok(()), |it| new.add(lexeme.text(), it))?;
+        change(lexeme).map_or(Ok(()), |positions| new.add(lexeme.text(), positions))?;
     }
     new.pack()
 }
@@ -215,12 +221,14 @@ fn rebuilt(vector: &Value, change: impl Fn(Lexeme<'_>) -> Option<Vec<Position>>)
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let last = lexemes(&arguments[0])
         .flat_map(Lexeme::positions)
-        .map(|it| it.number)
+        .map(|position| position.number)
         .max();
     let mut both = Vector::default();
     for (vector, shift) in arguments.iter().zip([0, last.unwrap_or(0)]) {
         for lexeme in lexemes(vector) {
-            let shifted = |it: Position| Position::new((it.number + shift).into(), it.weight);
+            let shifted = |position: Position| {
+                Position::new((position.number + shift).into(), position.weight)
+            };
             both.add(lexeme.text(), lexeme.positions().map(shifted))?;
         }
     }
@@ -239,23 +247,25 @@ fn weight(letter: &Value) -> Result<u8> {
 
 /// The texts among values, of which some may be NULL.
 fn texts(values: &[Value]) -> HashSet<&str> {
-    let given = values.iter().filter(|it| !it.is_null());
+    let given = values.iter().filter(|value| !value.is_null());
     given
-        .filter_map(|it| text(it).ok())
-        .map(|it| &**it)
+        .filter_map(|value| text(value).ok())
+        .map(|string| &**string)
         .collect()
 }
 
 fn set_weight(vector: &Value, letter: &Value, only: Option<&Array>) -> Result<Value> {
     let weight = weight(letter)?;
-    let chosen = only.map(|it| texts(&it.values));
+    let chosen = only.map(|array| texts(&array.values));
     rebuilt(vector, |lexeme| {
-        let is_chosen = chosen.as_ref().is_none_or(|it| it.contains(lexeme.text()));
-        let changed = |it| {
+        let is_chosen = chosen
+            .as_ref()
+            .is_none_or(|chosen| chosen.contains(lexeme.text()));
+        let changed = |position| {
             if is_chosen {
-                Position { weight, ..it }
+                Position { weight, ..position }
             } else {
-                it
+                position
             }
         };
         Some(lexeme.positions().map(changed).collect())
@@ -264,8 +274,8 @@ fn set_weight(vector: &Value, letter: &Value, only: Option<&Array>) -> Result<Va
 
 fn without(vector: &Value, unwanted: &[Value]) -> Result<Value> {
     let unwanted = texts(unwanted);
-    rebuilt(vector, |it| {
-        (!unwanted.contains(it.text())).then(|| it.positions().collect())
+    rebuilt(vector, |lexeme| {
+        (!unwanted.contains(lexeme.text())).then(|| lexeme.positions().collect())
     })
 }
 
@@ -275,9 +285,9 @@ fn with_weights(vector: &Value, weights: &Value) -> Result<Value> {
     rebuilt(vector, |lexeme| {
         let kept: Vec<_> = lexeme
             .positions()
-            .filter(|it| wanted.contains(&it.weight))
+            .filter(|position| wanted.contains(&position.weight))
             .collect();
-        Some(kept).filter(|it| !it.is_empty())
+        Some(kept).filter(|positions| !positions.is_empty())
     })
 }
 
@@ -311,15 +321,15 @@ fn row_of(lexeme: Lexeme<'_>) -> Row {
     };
     vec![
         Value::text(lexeme.text()),
-        list(Type::Int2, |it| Value::Int(it.number.into())),
-        list(Type::Text, |it| {
-            Value::text(word::weight_letter(it.weight).to_string())
+        list(Type::Int2, |position| Value::Int(position.number.into())),
+        list(Type::Text, |position| {
+            Value::text(word::weight_letter(position.weight).to_string())
         }),
     ]
 }
 
 fn join(left: &Value, right: &Value, operator: Operator) -> Result<Value> {
-    let [left, right] = [left, right].map(|it| QueryFragment::from(Query::of(it)));
+    let [left, right] = [left, right].map(|operand| QueryFragment::from(Query::of(operand)));
     left.joined(operator, right)?.query().pack()
 }
 
@@ -330,7 +340,7 @@ fn has_words(outer: &Value, inner: &Value) -> bool {
             .0
             .iter()
             .flat_map(Node::words)
-            .map(|it| it.text.clone())
+            .map(|word| word.text.clone())
             .collect()
     };
     words(inner).is_subset(&words(outer))

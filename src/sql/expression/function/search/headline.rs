@@ -48,11 +48,18 @@ pub(super) fn headline(
     let tokens = tokens_of(configuration, text, query)?;
     let mut headline = Headline { tokens, options };
     if options.shows_all && options.most_fragments == 0 {
-        headline.tokens.iter_mut().for_each(|it| it.is_shown = true);
+        headline
+            .tokens
+            .iter_mut()
+            .for_each(|token| token.is_shown = true);
         return headline.text();
     }
-    let covers = query.0.as_ref().map(|it| headline.covers(it)).transpose()?;
-    match covers.filter(|it| !it.is_empty()) {
+    let covers = query
+        .0
+        .as_ref()
+        .map(|node| headline.covers(node))
+        .transpose()?;
+    match covers.filter(|covers| !covers.is_empty()) {
         Some(covers) if options.most_fragments == 0 => headline.show_best(&covers)?,
         Some(covers) => headline.show_fragments(&covers)?,
         None => headline.show_start(),
@@ -76,7 +83,7 @@ fn tokens_of<'a>(
         let fits = |word: &&Word| {
             lexeme
                 .as_ref()
-                .is_some_and(|it| word.accepts_text(it.as_bytes()))
+                .is_some_and(|lexeme| word.accepts_text(lexeme.as_bytes()))
         };
         let mut fitting = words.iter().rev().copied().filter(fits);
         let token = Token {
@@ -88,11 +95,11 @@ fn tokens_of<'a>(
             is_shown: false,
         };
         push(&mut tokens, token)?;
-        fitting.try_for_each(|it| {
+        fitting.try_for_each(|word| {
             push(
                 &mut tokens,
                 Token {
-                    word: Some(it),
+                    word: Some(word),
                     is_repeated: true,
                     ..token
                 },
@@ -138,21 +145,21 @@ impl Headline<'_> {
             .tokens
             .iter()
             .enumerate()
-            .filter(|it| it.1.word.is_some())
+            .filter(|entry| entry.1.word.is_some())
             .collect();
         let mut covers = Vec::new();
         for (start, (first, _)) in found.iter().enumerate() {
             let near = found[start..]
                 .iter()
-                .take_while(|it| ((it.0 - first) as i64) < longest);
+                .take_while(|entry| ((entry.0 - first) as i64) < longest);
             for (more, (last, _)) in near.enumerate() {
                 let positions = |word: &Word| {
                     // The matching fails if the statement must end.
                     let _ = spend(more);
-                    let own = found[start..=start + more]
-                        .iter()
-                        .filter(|it| it.1.word.is_some_and(|it| std::ptr::eq(it, word)));
-                    Some(own.map(|it| it.1.position.into()).collect())
+                    let own = found[start..=start + more].iter().filter(|entry| {
+                        entry.1.word.is_some_and(|other| std::ptr::eq(other, word))
+                    });
+                    Some(own.map(|entry| entry.1.position.into()).collect())
                 };
                 if matches(node, &positions)? {
                     push(&mut covers, (*first, *last))?;
@@ -188,7 +195,7 @@ impl Headline<'_> {
     fn show(&mut self, excerpt: Excerpt) {
         self.tokens[excerpt.first..=excerpt.last]
             .iter_mut()
-            .for_each(|it| it.is_shown = true);
+            .for_each(|token| token.is_shown = true);
     }
 
     fn show_start(&mut self) {
@@ -265,13 +272,13 @@ impl Headline<'_> {
             spend(excerpts.len())?;
             let Some(best) = excerpts
                 .iter()
-                .min_by_key(|it| (Reverse(it.hits), it.words))
+                .min_by_key(|excerpt| (Reverse(excerpt.hits), excerpt.words))
             else {
                 break;
             };
             let excerpt = self.widened(*best);
             self.show(excerpt);
-            excerpts.retain(|it| it.last < excerpt.first || it.first > excerpt.last);
+            excerpts.retain(|other| other.last < excerpt.first || other.first > excerpt.last);
         }
         Ok(())
     }
@@ -279,7 +286,7 @@ impl Headline<'_> {
     /// The next excerpt of a cover, which begins and ends with a match.
     fn fragment(&self, first: usize, last: usize) -> Excerpt {
         let first = (first..last)
-            .find(|it| self.tokens[*it].is_hit())
+            .find(|position| self.tokens[*position].is_hit())
             .unwrap_or(last);
         let mut excerpt = self.limited(first, last);
         if excerpt.last + 1 >= last {
@@ -338,7 +345,7 @@ impl Headline<'_> {
         let mut out = String::new();
         let mut has_begun = false;
         let mut has_gap = false;
-        for token in self.tokens.iter().filter(|it| !it.is_repeated) {
+        for token in self.tokens.iter().filter(|token| !token.is_repeated) {
             if token.is_shown && has_begun && has_gap {
                 append(&mut out, &options.between_fragments)?;
             }
@@ -350,7 +357,7 @@ impl Headline<'_> {
                 _ if token.is_hit() => &[&options.before_match, token.text, &options.after_match],
                 _ => &[token.text],
             };
-            parts.iter().try_for_each(|it| append(&mut out, it))?;
+            parts.iter().try_for_each(|part| append(&mut out, part))?;
         }
         Ok(out)
     }

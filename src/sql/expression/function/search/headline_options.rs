@@ -44,11 +44,13 @@ impl Options {
             rest = after.trim_start_matches(is_separator);
         }
         Err(invalid(match &options {
-            it if it.shows_all => return Ok(options),
-            it if it.least_words >= it.most_words => "MinWords should be less than MaxWords",
-            it if it.least_words <= 0 => "MinWords should be positive",
-            it if it.short_word < 0 => "ShortWord should be >= 0",
-            it if it.most_fragments < 0 => "MaxFragments should be >= 0",
+            parsed if parsed.shows_all => return Ok(options),
+            options if options.least_words >= options.most_words => {
+                "MinWords should be less than MaxWords"
+            }
+            options if options.least_words <= 0 => "MinWords should be positive",
+            options if options.short_word < 0 => "ShortWord should be >= 0",
+            options if options.most_fragments < 0 => "MaxFragments should be >= 0",
             _ => return Ok(options),
         }))
     }
@@ -71,7 +73,7 @@ impl Options {
             "fragmentdelimiter" => self.between_fragments = value,
             "highlightall" => {
                 let yes = ["1", "on", "true", "t", "y", "yes"];
-                self.shows_all = yes.iter().any(|it| value.eq_ignore_ascii_case(it));
+                self.shows_all = yes.iter().any(|word| value.eq_ignore_ascii_case(word));
             }
             _ => {
                 return Err(invalid(&format!(
@@ -90,7 +92,7 @@ const MARK_BYTES_MAX: usize = 32_767;
 fn value(text: &str) -> Option<(String, &str)> {
     let text = text
         .strip_prefix('E')
-        .filter(|it| it.starts_with('\''))
+        .filter(|rest| rest.starts_with('\''))
         .unwrap_or(text);
     let mut letters = text.chars();
     let quote @ ('"' | '\'') = letters.next()? else {

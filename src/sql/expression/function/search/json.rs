@@ -31,7 +31,7 @@ pub(super) fn vector(configuration: Analyzer<'_>, arguments: &[Value]) -> Result
         None => vec![Token::String],
     };
     let mut document = Document::new(configuration);
-    for (_, token) in tokens(text(&arguments[0])?).filter(|it| wanted.contains(&it.0)) {
+    for (_, token) in tokens(text(&arguments[0])?).filter(|token| wanted.contains(&token.0)) {
         document.add_apart(&as_text(token).unwrap_or_default())?;
     }
     document.pack()
@@ -39,7 +39,13 @@ pub(super) fn vector(configuration: Analyzer<'_>, arguments: &[Value]) -> Result
 
 /// The text of the value with a headline in place of each string.
 pub(super) fn marked(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<String> {
-    let options = Options::parse(arguments.get(2).map(text).transpose()?.map_or("", |it| it))?;
+    let options = Options::parse(
+        arguments
+            .get(2)
+            .map(text)
+            .transpose()?
+            .map_or("", |options| options),
+    )?;
     let query = Query::of(&arguments[1]);
     let mut out = String::new();
     for (kind, token) in tokens(text(&arguments[0])?) {

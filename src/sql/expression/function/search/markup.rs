@@ -8,7 +8,7 @@ use super::scan::Text;
 pub(super) fn entity(text: Text<'_>, at: usize) -> Option<usize> {
     let end = match text.mark(at + 1, "#") {
         Some(number) => match text.mark(number, "xX") {
-            Some(digits) => text.some(digits, |it| it.is_ascii_hexdigit()),
+            Some(digits) => text.some(digits, |byte| byte.is_ascii_hexdigit()),
             None => text.digits(number),
         },
         None => name(text, at + 1),
@@ -21,12 +21,15 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
     if text.has(at, "<!--") {
         let mut end = at + 4;
         while !text.has(end, "-->") {
-            end = text.skip(end + 1, |it| it != b'-');
+            end = text.skip(end + 1, |byte| byte != b'-');
             text.0.as_bytes().get(end)?;
         }
         return Some(end + 3);
     }
-    if ["<!D", "<!d", "<?x"].iter().any(|it| text.has(at, it)) {
+    if ["<!D", "<!d", "<?x"]
+        .iter()
+        .any(|prefix| text.has(at, prefix))
+    {
         return attributes(text, at + 3);
     }
     let is_closing = text.has(at, "</");
@@ -43,7 +46,7 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
     }
     if ["script", "style"]
         .iter()
-        .any(|it| text.0[start..end].eq_ignore_ascii_case(it))
+        .any(|name| text.0[start..end].eq_ignore_ascii_case(name))
     {
         *is_in_script = !is_closing;
     }
@@ -66,7 +69,7 @@ fn attributes(text: Text<'_>, mut at: usize) -> Option<usize> {
             _ => return None,
         };
         loop {
-            at = text.skip(at + 1, |it| it != quote && it != b'\\');
+            at = text.skip(at + 1, |byte| byte != quote && byte != b'\\');
             let is_closed = *text.0.as_bytes().get(at)? == quote;
             at += 1;
             if is_closed {

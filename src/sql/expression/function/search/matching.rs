@@ -25,19 +25,21 @@ impl<'a> Lexemes<'a> {
 
     /// Returns the lexemes that match a word of a query.
     pub(super) fn find(&self, word: &Word) -> &[Lexeme<'a>] {
-        let rest = &self.0[self.0.partition_point(|it| it.bytes < word.text.as_bytes())..];
-        &rest[..rest.partition_point(|it| word.accepts_text(it.bytes))]
+        let rest = &self.0[self
+            .0
+            .partition_point(|lexeme| lexeme.bytes < word.text.as_bytes())..];
+        &rest[..rest.partition_point(|lexeme| word.accepts_text(lexeme.bytes))]
     }
 
     fn places(&self, word: &Word) -> Option<Vec<i64>> {
         let found = self.find(word);
-        let positions = found.iter().flat_map(|it| it.positions());
+        let positions = found.iter().flat_map(|lexeme| lexeme.positions());
         let places = positions
-            .filter(|it| word.accepts_weight(it.weight))
-            .map(|it| it.number.into());
+            .filter(|position| word.accepts_weight(position.weight))
+            .map(|position| position.number.into());
         found
             .iter()
-            .all(|it| it.has_positions())
+            .all(|lexeme| lexeme.has_positions())
             .then(|| places.collect())
     }
 }
@@ -46,7 +48,9 @@ impl<'a> Lexemes<'a> {
 pub(super) fn vector_matches(vector: &Value, query: &Query) -> Result<bool> {
     let lexemes = Lexemes::of(vector)?;
     let node = query.0.as_ref();
-    node.map_or(Ok(false), |it| matches(it, &|word| lexemes.places(word)))
+    node.map_or(Ok(false), |node| {
+        matches(node, &|word| lexemes.places(word))
+    })
 }
 
 pub(super) fn matches(node: &Node, find: Finder<'_>) -> Result<bool> {
@@ -54,7 +58,10 @@ pub(super) fn matches(node: &Node, find: Finder<'_>) -> Result<bool> {
         (Node::Not(operand, _), _) => Ok(!matches(operand, find)?),
         (Node::Chain(first, rest, _), Some(operator @ (Operator::And | Operator::Or))) => {
             let deciding = operator == Operator::Or;
-            for operand in [&**first].into_iter().chain(rest.iter().map(|it| &it.1)) {
+            for operand in [&**first]
+                .into_iter()
+                .chain(rest.iter().map(|link| &link.1))
+            {
                 if matches(operand, find)? == deciding {
                     return Ok(deciding);
                 }
@@ -62,7 +69,7 @@ pub(super) fn matches(node: &Node, find: Finder<'_>) -> Result<bool> {
             Ok(!deciding)
         }
         // Without positions a word is found, but a phrase is not.
-        _ => Ok(ends(node, find)?.map_or(matches!(node, Node::Word(_)), |it| !it.is_nowhere())),
+        _ => Ok(ends(node, find)?.map_or(matches!(node, Node::Word(_)), |ends| !ends.is_nowhere())),
     }
 }
 
@@ -92,20 +99,20 @@ fn ends(node: &Node, find: Finder<'_>) -> Result<Option<Ends>> {
         Node::Word(word) => {
             let mut found = find(word);
             spend(WORD_UNITS + found.as_ref().map_or(0, Vec::len))?;
-            found.iter_mut().for_each(|it| it.sort_unstable());
+            found.iter_mut().for_each(|places| places.sort_unstable());
             found.map(|places| Ends {
                 places,
                 ..Ends::default()
             })
         }
-        Node::Not(operand, _) => ends(operand, find)?.map(|it| Ends {
-            is_inverted: !it.is_inverted,
-            ..it
+        Node::Not(operand, _) => ends(operand, find)?.map(|ends| Ends {
+            is_inverted: !ends.is_inverted,
+            ..ends
         }),
         Node::Chain(first, rest, _) => {
             let mut left = ends(first, find)?;
             for (operator, operand) in rest {
-                spend(left.as_ref().map_or(0, |it| it.places.len()))?;
+                spend(left.as_ref().map_or(0, |ends| ends.places.len()))?;
                 left = combined(left, *operator, ends(operand, find)?);
             }
             left
@@ -114,7 +121,7 @@ fn ends(node: &Node, find: Finder<'_>) -> Result<Option<Ends>> {
 }
 
 fn combined(left: Option<Ends>, operator: Operator, right: Option<Ends>) -> Option<Ends> {
-    let missing = [&left, &right].map(|it| it.as_ref().is_some_and(Ends::is_nowhere));
+    let missing = [&left, &right].map(|side| side.as_ref().is_some_and(Ends::is_nowhere));
     let holds = |a: bool, b: bool| {
         if operator == Operator::Or {
             a || b
@@ -128,7 +135,7 @@ fn combined(left: Option<Ends>, operator: Operator, right: Option<Ends>) -> Opti
     let left = left?;
     let right = right?;
     let [left_width, right_width] =
-        [&left, &right].map(|it| if it.is_nowhere() { 0 } else { it.width });
+        [&left, &right].map(|side| if side.is_nowhere() { 0 } else { side.width });
     let width = match operator {
         Operator::Phrase(distance) => left_width + i64::from(distance) + right_width,
         _ => left_width.max(right_width),
@@ -141,10 +148,12 @@ fn combined(left: Option<Ends>, operator: Operator, right: Option<Ends>) -> Opti
         width - right_width
     };
     let is_inverted = holds(left.is_inverted, right.is_inverted);
-    let candidates = left.places.iter().map(|it| it + left_shift);
+    let candidates = left.places.iter().map(|place| place + left_shift);
     let mut places: Vec<i64> = candidates
-        .chain(right.places.iter().map(|it| it + right_shift))
-        .filter(|it| holds(left.has(it - left_shift), right.has(it - right_shift)) != is_inverted)
+        .chain(right.places.iter().map(|place| place + right_shift))
+        .filter(|place| {
+            holds(left.has(place - left_shift), right.has(place - right_shift)) != is_inverted
+        })
         .collect();
     places.sort_unstable();
     places.dedup();

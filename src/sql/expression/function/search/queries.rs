@@ -47,19 +47,23 @@ pub(super) fn web(configuration: Analyzer<'_>, text: &str) -> Result<Query> {
 
 /// Returns an operand with its negations, and the text after it.
 fn web_operand<'a>(configuration: Analyzer<'_>, text: &'a str) -> Result<(QueryFragment, &'a str)> {
-    let rest = text.trim_start_matches(|it| it == '-' || is_ignored(it));
+    let rest = text.trim_start_matches(|character| character == '-' || is_ignored(character));
     let (words, after) = match rest.strip_prefix('"') {
         Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
         None => {
             let mut others = rest.char_indices().skip(1);
-            let end = others.find(|(_, it)| is_ignored(*it) || "\":".contains(*it));
-            rest.split_at(end.map_or(rest.len(), |it| it.0))
+            let end =
+                others.find(|(_, character)| is_ignored(*character) || "\":".contains(*character));
+            rest.split_at(end.map_or(rest.len(), |end| end.0))
         }
     };
     spend(text.len() - after.len())?;
     let operand = joined(configuration, words, &Word::default(), NEXT)?;
     let mut signs = text[..text.len() - rest.len()].matches('-');
-    Ok((signs.try_fold(operand, |it, _| it.negated())?, after))
+    Ok((
+        signs.try_fold(operand, |fragment, _| fragment.negated())?,
+        after,
+    ))
 }
 
 fn is_ignored(letter: char) -> bool {
@@ -69,12 +73,14 @@ fn is_ignored(letter: char) -> bool {
 /// The text after an `or` at its start, if that is a word of its own and something follows.
 fn after_or(text: &str) -> Option<&str> {
     let (word, after) = text.split_at_checked(2)?;
-    let is_apart = |it: char| !is_alphanumeric(it) && !"-_".contains(it);
+    let is_apart = |character: char| !is_alphanumeric(character) && !"-_".contains(character);
     if !word.eq_ignore_ascii_case("or") {
         return None;
     }
     let further = after.strip_prefix(is_apart)?;
-    further.contains(|it| !is_space(it)).then_some(after)
+    further
+        .contains(|character| !is_space(character))
+        .then_some(after)
 }
 
 /// Joins the lexemes of a text, each with the weights and the prefix mark of `like`.

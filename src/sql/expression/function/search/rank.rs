@@ -63,7 +63,7 @@ pub(super) fn weights(array: &Array) -> Result<Weights> {
                 Value::Float(weight) if weight >= 0.0 => weight as f32,
                 _ => DEFAULT_WEIGHTS[at],
             });
-            if weights.iter().all(|it| *it <= 1.0) {
+            if weights.iter().all(|weight| *weight <= 1.0) {
                 return Ok(weights);
             }
             (SqlState::INVALID_PARAMETER_VALUE, "weight out of range")
@@ -83,9 +83,9 @@ pub(super) fn by_words(
     let mut words = node.words();
     // Of words with the same text, the last one decides whether it is a prefix.
     words.reverse();
-    words.sort_by_key(|it| &it.text);
-    words.dedup_by_key(|it| &it.text);
-    let found: Vec<_> = words.iter().map(|it| lexemes.find(it)).collect();
+    words.sort_by_key(|word| &word.text);
+    words.dedup_by_key(|word| &word.text);
+    let found: Vec<_> = words.iter().map(|word| lexemes.find(word)).collect();
     let mut rank = match node.operator() {
         Some(Operator::And | Operator::Phrase(_)) if words.len() > 1 => nearness(&found, weights)?,
         _ => frequency(&found, weights)?,
@@ -98,7 +98,10 @@ pub(super) fn by_words(
         (BY_LEXEMES, count),
         (BY_LOG_OF_LEXEMES, binary_logarithm(count + 1.0)),
     ];
-    for (_, divisor) in divisors.into_iter().filter(|it| flags & it.0 != 0) {
+    for (_, divisor) in divisors
+        .into_iter()
+        .filter(|divisor| flags & divisor.0 != 0)
+    {
         rank = (f64::from(rank) / divisor) as f32;
     }
     Ok(if flags & BY_ITSELF != 0 {
@@ -143,7 +146,7 @@ fn nearness(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
     for lexemes in found {
         for (one, other) in lexemes
             .iter()
-            .flat_map(|one| earlier.iter().map(move |it| (one, *it)))
+            .flat_map(|one| earlier.iter().map(move |other| (one, *other)))
         {
             let own = positions(one);
             let others = positions(other);
@@ -160,7 +163,7 @@ fn nearness(found: &[&[Lexeme<'_>]], weights: Weights) -> Result<f32> {
                     (weights[usize::from(a.weight)] * weights[usize::from(b.weight)] * closeness)
                         .sqrt();
                 let together =
-                    |it: f32| (1.0 - (1.0 - f64::from(it)) * (1.0 - f64::from(share))) as f32;
+                    |rank: f32| (1.0 - (1.0 - f64::from(rank)) * (1.0 - f64::from(share))) as f32;
                 rank = Some(rank.map_or(share, together));
             }
         }
@@ -184,7 +187,7 @@ pub(super) fn by_covers(
     let mut start = 0;
     let mut centres = Vec::new();
     while let Some((first, last)) = cover(&hits, start, node)? {
-        let inverse = |it: &Hit<'_>| 1.0 / f64::from(weights[usize::from(it.0.weight)]);
+        let inverse = |hit: &Hit<'_>| 1.0 / f64::from(weights[usize::from(hit.0.weight)]);
         let mean = (last - first + 1) as f64 / hits[first..=last].iter().map(inverse).sum::<f64>();
         let from = hits[first].0.number;
         let to = hits[last].0.number;
@@ -195,9 +198,9 @@ pub(super) fn by_covers(
     }
     let gaps = centres
         .windows(2)
-        .map(|it| it[1] - it[0])
-        .filter(|it| *it > 0.0);
-    let density: f64 = gaps.map(|it| 1.0 / it).sum();
+        .map(|pair| pair[1] - pair[0])
+        .filter(|gap| *gap > 0.0);
+    let density: f64 = gaps.map(|gap| 1.0 / gap).sum();
     let length = length(lexemes);
     let count = lexemes.0.len() as f64;
     let divisors = [
@@ -216,8 +219,8 @@ pub(super) fn by_covers(
     ];
     rank = divisors
         .into_iter()
-        .filter(|it| flags & it.0 != 0)
-        .fold(rank, |rank, it| rank / it.1);
+        .filter(|divisor| flags & divisor.0 != 0)
+        .fold(rank, |rank, divisor| rank / divisor.1);
     Ok(if flags & BY_ITSELF != 0 {
         rank / (rank + 1.0)
     } else {
@@ -232,7 +235,7 @@ fn hits<'q>(lexemes: &Lexemes<'_>, node: &'q Node) -> Result<Vec<Hit<'q>>> {
             spend(64 * (1 + lexeme.positions().len()))?;
             for position in lexeme
                 .positions()
-                .filter(|it| word.accepts_weight(it.weight))
+                .filter(|position| word.accepts_weight(position.weight))
             {
                 push(hits.entry((position, lexeme.bytes)).or_default(), word)?;
             }
@@ -252,8 +255,8 @@ fn cover(hits: &[Hit<'_>], start: usize, node: &Node) -> Result<Option<(usize, u
             let _ = spend(last - first);
             let own = hits[first..=last]
                 .iter()
-                .filter(|it| it.1.iter().any(|it| std::ptr::eq(*it, word)));
-            Some(own.map(|it| it.0.number.into()).collect())
+                .filter(|hit| hit.1.iter().any(|other| std::ptr::eq(*other, word)));
+            Some(own.map(|hit| hit.0.number.into()).collect())
         })
     };
     for last in start..hits.len() {
@@ -273,7 +276,7 @@ fn length(lexemes: &Lexemes<'_>) -> f64 {
     lexemes
         .0
         .iter()
-        .map(|it| it.positions().len().max(1))
+        .map(|lexeme| lexeme.positions().len().max(1))
         .sum::<usize>() as f64
 }
 

@@ -86,13 +86,13 @@ impl Text<'_> {
         self.0
             .as_bytes()
             .get(offset..)
-            .is_some_and(|it| it.starts_with(start.as_bytes()))
+            .is_some_and(|rest| rest.starts_with(start.as_bytes()))
     }
 
     /// The end of the bytes that pass a test.
     pub(super) fn skip(self, from: usize, test: impl Fn(u8) -> bool) -> usize {
         let rest = self.0.as_bytes().get(from..).unwrap_or_default();
-        let count = rest.iter().take_while(|it| test(**it)).count();
+        let count = rest.iter().take_while(|byte| test(**byte)).count();
         // The next token fails if the statement must end.
         let _ = pyql_base::limits::spend(count + 1);
         from + count
@@ -104,7 +104,7 @@ impl Text<'_> {
     }
 
     pub(super) fn digits(self, from: usize) -> Option<usize> {
-        self.some(from, |it| it.is_ascii_digit())
+        self.some(from, |byte| byte.is_ascii_digit())
     }
 
     /// The offset after a mark, if one of these is here.

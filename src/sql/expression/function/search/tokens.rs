@@ -92,7 +92,7 @@ fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
         b'-' | b'+' => match number(text, at + 1) {
             // A version has no sign.
             Some((_, true)) => (Class::Blank, Some(at + 1)),
-            found => (Class::Number, found.map(|it| it.0)),
+            found => (Class::Number, found.map(|domain| domain.0)),
         },
         b'&' => (Class::Unindexed, markup::entity(text, at)),
         b'/' | b'.' | b'~' => (Class::File, addresses::path(text, at)),
@@ -113,7 +113,10 @@ fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
 fn number(text: Text<'_>, at: usize) -> Option<(usize, bool)> {
     let mut end = text.digits(at)?;
     let mut dots = 0;
-    while let Some(further) = text.mark(end, ".").and_then(|it| text.digits(it)) {
+    while let Some(further) = text
+        .mark(end, ".")
+        .and_then(|position| text.digits(position))
+    {
         (end, dots) = (further, dots + 1);
     }
     Some(match dots {
@@ -128,7 +131,7 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
         Some(Address::Mail(end)) => return Found::Single(Class::Mail, end),
         None => {}
     }
-    if let Some((end, _)) = number(text, at).filter(|it| Some(it.0) != text.digits(at)) {
+    if let Some((end, _)) = number(text, at).filter(|number| Some(number.0) != text.digits(at)) {
         return Found::Single(Class::Number, end);
     }
     let end = text.skip_chars(at, continues_word);

@@ -34,8 +34,8 @@ pub fn update_vector(firing: &Firing, context: &Context) -> Result<Value> {
         return Err(too_few_arguments());
     }
     let place = |name: &str, (what, type_name), fits: fn(&Type) -> bool| {
-        let mut columns = table.visible().map(|it| it.1).enumerate();
-        let (state, message) = match columns.find(|it| it.1.name == name) {
+        let mut columns = table.visible().map(|entry| entry.1).enumerate();
+        let (state, message) = match columns.find(|entry| entry.1.name == name) {
             Some((place, column)) if fits(&column.ty) => return Ok(place),
             Some(_) => (
                 SqlState::DATATYPE_MISMATCH,
@@ -48,8 +48,8 @@ pub fn update_vector(firing: &Firing, context: &Context) -> Result<Value> {
         };
         Err(Error::new(state, message))
     };
-    let target = place(target, ("tsvector column", "tsvector"), |it| {
-        it.kind() == Some(Kind::Tsvector)
+    let target = place(target, ("tsvector column", "tsvector"), |ty| {
+        ty.kind() == Some(Kind::Tsvector)
     })?;
     if !configuration.contains('.') {
         let message =
@@ -60,8 +60,8 @@ pub fn update_vector(firing: &Firing, context: &Context) -> Result<Value> {
     let mut document = Document::new(Analyzer::of(&configuration));
     let mut fields = fields.to_vec();
     for name in sources {
-        let is_text = |it: &Type| {
-            matches!(it, Type::Text | Type::Varchar(_) | Type::Char(_)) || it.is_citext()
+        let is_text = |ty: &Type| {
+            matches!(ty, Type::Text | Type::Varchar(_) | Type::Char(_)) || ty.is_citext()
         };
         if let Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text) =
             &fields[place(name, ("column", "a character"), is_text)?]

@@ -57,7 +57,7 @@ fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             let kept = values
                 .iter()
                 .zip(1..)
-                .filter(|it| !(form.omits_nulls && it.0.is_null()));
+                .filter(|entry| !(form.omits_nulls && entry.0.is_null()));
             let elements = Vec::from_iter(kept.map(|(value, at)| json_of(call, at, value)));
             format!("[{}]", elements.join(", "))
         }

@@ -66,7 +66,7 @@ impl<'a> PathQuery<'a> {
         let (passed, rest) = rest.split_at_checked(count).ok_or_else(malformed)?;
         let names = names
             .iter()
-            .map(|it| text(it).map(|it| &**it))
+            .map(|name| text(name).map(|string| &**string))
             .collect::<Result<Vec<_>>>()?;
         let passed = Vec::from_iter(names.into_iter().zip(passed));
         let mut members = Vec::new();

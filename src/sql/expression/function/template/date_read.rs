@@ -44,7 +44,7 @@ pub(in crate::function) fn read_standard(text: &str, template: &str) -> Result<(
     let read = Reading::run_standard(text, &template)?;
     let has = |wanted: fn(Kind) -> bool| {
         let mut segments = template.segments.iter();
-        segments.any(|it| matches!(it, Segment::Field(field) if wanted(field.kind)))
+        segments.any(|segment| matches!(segment, Segment::Field(field) if wanted(field.kind)))
     };
     let offset = read.offset(text)?;
     let digits = read.precision;

@@ -63,7 +63,7 @@ fn large(ty: &Type) -> Vec<Value> {
             let texts = ["2020-01-01", "1 day", "1", "t", "12:00"];
             let mut read = texts
                 .iter()
-                .filter_map(|it| text::input(it, ty, context.io()).ok());
+                .filter_map(|literal| text::input(literal, ty, context.io()).ok());
             read.next().into_iter().collect()
         }
     }
@@ -81,7 +81,7 @@ fn types_of(function: FunctionRef, element: &Type) -> Vec<Type> {
 /// Returns the size of the result in bytes.
 fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<usize> {
     match function.body {
-        FunctionBody::Scalar(body) => body(call, values).map(|it| it.heap_bytes()),
+        FunctionBody::Scalar(body) => body(call, values).map(|value| value.heap_bytes()),
         FunctionBody::Rows(_) | FunctionBody::Series(_) => {
             let rows = all_rows(&function, call, values).transpose()?;
             Ok(rows.iter().flatten().flatten().map(Value::heap_bytes).sum())
@@ -90,7 +90,7 @@ fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<usize
             let mut state = start(call);
             state.step(values)?;
             state.step(values)?;
-            state.finish().map(|it| it.heap_bytes())
+            state.finish().map(|value| value.heap_bytes())
         }
         FunctionBody::Window => Ok(0),
     }
@@ -162,7 +162,7 @@ fn every_function_notices_that_its_statement_has_ended_nightly() {
             if function
                 .arguments
                 .iter()
-                .all(|it| matches!(it, Parameter::Of(_)))
+                .all(|argument| matches!(argument, Parameter::Of(_)))
             {
                 break;
             }

@@ -120,7 +120,7 @@ impl<'a> NameResolver<'a> {
             Node::Cast { operand, ty } => self.cast(operand, ty)?,
             Node::Collate { collation, .. } => self.collation(collation)?,
             Node::Call(call) => {
-                if let Some(ty) = call.json.as_ref().and_then(|it| it.returning.as_ref()) {
+                if let Some(ty) = call.json.as_ref().and_then(|json| json.returning.as_ref()) {
                     self.type_name(ty)?;
                 }
                 if let Some(name) = call.name.last()

@@ -131,7 +131,7 @@ impl Parser<'_> {
             .take_keyword("when")
             .then(|| self.query_until(&[]))
             .transpose()?;
-        Ok(Step::Jump(jump(label.map(|it| it.text)), condition))
+        Ok(Step::Jump(jump(label.map(|label| label.text)), condition))
     }
 }
 
@@ -145,12 +145,12 @@ pub(super) fn check_jumps(block: &Block) -> Result<()> {
 
 fn check_block(block: &Block, around: &[EnclosingLabel<'_>]) -> Result<()> {
     let around = [around, &[(block.label.as_deref(), false)]].concat();
-    let handlers = block.handlers.iter().flat_map(|it| &it.steps);
+    let handlers = block.handlers.iter().flat_map(|handler| &handler.steps);
     block
         .steps
         .iter()
         .chain(handlers)
-        .try_for_each(|it| check_step(it, &around))
+        .try_for_each(|step| check_step(step, &around))
 }
 
 fn check_step(step: &Step, around: &[EnclosingLabel<'_>]) -> Result<()> {
@@ -161,22 +161,25 @@ fn check_step(step: &Step, around: &[EnclosingLabel<'_>]) -> Result<()> {
             otherwise,
             ..
         } => {
-            let all = branches.iter().map(|it| &it.1).chain(otherwise);
-            all.flatten().try_for_each(|it| check_step(it, around))
+            let all = branches.iter().map(|branch| &branch.1).chain(otherwise);
+            all.flatten()
+                .try_for_each(|inner| check_step(inner, around))
         }
         Step::Loop { label, steps, .. } => {
             let around = [around, &[(label.as_deref(), true)]].concat();
-            steps.iter().try_for_each(|it| check_step(it, &around))
+            steps
+                .iter()
+                .try_for_each(|inner| check_step(inner, &around))
         }
-        Step::Jump(jump, _) => {
-            obstacle(jump, around).map_or(Ok(()), |it| Err(Error::new(SqlState::SYNTAX_ERROR, it)))
-        }
+        Step::Jump(jump, _) => obstacle(jump, around).map_or(Ok(()), |message| {
+            Err(Error::new(SqlState::SYNTAX_ERROR, message))
+        }),
         _ => Ok(()),
     }
 }
 
 fn obstacle(jump: &Jump, around: &[EnclosingLabel<'_>]) -> Option<String> {
-    let is_in_loop = around.iter().any(|it| it.1);
+    let is_in_loop = around.iter().any(|enclosing| enclosing.1);
     match jump {
         Jump::Exit(None) if !is_in_loop => {
             Some("EXIT cannot be used outside a loop, unless it has a label".to_owned())
@@ -185,7 +188,7 @@ fn obstacle(jump: &Jump, around: &[EnclosingLabel<'_>]) -> Option<String> {
             Some("CONTINUE cannot be used outside a loop".to_owned())
         }
         Jump::Exit(Some(label)) | Jump::Continue(Some(label)) => {
-            match around.iter().rfind(|it| it.0 == Some(label)) {
+            match around.iter().rfind(|enclosing| enclosing.0 == Some(label)) {
                 None => Some(format!(
                     "there is no label \"{label}\" attached to any block or loop enclosing this statement"
                 )),

@@ -21,10 +21,10 @@ impl Parser<'_> {
     pub(super) fn bound_cursor(&mut self) -> Result<DeclaredType> {
         let scroll = self.scroll_option();
         self.expect_keyword("cursor")?;
-        let parameter = |it: &mut Self| {
+        let parameter = |parser: &mut Self| {
             Ok(Declaration {
-                name: it.label()?.text,
-                ty: it.declared_type()?,
+                name: parser.label()?.text,
+                ty: parser.declared_type()?,
                 is_constant: false,
                 not_null: false,
                 default: None,
@@ -78,17 +78,20 @@ impl Parser<'_> {
         if !self.is_mark("(") {
             return Ok(Vec::new());
         }
-        self.parenthesized(|it| {
-            let name = it.mark_ahead(1, ":=").then(|| it.label()).transpose()?;
-            it.take_mark(":=");
-            Ok((name.map(|it| it.text), it.query_until(&[",", ")"])?))
+        self.parenthesized(|parser| {
+            let name = parser
+                .mark_ahead(1, ":=")
+                .then(|| parser.label())
+                .transpose()?;
+            parser.take_mark(":=");
+            Ok((name.map(|name| name.text), parser.query_until(&[",", ")"])?))
         })
     }
 
     /// Parses the cursor of a FOR loop, unless the loop is over a statement.
     pub(super) fn cursor_loop(&mut self, targets: &[VariablePath]) -> Result<Option<Loop>> {
         if !matches!(self.token(0), Token::Word { .. })
-            || VERBS.iter().any(|it| self.is_keyword(it))
+            || VERBS.iter().any(|verb| self.is_keyword(verb))
         {
             return Ok(None);
         }

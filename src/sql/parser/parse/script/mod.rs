@@ -26,13 +26,13 @@ pub use validate::validate;
 /// last statement.
 pub fn parse_body(routine: &Routine, text: &str) -> Result<Body> {
     if routine.language == Language::PlPgSql {
-        let body = alone(text, |it| it.script()).map_err(Error::without_position)?;
+        let body = alone(text, |parser| parser.script()).map_err(Error::without_position)?;
         return returns::check(&body.block, Some(routine)).map(|()| body);
     }
     let statements = parse(text).map_err(Error::without_position)?;
     let mut steps: Vec<_> = statements
         .into_iter()
-        .map(|it| Step::Perform(it.text))
+        .map(|statement| Step::Perform(statement.text))
         .collect();
     if routine.result != Type::Void.oid()
         && let Some(Step::Perform(last)) = steps.pop()
@@ -58,7 +58,7 @@ impl<'a> Parser<'a> {
         self.script_language()?;
         let body = self.string()?;
         self.script_language()?;
-        let body = alone(&body, |it| it.script()).map_err(Error::without_position)?;
+        let body = alone(&body, |parser| parser.script()).map_err(Error::without_position)?;
         returns::check(&body.block, None)?;
         Ok(Statement::Session(SessionStatement::Do(body)))
     }
@@ -126,7 +126,10 @@ impl<'a> Parser<'a> {
                 continue;
             }
             let declaration = self.declaration()?;
-            if declarations.iter().any(|it| it.name == declaration.name) {
+            if declarations
+                .iter()
+                .any(|other| other.name == declaration.name)
+            {
                 let message = format!("duplicate declaration at or near \"{}\"", declaration.name);
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             }
@@ -276,7 +279,7 @@ impl<'a> Parser<'a> {
         let mut depth = 0;
         let is_end = |parser: &Self| {
             ends.iter()
-                .any(|it| parser.is_mark(it) || parser.is_keyword(it))
+                .any(|end| parser.is_mark(end) || parser.is_keyword(end))
         };
         while !(self.is_mark(";") || self.at_end() || depth == 0 && is_end(self)) {
             depth += i32::from(self.is_mark("(") || self.is_mark("["));

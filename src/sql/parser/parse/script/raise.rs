@@ -88,12 +88,12 @@ impl Parser<'_> {
             _ => &["row_count", "pg_context"],
         };
         self.expect_keyword("diagnostics")?;
-        let assigned = self.list(|it| {
-            let target = it.script_target()?;
-            it.expect_assignment()?;
-            match it.take_one_of(items) {
+        let assigned = self.list(|parser| {
+            let target = parser.script_target()?;
+            parser.expect_assignment()?;
+            match parser.take_one_of(items) {
                 Some(item) => Ok((target, item)),
-                None => it.unsupported("this item of GET DIAGNOSTICS"),
+                None => parser.unsupported("this item of GET DIAGNOSTICS"),
             }
         });
         assigned.map(Step::Diagnostics)

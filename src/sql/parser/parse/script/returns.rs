@@ -31,15 +31,15 @@ pub(super) fn check(block: &Block, routine: Option<&Routine>) -> Result<()> {
 }
 
 fn obstacle(step: &Step, routine: Option<&Routine>) -> Option<(SqlState, &'static str)> {
-    let is_set = routine.is_some_and(|it| it.returns_set);
-    let is_void = routine.is_none_or(|it| it.result == Type::Void.oid());
-    let has_outputs = routine.is_some_and(|it| it.outputs().next().is_some());
+    let is_set = routine.is_some_and(|routine| routine.returns_set);
+    let is_void = routine.is_none_or(|routine| routine.result == Type::Void.oid());
+    let has_outputs = routine.is_some_and(|routine| routine.outputs().next().is_some());
     let missing = Some((
         SqlState::SYNTAX_ERROR,
         "missing expression at or near \";\"",
     ));
     let message = match step {
-        Step::Return(Some(_)) if routine.is_some_and(|it| it.is_procedure) => {
+        Step::Return(Some(_)) if routine.is_some_and(|routine| routine.is_procedure) => {
             let message = "RETURN cannot have a parameter in a procedure";
             return Some((SqlState::SYNTAX_ERROR, message));
         }

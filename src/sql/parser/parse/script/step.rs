@@ -116,7 +116,7 @@ impl Parser<'_> {
         Ok(Step::Assign {
             target,
             subscripts,
-            field: field.map(|it| it.text),
+            field: field.map(|field| field.text),
             value: self.query_until(&[])?,
         })
     }
@@ -129,7 +129,9 @@ impl Parser<'_> {
         while !self.is_mark(";") && !self.at_end() {
             if taken.is_none() && self.is_keyword("into") && !after_verb {
                 let from = self.location().0 as usize;
-                taken = self.destination()?.map(|it| (from..self.end(), it));
+                taken = self
+                    .destination()?
+                    .map(|destination| (from..self.end(), destination));
                 continue;
             }
             after_verb = matches!(self.word(0), Some("insert" | "merge"));
@@ -169,7 +171,7 @@ impl Parser<'_> {
     /// Parses the USING parameters of EXECUTE, which may end before this word.
     pub(super) fn using(&mut self, end: &str) -> Result<Vec<Query>> {
         if self.take_keyword("using") {
-            self.list(|it| it.query_until(&[",", end]))
+            self.list(|parser| parser.query_until(&[",", end]))
         } else {
             Ok(Vec::new())
         }

@@ -61,7 +61,7 @@ impl<'a> Scope<'a> {
 
     fn declare(&mut self, declaration: &'a Declaration) -> Result<()> {
         let name = declaration.name.as_str();
-        if self.forbids_shadowing && self.visible.iter().any(|it| it.name == name) {
+        if self.forbids_shadowing && self.visible.iter().any(|variable| variable.name == name) {
             let message = format!("variable \"{name}\" shadows a previously defined variable");
             return Err(Error::new(SqlState::DUPLICATE_ALIAS, message));
         }
@@ -80,7 +80,7 @@ impl<'a> Scope<'a> {
     }
 
     fn steps(&mut self, steps: &'a [Step]) -> Result<()> {
-        steps.iter().try_for_each(|it| self.step(it))
+        steps.iter().try_for_each(|step| self.step(step))
     }
 
     fn step(&mut self, step: &'a Step) -> Result<()> {
@@ -99,19 +99,22 @@ impl<'a> Scope<'a> {
                 otherwise,
                 ..
             } => {
-                let mut all = branches.iter().map(|it| &it.1).chain(otherwise);
-                all.try_for_each(|it| self.steps(it))
+                let mut all = branches.iter().map(|branch| &branch.1).chain(otherwise);
+                all.try_for_each(|steps| self.steps(steps))
             }
             Step::Loop { kind, steps, .. } => self.repetition(kind, steps),
             Step::Assign { target, .. } => self.assigned(target),
-            Step::Run(_, Some(into)) => into.targets.iter().try_for_each(|it| self.assigned(it)),
+            Step::Run(_, Some(into)) => into
+                .targets
+                .iter()
+                .try_for_each(|target| self.assigned(target)),
             Step::Cursor(cursor, CursorAction::OpenBound(arguments)) => {
                 self.opened(cursor, arguments)
             }
             Step::Cursor(_, CursorAction::Open(_, StatementSource::Written(sql))) => {
                 check_syntax(sql)
             }
-            Step::Diagnostics(items) => items.iter().try_for_each(|it| self.scalar(&it.0)),
+            Step::Diagnostics(items) => items.iter().try_for_each(|entry| self.scalar(&entry.0)),
             _ => Ok(()),
         }
     }
@@ -145,7 +148,9 @@ impl<'a> Scope<'a> {
         let [name] = target.as_slice() else {
             return None;
         };
-        self.visible.iter().rfind(|it| it.name == name.as_str())
+        self.visible
+            .iter()
+            .rfind(|variable| variable.name == name.as_str())
     }
 
     fn assigned(&self, target: &VariablePath) -> Result<()> {
@@ -154,7 +159,7 @@ impl<'a> Scope<'a> {
         };
         let is_implicit =
             IMPLICIT.contains(&name.as_str()) || name.starts_with('$') || name.starts_with("tg_");
-        match self.find(target).map(|it| it.declaration) {
+        match self.find(target).map(|variable| variable.declaration) {
             Some(Some(declaration)) if declaration.is_constant => {
                 let message = format!("variable \"{name}\" is declared CONSTANT");
                 Err(Error::new(SqlState::ERROR_IN_ASSIGNMENT, message))
@@ -178,7 +183,7 @@ impl<'a> Scope<'a> {
         let Some(variable) = self.find(cursor) else {
             return Ok(());
         };
-        match variable.declaration.map(|it| &it.ty) {
+        match variable.declaration.map(|declaration| &declaration.ty) {
             Some(DeclaredType::Cursor(bound)) => bound.in_order(variable.name, arguments).map(drop),
             Some(DeclaredType::Alias(_)) => Ok(()),
             _ => Err(syntax(format!(
@@ -195,9 +200,14 @@ fn check_syntax(sql: &str) -> Result<()> {
     let Err(error) = parse(sql) else {
         return Ok(());
     };
-    let verb = sql.split(|it: char| !it.is_alphabetic()).next();
-    let is_query =
-        verb.is_some_and(|verb| QUERY_VERBS.iter().any(|it| it.eq_ignore_ascii_case(verb)));
+    let verb = sql
+        .split(|character: char| !character.is_alphabetic())
+        .next();
+    let is_query = verb.is_some_and(|verb| {
+        QUERY_VERBS
+            .iter()
+            .any(|query_verb| query_verb.eq_ignore_ascii_case(verb))
+    });
     if error.is_caused_by(ErrorCause::UnexpectedToken)
         && (is_query || error.report().position == Some(1))
     {

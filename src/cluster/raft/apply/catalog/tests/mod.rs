@@ -122,7 +122,7 @@ fn names_of_users_and_clusters_are_unique() {
     let theirs = create_cluster(101, "company", user(2));
     assert_eq!(run.apply(&theirs), Answer::default());
     let services = run.machine.catalog.users.values();
-    let parents: Vec<_> = services.filter_map(|it| it.parent).collect();
+    let parents: Vec<_> = services.filter_map(|user| user.parent).collect();
     assert_eq!(parents, [user(1), user(2)]);
     assert_eq!(
         run.refusal(&CatalogCommand::DropUser { id: user(2) }),
@@ -207,7 +207,7 @@ fn member_gets_a_tombstone_only_after_the_leader_reports_its_removal() {
     run.report(7);
     assert_eq!(tombstones(&run), 1);
     assert_eq!(run.apply(&run.assign(1)), Answer::default());
-    let numbers = Vec::from_iter(run.cluster().group.members().map(|it| it.number));
+    let numbers = Vec::from_iter(run.cluster().group.members().map(|member| member.number));
     assert_eq!(numbers, [3, 2], "the node returns under a new number");
 }
 
@@ -220,7 +220,7 @@ fn catalog_change_applies_once_and_not_after_a_revocation() {
     assert_eq!(run.change(Some(5), checked_at, &create), Answer::default());
     let late = run.change(Some(6), checked_at, &create).check();
     assert_eq!(
-        late.map_err(|it| it.state()),
+        late.map_err(|error| error.state()),
         Err(SqlState::SERIALIZATION_FAILURE)
     );
     assert!(!run.machine.catalog.users.contains_key(&user(2)));

@@ -67,7 +67,7 @@ fn expected_cycle(catalog: &Catalog, roles: &[UserId], grantees: &[UserId]) -> O
     for role in roles {
         for member in grantees {
             if memberships(&users, *role, false).contains(member) {
-                let [role, member] = [role, member].map(|it| &users[it].name);
+                let [role, member] = [role, member].map(|id| &users[id].name);
                 return Some(format!("role \"{role}\" is a member of role \"{member}\""));
             }
             Arc::make_mut(users.get_mut(member)?)
@@ -80,9 +80,10 @@ fn expected_cycle(catalog: &Catalog, roles: &[UserId], grantees: &[UserId]) -> O
 }
 
 fn expected_guests(catalog: &Catalog, cluster: &Cluster) -> BTreeSet<UserId> {
-    let connects = |it: &UserId| cluster.granted.contains_key(it) || cluster.is_shared_with(*it);
-    let inherits = |it: &&UserId| {
-        memberships(&catalog.users, **it, true)[1..]
+    let connects =
+        |user: &UserId| cluster.granted.contains_key(user) || cluster.is_shared_with(*user);
+    let inherits = |user: &&UserId| {
+        memberships(&catalog.users, **user, true)[1..]
             .iter()
             .any(connects)
     };
@@ -94,12 +95,12 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
     let is_bound = |names: &[NameBinding], name: &str, user: &UserId| {
         names
             .iter()
-            .any(|it| it.name == name && it.users.contains(user))
+            .any(|binding| binding.name == name && binding.users.contains(user))
     };
     for user in catalog.users.keys() {
         let roles = memberships(&catalog.users, *user, true);
         for at in 0..names.len() {
-            if roles[1..].iter().any(|it| names[at].users.contains(it))
+            if roles[1..].iter().any(|role| names[at].users.contains(role))
                 && !is_bound(&names, &names[at].name, user)
             {
                 names[at].users.insert(*user);
@@ -107,24 +108,24 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
         }
     }
     let mut clusters = Vec::from_iter(catalog.clusters.values());
-    clusters.sort_by_key(|it| it.created_at);
+    clusters.sort_by_key(|cluster| cluster.created_at);
     for cluster in clusters {
         let (name, owner) = (cluster.name.clone(), cluster.owner);
         let admitted = catalog
             .users
             .keys()
             .copied()
-            .filter(|it| cluster.admits(*it));
-        let users = BTreeSet::from_iter(admitted.filter(|it| !is_bound(&names, &name, it)));
+            .filter(|user| cluster.admits(*user));
+        let users = BTreeSet::from_iter(admitted.filter(|user| !is_bound(&names, &name, user)));
         match names
             .iter_mut()
-            .find(|it| it.name == name && it.owner == owner)
+            .find(|binding| binding.name == name && binding.owner == owner)
         {
             Some(binding) => binding.users.extend(users),
             None => names.push(NameBinding { name, owner, users }),
         }
     }
-    names.retain(|it| !it.users.is_empty());
+    names.retain(|binding| !binding.users.is_empty());
     names
 }
 
@@ -144,7 +145,7 @@ proptest! {
             if let CatalogCommand::Roles(change) = command
                 && let (Granted::Roles(roles, _), false) = (&change.granted, change.is_revoke)
             {
-                let message = error.map(|it| it.message().to_owned());
+                let message = error.map(|error| error.message().to_owned());
                 prop_assert_eq!(message, expected_cycle(&before, roles, &change.grantees));
             }
             let names = machine.catalog.names.to_vec();
