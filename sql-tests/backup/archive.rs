@@ -58,7 +58,8 @@ pub(super) fn founder(data: &Path, more: &[String]) -> Sandbox {
 }
 
 pub(crate) fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
-    let (variables, directory) = (Vec::new(), directory.clone());
+    let variables = Vec::new();
+    let directory = directory.clone();
     Tool {
         variables,
         directory,
@@ -154,7 +155,8 @@ pub(crate) async fn populate(group: &mut Group, directory: &Path) -> Agent {
         &format!("{BANK}; GRANT SELECT ON accounts TO readers"),
     )
     .await;
-    let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
+    let url = group.nodes[0].url();
+    let token = join_token(&group.nodes[0]).await;
     let joins = [
         "--cluster-svc",
         &url,
@@ -208,10 +210,8 @@ async fn lost_cluster_is_recovered_to_a_point_in_time() {
     stop.store(true, Ordering::Relaxed);
     load.await.expect("it does not panic");
 
-    let (dump, catalog) = (
-        dumped(&group.nodes[1], "company"),
-        answer(&group.admin(1).await, CATALOG).await,
-    );
+    let dump = dumped(&group.nodes[1], "company");
+    let catalog = answer(&group.admin(1).await, CATALOG).await;
     let before = now(&company).await;
     run(
         &company,
@@ -299,7 +299,8 @@ async fn archive_is_encrypted_and_damage_is_detected() {
         &directory.path().join("data"),
         &flags(directory.path(), &["--transaction-memory=64kB"]),
     )];
-    let (node, admin) = (&nodes[0], as_admin(&nodes[0], "pyql").await);
+    let node = &nodes[0];
+    let admin = as_admin(&nodes[0], "pyql").await;
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
     is_archived(&nodes).await;
     run(&admin, "CREATE DATABASE shop OWNER demo").await;
@@ -410,10 +411,8 @@ async fn the_owner_is_the_same_role(tool: &Tool, [node]: &[Sandbox; 1], before: 
 #[ignore = "run by ./test"]
 async fn archive_catches_up_after_a_failure_and_expires() {
     let directory = directory();
-    let (store, data) = (
-        directory.path().join("store"),
-        directory.path().join("data"),
-    );
+    let store = directory.path().join("store");
+    let data = directory.path().join("data");
     std::fs::create_dir(directory.path().join("disk")).expect("it is new");
     point_to(&store, "disk");
     // It was closed before the archive began.
@@ -439,10 +438,8 @@ async fn archive_catches_up_after_a_failure_and_expires() {
     eventually("a backup", async || !files(&store, "backup").is_empty()).await;
     let first = files(&store, "backup").remove(0);
 
-    let (tool, shop) = (
-        tool(&directory, &nodes[0]),
-        as_admin(&nodes[0], "shop").await,
-    );
+    let tool = tool(&directory, &nodes[0]);
+    let shop = as_admin(&nodes[0], "shop").await;
     point_to(&store, "key");
     run(&shop, "INSERT INTO t VALUES (2)").await;
     eventually("the warning", async || has_logged("archiving fails")).await;

@@ -132,10 +132,8 @@ async fn single_node_ignores_a_short_jump_of_its_clock() {
     let clock = directory.path().join("clock");
     let mut nodes = single_node(directory.path()).await;
     restart_with_clock(&mut nodes[0], &clock, "+0");
-    let (tool, company) = (
-        tool(&directory, &nodes[0]),
-        as_admin(&nodes[0], "company").await,
-    );
+    let tool = tool(&directory, &nodes[0]);
+    let company = as_admin(&nodes[0], "company").await;
     tool.backup("here");
     for (offset, is_failing) in [("+1h", 1), ("+0", 0)] {
         set_clock(&clock, offset);
@@ -156,10 +154,8 @@ async fn single_node_ignores_a_short_jump_of_its_clock() {
 #[ignore = "run by ./test"]
 async fn restart_with_a_wrong_clock_keeps_history_and_makes_times_ambiguous() {
     let directory = directory();
-    let (clock, store) = (
-        directory.path().join("clock"),
-        directory.path().join("store"),
-    );
+    let clock = directory.path().join("clock");
+    let store = directory.path().join("store");
     let mut nodes = single_node(directory.path()).await;
     tool(&directory, &nodes[0]).backup("here");
     let mut history = files(&store, "");

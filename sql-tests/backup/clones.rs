@@ -17,7 +17,8 @@ const LARGE: &str =
 #[ignore = "run by ./test"]
 async fn database_under_load_is_cloned_through_a_follower() {
     let group = Group::start(3).await;
-    let (node, stop) = (&group.nodes[2], Arc::new(AtomicBool::new(false)));
+    let node = &group.nodes[2];
+    let stop = Arc::new(AtomicBool::new(false));
     // The client, its session and the template are on three nodes.
     let admin = group.admin(0).await;
     run(&admin, "CALL pyql.move_leader(2, 'company')").await;
@@ -52,7 +53,8 @@ async fn database_under_load_is_cloned_through_a_follower() {
 #[ignore = "run by ./test"]
 async fn clones_obey_privileges_and_quotas() {
     let sandbox = Sandbox::start();
-    let (admin, owner) = (admin(&sandbox, "pyql").await, demo(&sandbox, "pyql").await);
+    let admin = admin(&sandbox, "pyql").await;
+    let owner = demo(&sandbox, "pyql").await;
     run(&admin, "CREATE USER guest CREATEDB PASSWORD 'guest1234'").await;
     let guest = sandbox.client_as("guest", "guest1234", "pyql").await;
     let guest = guest.expect("it can log in");

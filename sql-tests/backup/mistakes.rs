@@ -50,10 +50,8 @@ async fn archive_of_a_lost_cluster_does_not_overwrite_its_successor() {
     };
     create_shop(&start("old")).await;
     let nodes = start("new");
-    let (tool, restore) = (
-        tool(&directory, &nodes[0]),
-        format!("archive restore {ARCHIVE}"),
-    );
+    let tool = tool(&directory, &nodes[0]);
+    let restore = format!("archive restore {ARCHIVE}");
     is_archived(&nodes).await;
     tool.says(&restore, "admin/shop has");
     flag_becomes(&nodes[0], "other_cluster", 0).await;
@@ -87,10 +85,8 @@ async fn archive_of_a_lost_cluster_does_not_overwrite_its_successor() {
 #[ignore = "run by ./test"]
 async fn restore_in_place_does_not_guess_its_backup() {
     let sandbox = Sandbox::start();
-    let (tool, company) = (
-        Tool::new(&sandbox, "demo", "demo1234"),
-        sandbox.client().await,
-    );
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let company = sandbox.client().await;
     let restore = "restore --from here --replace --cluster";
     run(&company, "CREATE DATABASE shop").await;
     let printed = tool.says("backup --cluster shop --to here", "backed up");
@@ -114,7 +110,8 @@ async fn restore_in_place_does_not_guess_its_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
 async fn cluster_remembers_its_archive_until_an_admin_ends_it() {
-    let (first, second) = (directory(), directory());
+    let first = directory();
+    let second = directory();
     let data = first.path().join("data");
     create_shop(&[founder(&data, &flags(first.path(), &[]))]).await;
 
@@ -129,7 +126,8 @@ async fn cluster_remembers_its_archive_until_an_admin_ends_it() {
     drop(nodes);
 
     let node = founder(&data, &[]);
-    let (tool, admin) = (tool(&second, &node), as_admin(&node, "pyql").await);
+    let tool = tool(&second, &node);
+    let admin = as_admin(&node, "pyql").await;
     tool.fails("doctor", "node 1 runs without --archive");
     flag_becomes(&node, "mismatch", 1).await;
     tool.fails(
@@ -230,7 +228,8 @@ async fn archive_covers_a_hibernating_database() {
     // Somebody deletes the newest files.
     drop(nodes);
     let node = founder(&directory.path().join("new"), &[]);
-    let (tool, verify) = (tool(&directory, &node), format!("archive verify {ARCHIVE}"));
+    let tool = tool(&directory, &node);
+    let verify = format!("archive verify {ARCHIVE}");
     let delete_newest = |kind: &str| {
         let newest = files(&directory.path().join("store"), kind).pop();
         std::fs::remove_file(newest.expect("it exists")).expect("it can be deleted");
@@ -248,7 +247,8 @@ async fn archive_covers_a_hibernating_database() {
 #[ignore = "run by ./test"]
 async fn database_that_was_dropped_without_the_archive_is_not_complete() {
     let directory = directory();
-    let (data, flags) = (directory.path().join("data"), flags(directory.path(), &[]));
+    let data = directory.path().join("data");
+    let flags = flags(directory.path(), &[]);
     create_shop(&[founder(&data, &flags)]).await;
     let node = founder(&data, &[]);
     let shop = as_admin(&node, "shop").await;

@@ -168,7 +168,8 @@ async fn restore_of_an_archive_exceeds_limits_and_resumes_without_harm() {
     drop(old);
 
     let node = founder(&directory.path().join("new"), &[]);
-    let (tool, admin) = (tool(&directory, &node), as_admin(&node, "pyql").await);
+    let tool = tool(&directory, &node);
+    let admin = as_admin(&node, "pyql").await;
     let meanwhile = tokio::spawn(async move {
         let has_begun = async {
             while databases(&admin).await.is_empty() {

@@ -18,10 +18,8 @@ const TOTAL: &str = "SELECT count(*), sum(hashtext(id || body)) FROM notes";
 async fn stalled_backup_copies_its_snapshot_only_after_many_writes() {
     let data = crate::directory();
     let sandbox = Sandbox::with(data.path(), &["--replicas=1".to_owned()]);
-    let (client, tool) = (
-        sandbox.client().await,
-        Tool::new(&sandbox, "demo", "demo1234"),
-    );
+    let client = sandbox.client().await;
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
     run(&client, NOTES).await;
     run(&client, TOTAL).await;
     let total = answer(&client, TOTAL).await;
@@ -33,7 +31,8 @@ async fn stalled_backup_copies_its_snapshot_only_after_many_writes() {
     };
     let mut command = tool.command("backup --cluster company --to -");
     let mut backup = command.stdout(Stdio::piped()).spawn().expect("it starts");
-    let (mut output, mut bytes) = (backup.stdout.take().expect("it is piped"), vec![0]);
+    let mut output = backup.stdout.take().expect("it is piped");
+    let mut bytes = vec![0];
     output.read_exact(&mut bytes).expect("the backup begins");
     let began_with_copy = has_copy();
     run(&client, "UPDATE notes SET body = upper(body)").await;

@@ -53,10 +53,8 @@ async fn serve(
     Query(query): Query<BTreeMap<String, String>>,
     body: Bytes,
 ) -> (StatusCode, Bytes) {
-    let (mut bucket, key) = (
-        bucket.lock(),
-        uri.path().strip_prefix("/bucket/").unwrap_or_default(),
-    );
+    let mut bucket = bucket.lock();
+    let key = uri.path().strip_prefix("/bucket/").unwrap_or_default();
     let signature = headers[AUTHORIZATION].to_str().expect("it is ASCII");
     let error = |status, code| {
         (
@@ -256,10 +254,8 @@ async fn archive_gets_its_backups_although_s3_refuses_and_loses_files() {
         "--archive-keep=1s",
         "--archive-log-every=200ms",
     ];
-    let (variables, data) = (
-        archiving(&endpoint, directory.path()),
-        directory.path().join("data"),
-    );
+    let variables = archiving(&endpoint, directory.path());
+    let data = directory.path().join("data");
     let node = Sandbox::node_after(&variables, &data, &flags.map(str::to_owned));
     run(&as_admin(&node, "pyql").await, "CREATE DATABASE shop").await;
     eventually("the first piece", async || bucket.lock().refusals > 2).await;

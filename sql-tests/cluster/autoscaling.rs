@@ -63,10 +63,12 @@ pub(crate) async fn replicas_follow_the_load() {
 
 /// Pauses the balancer before the load ends, so that the new replica stays.
 async fn read_until_scaled_out(nodes: &Nodes) {
-    let (stop, mut readers) = (CancellationToken::new(), JoinSet::new());
+    let stop = CancellationToken::new();
+    let mut readers = JoinSet::new();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for number in 0..3 * cores {
-        let (client, stop) = (nodes.client(number % 3 + 1, "a").await, stop.clone());
+        let client = nodes.client(number % 3 + 1, "a").await;
+        let stop = stop.clone();
         readers.spawn(async move {
             let query = "SELECT count(*) FROM numbers a, numbers b WHERE (a.n + b.n) % 2 = 0";
             while !stop.is_cancelled() {
@@ -87,7 +89,8 @@ async fn check_refusals(nodes: &Nodes) {
         .admin(&format!("CREATE USER ann PASSWORD '{PASSWORD}'"))
         .await;
     let ann = nodes.all[1].client_as("ann", PASSWORD, "pyql").await;
-    let (ann, admin) = (ann.expect("she may"), nodes.client(2, "a").await);
+    let ann = ann.expect("she may");
+    let admin = nodes.client(2, "a").await;
     assert_eq!(values(&ann, "SELECT count(*) FROM pyql.scaling").await, "0");
     for (client, call, state) in [
         (

@@ -114,10 +114,8 @@ fn on_one_replica(reads: &[u64]) -> bool {
 }
 
 async fn rest_reads(node: &Sandbox, count: usize) {
-    let (http, url) = (
-        http(),
-        format!("{}/cluster/shop/table/counter/1", node.url()),
-    );
+    let http = http();
+    let url = format!("{}/cluster/shop/table/counter/1", node.url());
     for _ in 0..count {
         let sent = http
             .get(&url)

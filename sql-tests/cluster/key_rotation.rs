@@ -219,7 +219,8 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
 }
 
 async fn old_join_token_is_not_used(group: &Group, mirror: &mut Mirror, old: &str) {
-    let (data, url) = (data(group, mirror.name), group.nodes[0].url());
+    let data = data(group, mirror.name);
+    let url = group.nodes[0].url();
     let new = join_token(&group.nodes[0]).await;
     for (token, said) in [
         (old, "from before a key rotation"),

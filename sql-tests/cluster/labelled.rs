@@ -168,7 +168,8 @@ pub(super) struct Writers {
 
 impl Writers {
     pub(super) fn add(&mut self, client: Client) {
-        let (writer, stop) = (self.tasks.len(), self.stop.clone());
+        let writer = self.tasks.len();
+        let stop = self.stop.clone();
         self.tasks.push(tokio::spawn(async move {
             for number in 1.. {
                 let insert = format!("INSERT INTO t VALUES ({writer}, {number})");

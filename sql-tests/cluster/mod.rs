@@ -461,7 +461,8 @@ async fn common_leader(group: &Group) -> usize {
     while let rows @ [_, ..] = &admin.query(others, &[]).await.expect("it runs")[..] {
         assert!(Instant::now() < deadline, "the leaders do not move");
         for row in rows {
-            let (name, wanted): (String, Option<i64>) = (row.get(0), row.get(1));
+            let name: String = row.get(0);
+            let wanted: Option<i64> = row.get(1);
             // It fails while `company` has no leader.
             drop(
                 admin

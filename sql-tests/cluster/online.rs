@@ -34,10 +34,8 @@ async fn writers_pass_a_schema_change_that_waits_for_an_open_transaction() {
         assert_eq!(values(ddl, sql).await, "");
     }
     let unique = "CREATE UNIQUE INDEX CONCURRENTLY once ON t (number)";
-    let (twin, no_twin) = (
-        "INSERT INTO t VALUES (2, 7)",
-        "DELETE FROM t WHERE writer = 2",
-    );
+    let twin = "INSERT INTO t VALUES (2, 7)";
+    let no_twin = "DELETE FROM t WHERE writer = 2";
     let inverse = "CREATE INDEX ON t ((10 / (writer - 3)))";
     let validate = "ALTER TABLE t VALIDATE CONSTRAINT positive";
     for (sql, expected) in [

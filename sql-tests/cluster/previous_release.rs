@@ -94,10 +94,8 @@ async fn compact(group: &Group, slot: i64, client: Client, write: impl Fn(usize)
 async fn make_system_leader(group: &mut Group, node: usize) {
     const RESTARTS_MAX: usize = 30;
     for _ in 0..RESTARTS_MAX {
-        let (admin, sql) = (
-            group.admin(node).await,
-            "SELECT id - 1 FROM pyql.nodes WHERE state = 'leader'",
-        );
+        let admin = group.admin(node).await;
+        let sql = "SELECT id - 1 FROM pyql.nodes WHERE state = 'leader'";
         let leader = eventually("a leader", async || {
             let found = answer(&admin, sql).await;
             (0..group.nodes.len())
@@ -116,7 +114,8 @@ async fn make_system_leader(group: &mut Group, node: usize) {
 }
 
 async fn make_leader(group: &Group, node: usize) {
-    let (admin, id) = (group.admin(node).await, node + 1);
+    let admin = group.admin(node).await;
+    let id = node + 1;
     let call = format!("CALL pyql.move_leader({id}, 'company')");
     let leader = "SELECT leader FROM pyql.clusters WHERE name = 'company'";
     eventually(&call, async || {
@@ -196,7 +195,8 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
     let previous = &*previous_release();
     let mut group = start(previous).await;
     let admin = group.admin(0).await;
-    let (client, text) = (group.nodes[0].client().await, "x".repeat(COMMENT_BYTES));
+    let client = group.nodes[0].client().await;
+    let text = "x".repeat(COMMENT_BYTES);
     run(&client, BANK).await;
     join(&mut group, THIS_RELEASE).await;
 
@@ -214,7 +214,8 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
     transfer_on(&group, 3, 4).await;
 
     // After a kill, the other version must also recover the write-ahead logs.
-    let (old, new) = (previous, THIS_RELEASE);
+    let old = previous;
+    let new = THIS_RELEASE;
     let restarts = [(1, old), (0, new), (0, old), (1, new), (0, new), (3, new)];
     for (transfers, (node, release)) in (5..).zip(restarts) {
         group.nodes[node].kill();

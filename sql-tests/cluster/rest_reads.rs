@@ -139,7 +139,8 @@ async fn follower_answers_rest_reads_locally() {
 }
 
 async fn have_the_answers_of_the_leader(group: &Group) {
-    let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+    let leader = &group.nodes[0];
+    let follower = &group.nodes[1];
     for caller in [
         Caller::with_password("demo", "demo1234"),
         Caller::with_token(leader, "demo", "demo1234").await,
@@ -193,7 +194,8 @@ async fn see_each_write(group: &Group) {
 }
 
 async fn of_the_console_are_local_if_all_statements_read(group: &Group) {
-    let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+    let leader = &group.nodes[0];
+    let follower = &group.nodes[1];
     let console = Caller::of_console(follower, "demo", "demo1234").await;
     let json = json!({
         "database": "company",
@@ -260,7 +262,8 @@ async fn of_the_console_are_shown_and_cancelled(group: &Group) {
 }
 
 async fn lose_their_rights_at_once(group: &Group) {
-    let (leader, follower) = (&group.nodes[0], &group.nodes[1]);
+    let leader = &group.nodes[0];
+    let follower = &group.nodes[1];
     let admin = group.admin(1).await;
     let owner = leader.client().await;
     let query = console_query("SELECT name FROM employees WHERE id = 1000");

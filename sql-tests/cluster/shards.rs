@@ -60,7 +60,8 @@ async fn node_of_the_client_keeps_its_journal() {
     nodes.admin("CALL pyql.move_leader(1, 'a')").await;
     let members = "1:leader 2:follower 3:follower";
     nodes.has_members("a", members).await;
-    let (holder, client) = (nodes.client(1, "a").await, nodes.client(4, "a").await);
+    let holder = nodes.client(1, "a").await;
+    let client = nodes.client(4, "a").await;
     assert_eq!(values(&holder, "INSERT INTO t VALUES (0, 0)").await, "");
     assert_eq!(values(&holder, "BEGIN; DELETE FROM t").await, "");
     let update = "UPDATE t SET number = number + 1 RETURNING number";
@@ -98,7 +99,8 @@ async fn sessions_are_seen_across_groups(nodes: &Nodes) {
         cancelled(&nodes.client(4, "a").await).await,
         "Some(SqlState(E57014)) true"
     );
-    let (victim, admin) = (nodes.client(1, "b").await, nodes.client(3, "a").await);
+    let victim = nodes.client(1, "b").await;
+    let admin = nodes.client(3, "a").await;
     assert_eq!(values(&victim, "SET application_name = victim").await, "");
     assert!(values(&admin, "DROP DATABASE b").await.contains("55006"));
     let end = "SELECT datname, pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'victim'";
@@ -118,7 +120,8 @@ async fn sessions_are_seen_across_groups(nodes: &Nodes) {
 
 async fn a_dropped_role_is_checked_again_at_commit(nodes: &Nodes) {
     nodes.admin("CREATE USER bob").await;
-    let (dropper, granter) = (nodes.client(2, "b").await, nodes.client(2, "a").await);
+    let dropper = nodes.client(2, "b").await;
+    let granter = nodes.client(2, "a").await;
     assert_eq!(values(&dropper, "BEGIN; DROP USER bob").await, "");
     assert_eq!(values(&granter, "GRANT SELECT ON t TO bob").await, "");
     assert!(values(&dropper, "COMMIT").await.contains("2BP01"));
@@ -285,7 +288,8 @@ async fn placements_are_checked_and_followed() {
         shown["members"][2],
         json!({"node": 3, "role": "read_replica"})
     );
-    let (reader, answered) = (nodes.client(3, "a").await, "pyql_follower_reads_total ");
+    let reader = nodes.client(3, "a").await;
+    let answered = "pyql_follower_reads_total ";
     let began = Instant::now();
     while nodes.all[2].metric(answered).await == Some(0) {
         assert_eq!(values(&reader, "SELECT count(*) FROM t").await, "0");

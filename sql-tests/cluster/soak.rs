@@ -40,7 +40,8 @@ const TABLES: &str = "
 
 /// The statements of one step. Their text never repeats, so that caches have to evict.
 fn statements(step: u64) -> String {
-    let (id, cents) = (step % 500, step % 7);
+    let id = step % 500;
+    let cents = step % 7;
     let write = format!(
         "UPDATE ring SET step = {step}, body = repeat(md5('{step}'), 8), \
         doc = jsonb_build_object('k{step}', 1) WHERE id = {id}"
@@ -66,7 +67,8 @@ fn statements(step: u64) -> String {
 /// Fails unless some of each kind succeed.
 async fn client(node: &Sandbox, step: &mut u64, until: Instant) -> u64 {
     let rows = format!("{}/cluster/company/table/ring?limit=5", node.url());
-    let (mut acknowledged, mut has_read) = (0, false);
+    let mut acknowledged = 0;
+    let mut has_read = false;
     while Instant::now() < until {
         let Ok(session) = node.client_as("demo", "demo1234", "company").await else {
             tokio::time::sleep(PAUSE).await;
@@ -229,7 +231,8 @@ async fn resource_use_stays_flat_under_load_and_faults_nightly() {
     let _agent = populate(&mut group, directory.path()).await;
     run(&group.nodes[0].client().await, TABLES).await;
 
-    let (began, mut levels) = (Instant::now(), Levels::default());
+    let began = Instant::now();
+    let mut levels = Levels::default();
     let [mut first, mut second] = [0, 1_000_000_250];
     for round in 0..rounds {
         let until = began + ROUND * (round + 1);

@@ -174,7 +174,8 @@ async fn join_explains_wrong_ports_and_tries_the_next_address() {
             assert!(!error.contains("not encrypted"), "{error}");
         }
     }
-    let (file, url) = (path.join("pyql.toml"), first.url());
+    let file = path.join("pyql.toml");
+    let url = first.url();
     let settings = format!(
         "peer = '127.0.0.1:0'\njoin-token = '{token}'\njoin = ['127.0.0.1:1', '{pg}', '{url}']"
     );

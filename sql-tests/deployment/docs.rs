@@ -180,7 +180,8 @@ fn commands(words: &[&str]) -> Vec<(String, String)> {
 
 /// Breaks a line so that it fits the page, as a terminal would.
 fn wrapped(line: &str) -> String {
-    let (line, indent) = (line.trim_end(), line.len() - line.trim_start().len());
+    let indent = line.len() - line.trim_start().len();
+    let line = line.trim_end();
     let blanks = line.match_indices(' ').map(|(at, _)| at);
     match blanks.take_while(|at| *at <= WIDTH).last() {
         Some(at) if line.len() > WIDTH && at > indent => {

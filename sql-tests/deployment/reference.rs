@@ -113,7 +113,8 @@ async fn views(client: &Client) -> String {
         page += &format!("\n## {view}\n\n{summary}\n\n");
         page += "| Column | Type | Description |\n|---|---|---|\n";
         for row in columns.iter().filter(|row| row[0] == view) {
-            let (column, ty) = (row[1].as_str(), &row[2]);
+            let column = row[1].as_str();
+            let ty = &row[2];
             let Some(description) = described.remove(column) else {
                 panic!("describe {view}.{column} in {VIEWS}");
             };
@@ -155,7 +156,8 @@ async fn settings(client: &Client) -> String {
         let description = code_flags(description).replace('<', "&lt;");
         *table += &format!("| `{name}` | {default} | {description}{values} |\n");
     }
-    let (tables, ignored) = (tables.concat(), ignored.join(",\n"));
+    let tables = tables.concat();
+    let ignored = ignored.join(",\n");
     format!("{tables}\n## Settings that are accepted and ignored\n\n{ignored}\n")
 }
 

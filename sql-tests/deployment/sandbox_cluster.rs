@@ -34,7 +34,8 @@ fn shell(command: &str) -> Result<String, String> {
 #[ignore = "run by ./test"]
 async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
     pyql_fixtures::require("psql");
-    let (data, log) = (directory(), ServerLog::create());
+    let data = directory();
+    let log = ServerLog::create();
     let started = Command::new(program())
         .args(["sandbox", "--nodes=3", "--data"])
         .arg(data.path())

@@ -127,7 +127,8 @@ fn change(line: &str) -> Option<String> {
 async fn postgresql_replica_supports_change_data_capture() {
     let bed = Testbed::start().await;
     let _agent = bed.fill("shop", TABLES).await;
-    let (client, database) = (bed.client("shop").await, bed.database("shop").await);
+    let client = bed.client("shop").await;
+    let database = bed.database("shop").await;
     // With a publication, the server refuses to change rows that it cannot identify.
     run(&database, "CREATE PUBLICATION capture FOR ALL TABLES").await;
     run(&database, "CREATE PUBLICATION named FOR TABLE items").await;

@@ -223,7 +223,8 @@ async fn file(testbed: &Testbed, client: &Client) -> Vec<String> {
     let url = format!("sqlite:{}", path.display());
     let file = Served::start(testbed, &url, "called-file").await;
     let mut wrong = Vec::new();
-    let (imports, call) = (file.call(""), file.call(", tables => '{}'"));
+    let imports = file.call("");
+    let call = file.call(", tables => '{}'");
     let replaces = file.call(", tables => '{}', replace => true");
     let expected = [
         (imports.as_str(), "42P07"),

@@ -131,7 +131,8 @@ pub(crate) async fn followers_read_joined_databases() -> Vec<String> {
     let group = Group::start(3).await;
     let server = Postgres::start();
     let directory = crate::directory();
-    let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
+    let url = group.nodes[0].url();
+    let token = join_token(&group.nodes[0]).await;
     let join = |database: &str| {
         let flags = [
             "--cluster-svc",

@@ -118,7 +118,8 @@ pub(crate) async fn first_rows_are_fetched(engine: Option<Engine>, seed: u64) ->
         wrong: Vec::new(),
     };
     let own = answer(&twins.fetched, "SELECT id FROM pyql.replicas").await;
-    let (name, flags) = ("fetched", ["--no-embedded"]);
+    let name = "fetched";
+    let flags = ["--no-embedded"];
     let joined = if let Some(engine) = engine {
         testbed.join_new(engine, name, name, &flags).await
     } else {
@@ -244,9 +245,11 @@ impl Twins {
             .iter()
             .map(|column| format!("{column} {}", choose(&DIRECTIONS)));
         let order = keys.collect::<Vec<_>>().join(", ");
-        let (filter, change) = (choose(&FILTERS), choose(&CHANGES));
+        let filter = choose(&FILTERS);
+        let change = choose(&CHANGES);
         let end = choose(&["COMMIT", "ROLLBACK"]);
-        let (limit, offset) = (random.random_range(1..12), random.random_range(0..4));
+        let limit = random.random_range(1..12);
+        let offset = random.random_range(0..4);
         let query = format!(
             "SELECT id FROM events WHERE {filter} ORDER BY {order} LIMIT {limit} OFFSET {offset}"
         );

@@ -84,7 +84,8 @@ impl Proxied {
         let url = |text: Option<String>| {
             reqwest::Url::parse(&text.expect("it is printed")).expect("it is a URL")
         };
-        let (pg, rest) = (url(after("  psql ", '\n')), url(after("REST: ", '\n')));
+        let pg = url(after("  psql ", '\n'));
+        let rest = url(after("REST: ", '\n'));
         (self.pg, self.http) = pg.port().zip(rest.port()).expect("both have ports");
         let given = url(self.databases[0].strip_prefix("--db=").map(str::to_owned));
         let generated = after(&format!("The password of \"{}\" is ", pg.username()), ';');

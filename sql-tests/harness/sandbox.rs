@@ -269,7 +269,8 @@ impl Drop for ServerLog {
         if std::thread::panicking() {
             return;
         }
-        let (text, path) = (self.text(), self.path.display());
+        let text = self.text();
+        let path = self.path.display();
         for sign in ["panicked at ", "invariant violated at "] {
             if let Some((_, message)) = text.split_once(sign) {
                 panic!("see {path}: a server has logged: {sign}{message:.2000}");

@@ -94,7 +94,8 @@ pub(crate) async fn bank(kind: Kind, nodes: usize, seed: u64, rounds: usize) -> 
     for _ in 0..2 * rounds {
         let side = usize::from(answer(&moved.client().await, PHASE).await != "serving");
         let step = ["CALL pyql.cutback()", "CALL pyql.cutover()"][side];
-        let (client, victim) = (moved.client().await, random.random_range(0..4));
+        let client = moved.client().await;
+        let victim = random.random_range(0..4);
         let stepping = tokio::spawn(async move { failure(&client, step).await });
         tokio::time::sleep(Duration::from_millis(random.random_range(0..500))).await;
         kill(&mut moved, &mut others, victim, flags).await;

@@ -117,7 +117,8 @@ pub(crate) async fn collations_of_mysql() -> Vec<String> {
     let report = moved.doctor().expect("nothing is refused");
     assert!(!report.contains("not carried"), "{report}");
     moved.join(FOLLOW).await;
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     run(&client, "CALL pyql.catch_up()").await;
     for column in ["general", "modern", "swedish"] {
         let queries = format!(

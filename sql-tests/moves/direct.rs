@@ -82,7 +82,8 @@ fn of_file(connection: &rusqlite::Connection, sql: &str) -> rusqlite::Result<Vec
     }
     let mut statement = connection.prepare(sql)?;
     let width = statement.column_count();
-    let (mut rows, mut values) = (statement.query([])?, Vec::new());
+    let mut rows = statement.query([])?;
+    let mut values = Vec::new();
     while let Some(row) = rows.next()? {
         values.extend((0..width).map(|at| match row.get_ref_unwrap(at) {
             ValueRef::Null => "NULL".to_owned(),

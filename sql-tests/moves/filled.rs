@@ -28,7 +28,8 @@ async fn filled(flags: &[&str]) {
     let tables = format!("{TABLES}{MORE_TABLES}");
     let mut moved = Move::new(Kind::Postgres, "shop", &tables).await;
     moved.join(flags).await;
-    let (client, source) = (moved.client().await, moved.bed.database("shop").await);
+    let client = moved.client().await;
+    let source = moved.bed.database("shop").await;
     run(&source, "CREATE DATABASE plain").await;
     let plain = moved.bed.database("plain").await;
     run(&plain, &tables).await;

@@ -84,11 +84,10 @@ pub(crate) async fn other_users() -> Vec<String> {
     moved
         .join(&[FOLLOW, &["--retained-max", "8MB"]].concat())
         .await;
-    let (client, mut source) = (moved.client().await, moved.direct().await);
-    let (other, elsewhere) = (
-        moved.bed.database("shared").await,
-        moved.bed.database("postgres").await,
-    );
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
+    let other = moved.bed.database("shared").await;
+    let elsewhere = moved.bed.database("postgres").await;
     run(&elsewhere, "BEGIN; SELECT pg_current_xact_id()").await;
     let mut open = moved.direct().await;
     open.run("BEGIN; INSERT INTO t VALUES (2)").await;
@@ -145,7 +144,8 @@ pub(crate) async fn gaps_of_postgres() -> Vec<String> {
     let days = "CREATE TABLE days (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF days FOR VALUES IN (1)";
     let mut moved = Move::new(Kind::Postgres, "gaps", &format!("{TABLE}; {days}")).await;
     moved.join(FOLLOW).await;
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     source
         .run("ALTER PUBLICATION pyql_source DROP TABLE t; INSERT INTO t VALUES (2)")
         .await;
@@ -197,7 +197,8 @@ pub(crate) async fn gaps_of_postgres() -> Vec<String> {
 pub(crate) async fn gaps_of_mysql() -> Vec<String> {
     let mut moved = Move::new(Kind::Mysql, "gaps", TABLE).await;
     moved.join(FOLLOW).await;
-    let (client, server) = (moved.client().await, moved.bed.mysql());
+    let client = moved.client().await;
+    let server = moved.bed.mysql();
     run(&client, "CALL pyql.verify()").await;
     server.run("gaps", "SET sql_log_bin = 0; INSERT INTO t VALUES (2)");
     refused(failure(&client, "CALL pyql.cutover()").await, "differ in t");
@@ -251,7 +252,8 @@ pub(crate) async fn recovered_transaction() {
     let no_stream = "REVOKE REPLICATION SLAVE ON *.* FROM app@'127.0.0.1'";
     moved.bed.mysql().run("mysql", no_stream);
     moved.join(&["--action=init"]).await;
-    let (client, server) = (moved.client().await, moved.bed.mysql());
+    let client = moved.client().await;
+    let server = moved.bed.mysql();
     run(&client, "CALL pyql.cutback()").await;
     assert_eq!(answer(&client, PHASE).await, "standby");
     let prepare = "XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'";

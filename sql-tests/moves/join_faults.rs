@@ -243,7 +243,8 @@ async fn refusals() {
     // These wait for the sequencer together, and each source refuses half of its rows.
     let clients = join_all((0..8).map(|_| both.second.client())).await;
     let inserts = clients.iter().zip(1000_usize..).map(async |(client, id)| {
-        let (table, n) = (["stocks", "orders"][id / 2 % 2], [id, 1][id % 2]);
+        let table = ["stocks", "orders"][id / 2 % 2];
+        let n = [id, 1][id % 2];
         answer(client, &format!("INSERT INTO {table} VALUES ({id}, {n})")).await
     });
     assert_eq!(join_all(inserts).await, ["", "23505"].repeat(4));

@@ -98,7 +98,8 @@ async fn a_collation_does_not_hide_a_cascade(moved: &Move) {
 }
 
 async fn a_written_table_without_transactions_is_copied(moved: &Move) {
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     source
         .run("CREATE TABLE search (id int PRIMARY KEY) ENGINE = MyISAM")
         .await;
@@ -162,11 +163,9 @@ async fn a_purged_binlog_means_a_new_import(moved: &mut Move) {
 }
 
 async fn an_open_writer_keeps_the_source_open(moved: &Move) {
-    let (client, mut open, mut old) = (
-        moved.client().await,
-        moved.direct().await,
-        moved.direct().await,
-    );
+    let client = moved.client().await;
+    let mut open = moved.direct().await;
+    let mut old = moved.direct().await;
     open.run("BEGIN; INSERT INTO tt VALUES (5)").await;
     refused(failure(&client, "CALL pyql.cutover()").await, "55P03");
     assert_eq!(answer(&client, PHASE).await, "following");
@@ -264,7 +263,8 @@ async fn odd_values_are_refused_or_kept(moved: &Move) {
 }
 
 async fn triggers_are_set_aside_unnoticed(moved: &Move) {
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     run(&client, "CALL pyql.cutback()").await;
     for (number, (table, event)) in [
         ("tt", "INSERT"),

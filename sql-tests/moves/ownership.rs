@@ -85,7 +85,8 @@ pub(crate) async fn replaced_between_writes() {
             moved.create("mirror", ORDERS).await;
             with_mirror(&mut moved).await;
         }
-        let (client, mut owner) = (moved.client().await, moved.direct().await);
+        let client = moved.client().await;
+        let mut owner = moved.direct().await;
         owner
             .run("CREATE TABLE mine LIKE users; INSERT INTO mine VALUES (7)")
             .await;
@@ -157,7 +158,8 @@ pub(crate) async fn changed_objects() {
     )
     .await;
     moved.join(&["--action=init"]).await;
-    let (client, mut owner) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut owner = moved.direct().await;
     let verify = "CALL pyql.verify()";
     owner
         .run("REVOKE ALL ON FUNCTION f FROM PUBLIC; GRANT SELECT ON m TO PUBLIC")
@@ -204,7 +206,8 @@ async fn added_column_is_reported(moved: &Move, client: &Client) {
 }
 
 async fn reserved_name_is_refused(moved: &mut Move) {
-    let (mut owner, mut table) = (moved.direct().await, "_pyql_edits");
+    let mut owner = moved.direct().await;
+    let mut table = "_pyql_edits";
     if moved.kind == Kind::Postgres {
         owner.run("CREATE SCHEMA pyql").await;
         table = "pyql.edits";

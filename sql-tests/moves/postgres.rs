@@ -125,7 +125,8 @@ async fn a_dropped_slot_means_a_new_import(moved: &mut Move) {
 }
 
 async fn differences_are_named(moved: &Move) {
-    let (client, server) = (moved.client().await, moved.bed.database("rules").await);
+    let client = moved.client().await;
+    let server = moved.bed.database("rules").await;
     // The stream does not have what is written while a table is not published.
     let publication = answer(&server, "SELECT pubname FROM pg_publication").await;
     let hidden = format!("ALTER PUBLICATION {publication} SET (publish = 'insert'); UPDATE t SET n = 5 WHERE id = 100;
@@ -146,7 +147,8 @@ async fn differences_are_named(moved: &Move) {
 }
 
 async fn a_cutover_neither_stalls_nor_cascades(moved: &Move) {
-    let (client, server) = (moved.client().await, moved.bed.database("rules").await);
+    let client = moved.client().await;
+    let server = moved.bed.database("rules").await;
     run(
         &server,
         "REVOKE SET ON PARAMETER session_replication_role FROM app",
@@ -161,7 +163,8 @@ async fn a_cutover_neither_stalls_nor_cascades(moved: &Move) {
         "GRANT SET ON PARAMETER session_replication_role TO app",
     )
     .await;
-    let (mut open, mut other) = (moved.direct().await, moved.direct().await);
+    let mut open = moved.direct().await;
+    let mut other = moved.direct().await;
     open.run("BEGIN; INSERT INTO t (n) VALUES (3)").await;
     let writing = async {
         let mut count = 0;
@@ -221,7 +224,8 @@ async fn others_run_no_code_in_the_source(moved: &Move) {
 }
 
 async fn an_opened_guard_is_left_to_the_owner(moved: &Move) {
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     for (side, step, expected) in [
         (1, "CALL pyql.repair_source()", "-1"),
         (2, "CALL pyql.cutback(discard => true)", "2"),

@@ -153,7 +153,8 @@ async fn refused_start(source: &str, mirrors: &[&str], flags: &[&str], text: &st
 
 async fn round_trip(kind: Kind) {
     let server = Server::start(kind).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     let directory = crate::directory();
     let unconfirmed = proxy_command(&[
         "--db",
@@ -271,7 +272,8 @@ async fn empty_database_and_its_dump() {
     )
     .await;
 
-    let (restored, directory) = (server.create("restored").await, crate::directory());
+    let restored = server.create("restored").await;
+    let directory = crate::directory();
     let dump = directory.path().join("dump");
     output(
         Command::new(Postgres::program("pg_dump"))
@@ -312,14 +314,16 @@ fn rotate_keys(url: &str) {
 /// Neither database is copied again, so the mirror keeps its table.
 async fn growth() {
     let server = Server::start(Kind::Postgres).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     let peer = format!("--peer=127.0.0.1:{}", pyql_fixtures::free_port());
     let mut proxy = Proxied::try_start(&source, &[&mirror], &[&peer])
         .await
         .expect("it starts");
     let file = "SELECT pg_relation_filenode('items')";
     let before = directly(&mirror, file).await;
-    let (url, directory) = (format!("127.0.0.1:{}", proxy.http), crate::directory());
+    let url = format!("127.0.0.1:{}", proxy.http);
+    let directory = crate::directory();
     rotate_keys(&url);
 
     let flags = [
@@ -383,14 +387,17 @@ async fn growth() {
 /// The database has 400 MB of rows.
 async fn large_database() {
     let server = Server::start(Kind::Postgres).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     let tables = "CREATE TABLE large (id int PRIMARY KEY, note text);
         INSERT INTO large SELECT i, repeat(md5(i::text), 300) FROM generate_series(1, 42000) AS i";
     directly(&source, tables).await;
     let mut proxy = Proxied::try_start(&source, &[], &["--memory=256MB"])
         .await
         .expect("it starts");
-    let (data, mut peak, mut memory) = (proxy.data(), 0, 0);
+    let data = proxy.data();
+    let mut peak = 0;
+    let mut memory = 0;
     proxy.databases.push(format!("--mirror={mirror}"));
     let process = AtomicU32::new(proxy.process_id());
     let watching = async {

@@ -38,7 +38,8 @@ async fn each_database_fails() {
     ];
     let urls = [servers[0].shop().await, servers[1].create("copy").await];
     let mut proxy = Proxied::start(&urls[0], &[&urls[1]]).await;
-    let (client, mut rows) = (proxy.client().await, 1);
+    let client = proxy.client().await;
+    let mut rows = 1;
     for (server, url) in servers.iter_mut().zip(&urls) {
         let server = server.postgres();
         server.stop("-QUIT").await;
@@ -108,7 +109,8 @@ async fn each_network_fails(kind: Kind, faults: &[Link]) {
     let [source, mirror] = [0, 1].map(|server| with_port(&urls[server], links[server].port));
     let proxy = Proxied::start(&source, &[&mirror]).await;
     let client = proxy.client().await;
-    let (mut rows, is_over) = (1, Cell::new(false));
+    let mut rows = 1;
+    let is_over = Cell::new(false);
     let working = async {
         while !is_over.get() {
             write_and_read(&client, &mut rows).await;
@@ -232,7 +234,8 @@ async fn restored_during_a_restart() {
 /// Both databases are restored, so only the log has the last write.
 async fn release_after_a_restore() {
     let mut server = Server::start(Kind::Postgres).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     directly(&source, "CREATE SEQUENCE free").await;
     let mut proxy = Proxied::start(&source, &[&mirror]).await;
     proxy.kill();
@@ -265,7 +268,8 @@ async fn release_after_a_restore() {
 /// A crash can take back the copy, which a mirror commits without a sync. The log lacks the row `a`.
 async fn mirror_loses_its_copy() {
     let server = Server::start(Kind::Postgres).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     let link = Proxy::to(port(&source)).await;
     let mut proxy = Proxied::start(&with_port(&source, link.port), &[&mirror]).await;
     for (is_last_in_sync, name, names) in [(false, "b", "a b"), (true, "c", "a b c")] {
@@ -359,7 +363,8 @@ async fn restore_during_a_refusal(on_follower: bool) {
     } else {
         None
     };
-    let (client, admin) = (proxy.client().await, proxy.admin().await);
+    let client = proxy.client().await;
+    let admin = proxy.admin().await;
     run(&client, "GRANT SHARE ON DATABASE shop TO admin").await;
     let store = crate::directory();
     let pyql = |arguments: &[&str]| {
@@ -497,11 +502,10 @@ async fn direct_schema_changes(client: Client, source: String) {
 
 /// The log lacks the direct changes, so a mirror that replayed it would have an empty table.
 async fn absent_mirror_is_copied() {
-    let (files, mut server) = (
-        Server::start(Kind::File).await,
-        Server::start(Kind::Postgres).await,
-    );
-    let (source, mirror) = (files.shop().await, server.create("copy").await);
+    let files = Server::start(Kind::File).await;
+    let mut server = Server::start(Kind::Postgres).await;
+    let source = files.shop().await;
+    let mirror = server.create("copy").await;
     let mut proxy = Proxied::start(&source, &[&mirror]).await;
     server.postgres().stop("-INT").await;
     let client = proxy.client().await;
@@ -520,11 +524,10 @@ async fn absent_mirror_is_copied() {
 
 /// Neither the sequences, nor a mirror that is away, nor the archive get a direct write from the log.
 async fn direct_write_reaches_the_rest() {
-    let (files, mut server) = (
-        Server::start(Kind::File).await,
-        Server::start(Kind::Postgres).await,
-    );
-    let (source, mirror) = (files.shop().await, server.create("copy").await);
+    let files = Server::start(Kind::File).await;
+    let mut server = Server::start(Kind::Postgres).await;
+    let source = files.shop().await;
+    let mirror = server.create("copy").await;
     let archive = crate::directory();
     std::fs::write(archive.path().join("key"), "k".repeat(32)).expect("it is written");
     let directory = archive.path().display();
@@ -576,7 +579,8 @@ async fn direct_write_reaches_the_rest() {
 
 async fn emergency_write_with_a_mirror() {
     let server = Server::start(Kind::Postgres).await;
-    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
     let link = Proxy::to(port(&source)).await;
     let proxy = Proxied::start(&with_port(&source, link.port), &[&mirror]).await;
     let client = proxy.client().await;

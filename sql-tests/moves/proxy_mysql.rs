@@ -52,7 +52,8 @@ async fn clients_of_mysql() {
     proxy.await_sync().await;
 
     // The source commits each step by itself. Only between the steps does `x` have another value.
-    let (client, reader) = (proxy.client().await, proxy.client().await);
+    let client = proxy.client().await;
+    let reader = proxy.client().await;
     let ids = answer(&client, "SELECT id FROM pyql.replicas ORDER BY 1").await;
     let (source, mirror) = ids.split_once(' ').expect("there are two");
     let swap = "ALTER TABLE pair RENAME x TO z; ALTER TABLE pair RENAME y TO x; ALTER TABLE pair RENAME z TO y";
@@ -84,7 +85,8 @@ async fn clients_of_mysql() {
 }
 
 async fn index_builds(proxy: &Proxied, root: &str) {
-    let (builder, writer) = (proxy.client().await, proxy.client().await);
+    let builder = proxy.client().await;
+    let writer = proxy.client().await;
     let is_mariadb = directly(root, "SELECT version()").await.contains("MariaDB");
     let all = if is_mariadb {
         "innodb_sys_indexes"

@@ -96,10 +96,12 @@ pub(super) async fn on_source(moved: &Move) -> Client {
 async fn answers_are_those_of_the_node(kind: Kind, tables: &str) -> Vec<String> {
     let mut moved = Move::new(kind, "shop", &format!("{tables}{ROWS}")).await;
     moved.join(INIT).await;
-    let (node, source) = (moved.client().await, on_source(&moved).await);
+    let node = moved.client().await;
+    let source = on_source(&moved).await;
     let mut wrong = Vec::new();
     for sql in PUSHED.iter().chain(OTHERS).copied() {
-        let (expected, before) = (answer(&node, sql).await, answer(&node, WHOLE_READS).await);
+        let expected = answer(&node, sql).await;
+        let before = answer(&node, WHOLE_READS).await;
         check(&source, &[(sql, &expected)], &mut wrong).await;
         if PUSHED.contains(&sql) && answer(&node, WHOLE_READS).await == before {
             let plan = answer(&source, &format!("EXPLAIN {sql}")).await;
@@ -228,7 +230,8 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
         ("SELECT 1", "1"),
         ("SELECT sum(reads - whole_reads) FROM pyql.replicas", "0"),
     ];
-    let (client, mut wrong) = (moved.client().await, Vec::new());
+    let client = moved.client().await;
+    let mut wrong = Vec::new();
     // This loads the schema into the row cache, which a query without tables needs.
     run(&client, "SELECT 1").await;
     if kind == Kind::Postgres {

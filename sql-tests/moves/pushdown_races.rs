@@ -38,10 +38,8 @@ async fn racing(
     queries: &[&str],
     meanwhile: impl AsyncFnOnce(&Client),
 ) -> Vec<String> {
-    let (direct, watcher) = (
-        moved.bed.database(moved.name).await,
-        moved.bed.database(moved.name).await,
-    );
+    let direct = moved.bed.database(moved.name).await;
+    let watcher = moved.bed.database(moved.name).await;
     run(&direct, "BEGIN; LOCK gate").await;
     let answers = join_all(queries.iter().map(async |sql| {
         let found = answer(&on_source(moved).await, sql).await;
@@ -86,7 +84,8 @@ async fn schema_changes_come_first() {
     // This query has locked `items` while it waits, so the agent ends it, and the node repeats it.
     let direct = moved.bed.database("shop").await;
     run(&direct, "BEGIN; LOCK gate").await;
-    let (source, watcher) = (on_source(&moved).await, moved.bed.database("shop").await);
+    let source = on_source(&moved).await;
+    let watcher = moved.bed.database("shop").await;
     let alter = async {
         let waiting =
             format!("{READERS} AND wait_event = 'relation' AND query LIKE '%items%gate%'");
@@ -116,7 +115,8 @@ async fn unstable_writes_are_held_back() {
         .join_new(Engine::Postgres, "mirror", "shop", &[])
         .await;
     let _agent = mirror.expect("it joins");
-    let (client, mirror) = (moved.client().await, moved.bed.database("mirror").await);
+    let client = moved.client().await;
+    let mirror = moved.bed.database("mirror").await;
     let behind = "SELECT count(*) FROM pyql.replicas WHERE state <> 'in_sync'";
     becomes(&client, behind, "0").await;
     run(&mirror, "BEGIN; LOCK items").await;

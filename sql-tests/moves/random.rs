@@ -108,7 +108,8 @@ pub(crate) async fn random_writes(kind: Kind, seed: u64) -> Vec<String> {
         () = writing => unreachable!(),
     }
     drop(source);
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     for round in 0..ROUNDS {
         for count in 0..WRITES {
             write(&mut source, &mut random).await;
@@ -140,7 +141,8 @@ pub(crate) async fn random_writes(kind: Kind, seed: u64) -> Vec<String> {
 
 /// Kills the agent when the small tables are loaded, so that the large one comes from another snapshot.
 async fn import_twice(moved: &mut Move) {
-    let (url, token) = (moved.bed.node.url(), moved.bed.token.clone());
+    let url = moved.bed.node.url();
+    let token = moved.bed.token.clone();
     let flags = [
         &[
             "--cluster-svc",

@@ -79,7 +79,8 @@ pub(crate) async fn as_later_source(kind: Kind) {
     shop.bed
         .create_cluster("shop", "CREATE TABLE other AS SELECT 1 AS n")
         .await;
-    let (client, mut source) = (shop.client().await, shop.direct().await);
+    let client = shop.client().await;
+    let mut source = shop.direct().await;
     let before = shop.dump().await;
     source.run(&format!("BEGIN; {}", order("Admin"))).await;
     tokio::join!(shop.join(&["--action=init", "--set-aside"]), async {
@@ -182,7 +183,8 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
 }
 
 async fn over_and_back(shop: &Move, round: usize) {
-    let (client, mut source) = (shop.client().await, shop.direct().await);
+    let client = shop.client().await;
+    let mut source = shop.direct().await;
     source_is_written(shop, round).await;
     run(&client, "CALL pyql.cutover(set_aside => true)").await;
     assert_eq!(answer(&client, PHASE).await, "serving");
@@ -239,7 +241,8 @@ async fn over_and_back(shop: &Move, round: usize) {
 }
 
 async fn source_is_written(shop: &Move, round: usize) {
-    let (client, mut source) = (shop.client().await, shop.direct().await);
+    let client = shop.client().await;
+    let mut source = shop.direct().await;
     let counts = |users: usize| format!("{users} {users} {}", users + round);
     source.run(&order(&format!("Source{round}"))).await;
     if shop.kind != Kind::File {

@@ -36,7 +36,8 @@ impl Move {
 
     /// Checks that a table is written through its data cluster, and only that way.
     async fn assert_served(&self, table: &str) {
-        let (client, mut direct) = (self.bed.client(table).await, self.direct().await);
+        let client = self.bed.client(table).await;
+        let mut direct = self.direct().await;
         let sum = format!("SELECT count(*), sum(n) FROM {table}");
         let write = format!("UPDATE {table} SET n = n + 1 WHERE id < 2");
         run(&client, &write).await;
@@ -69,12 +70,11 @@ impl Move {
 
 pub(crate) async fn two_data_clusters(kind: Kind) {
     let moved = Move::new(kind, "shop", TABLES).await;
-    let (before, mut direct) = (moved.dump().await, moved.direct().await);
+    let before = moved.dump().await;
+    let mut direct = moved.direct().await;
     let _agents = [moved.shard("orders").await, moved.shard("events").await];
-    let (orders, events) = (
-        moved.bed.client("orders").await,
-        moved.bed.client("events").await,
-    );
+    let orders = moved.bed.client("orders").await;
+    let events = moved.bed.client("events").await;
     moved.assert_served("orders").await;
     moved.assert_served("events").await;
     direct.run("INSERT INTO unlisted VALUES (1)").await;
@@ -173,7 +173,8 @@ async fn swapped_tables(kind: Kind) {
         INSERT INTO events VALUES (1, 1)";
     let moved = Move::new(kind, "shop", same).await;
     let agents = [moved.shard("orders").await, moved.shard("events").await];
-    let (orders, mut direct) = (moved.bed.client("orders").await, moved.direct().await);
+    let orders = moved.bed.client("orders").await;
+    let mut direct = moved.direct().await;
     direct
         .run("ALTER TABLE orders RENAME TO former; ALTER TABLE events RENAME TO orders")
         .await;
@@ -276,7 +277,8 @@ async fn seed_with_two_databases() {
     )
     .await;
     moved.create("shop", TABLES).await;
-    let (directory, node) = (moved.bed.directory.path(), moved.bed.node.url());
+    let directory = moved.bed.directory.path();
+    let node = moved.bed.node.url();
     let start = async || {
         let mut agent = Agent::spawn(|command| {
             command
@@ -304,10 +306,8 @@ async fn seed_with_two_databases() {
         agent
     };
     let agents = [moved.shard("events").await, start().await];
-    let (orders, events) = (
-        moved.bed.client("orders").await,
-        moved.bed.client("events").await,
-    );
+    let orders = moved.bed.client("orders").await;
+    let events = moved.bed.client("events").await;
     let both = "SELECT orders.n, stocks.n FROM orders, stocks";
     assert_eq!(answer(&orders, both).await, "1 7");
     eventually("the agent has stored the definitions", async || {
@@ -417,10 +417,8 @@ async fn join_survives(kind: Kind, victim: Victim, step: usize) {
     if victim == Victim::JoiningAgent {
         joining.child.wait().expect("it ends");
     }
-    let (orders, events) = (
-        moved.bed.client("orders").await,
-        moved.bed.client("events").await,
-    );
+    let orders = moved.bed.client("orders").await;
+    let events = moved.bed.client("events").await;
     eventually("the second data cluster serves", async || {
         // A supervisor would do the same.
         if !matches!(joining.child.try_wait(), Ok(None)) {

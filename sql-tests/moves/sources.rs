@@ -560,7 +560,8 @@ async fn changed_later_source() {
     let locale = Some("TEMPLATE template0 LOCALE 'en_US.UTF-8'");
     let mut other = Other::new(&moved, "other", locale, ORDERS).await;
     moved.join(&[INIT, "--no-embedded"]).await;
-    let (client, mut direct) = (moved.client().await, other.direct().await);
+    let client = moved.client().await;
+    let mut direct = other.direct().await;
     run(&client, "CALL pyql.set_native_mode(false)").await;
     other.join(&moved, &[INIT]).await.expect("it can join");
     becomes(&client, UNSYNCED, "").await;

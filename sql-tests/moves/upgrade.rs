@@ -117,7 +117,8 @@ impl Upgrade {
             _ => (self.mirror_url.clone(), &self.flags[..0], &mut self.mirror),
         };
         *slot = None;
-        let (bed, log) = (&self.moved.bed, ServerLog::create());
+        let bed = &self.moved.bed;
+        let log = ServerLog::create();
         let child = Command::new(program)
             .args([
                 "agent",
@@ -197,7 +198,8 @@ impl Upgrade {
     /// Changes the schema and rows, and reads from each replica.
     async fn work(&mut self) {
         self.rows += 1;
-        let (n, client) = (self.rows, self.in_sync().await);
+        let n = self.rows;
+        let client = self.in_sync().await;
         let is_following = is_following(&client).await;
         for sql in [
             format!("ALTER TABLE items ADD c{n} int"),

@@ -51,7 +51,8 @@ async fn record(mut client: TcpStream, target: u16, requests: Requests) -> std::
     let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
     let id = client.peer_addr()?.port();
-    let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut up = vec![0; 1 << 16];
+    let mut down = vec![0; 1 << 16];
     loop {
         let (is_request, mut length) = tokio::select! {
             read = client.read(&mut up) => (true, read?),
@@ -207,7 +208,8 @@ async fn index_builds() {
     let server = Postgres::start();
     let [mut main, mut copy] = databases(&server, LARGE).await;
     let proxy = proxy(server.port).await;
-    let (builder, writer) = (proxy.client().await, proxy.client().await);
+    let builder = proxy.client().await;
+    let writer = proxy.client().await;
     let mut reader = Direct::open(&Engine::Postgres.url(server.port, "main"))
         .await
         .expect("it serves");
@@ -285,8 +287,10 @@ async fn constraint_takes_over_its_index(client: &Client, source: &mut Direct) {
 async fn mirror_gives_way() {
     let bed = Testbed::start().await;
     let _agent = bed.fill("built", LARGE).await;
-    let (mirror, reader) = (bed.database("built").await, bed.database("built").await);
-    let (builder, writer) = (bed.client("built").await, bed.client("built").await);
+    let mirror = bed.database("built").await;
+    let reader = bed.database("built").await;
+    let builder = bed.client("built").await;
+    let writer = bed.client("built").await;
     let table = answer(&mirror, "SELECT 'large'::regclass::oid").await;
     run(&reader, SNAPSHOT).await;
     let writing = async {

@@ -196,7 +196,8 @@ async fn get_tables() {
 async fn post_key() {
     let demo = Demo::start();
     for (kind, guarded) in [("local", "/pyql/quorum"), ("cluster", "/pyql/keys")] {
-        let (path, upper) = (format!("/auth/key/{kind}"), kind.to_uppercase());
+        let path = format!("/auth/key/{kind}");
+        let upper = kind.to_uppercase();
         let member = format!("PYQL_{upper}_TOKEN_KEY");
         let token = format!("PYQL_{upper}_SERVICE_TOKEN");
         let strong = json!({&member: STRONG_KEY});
@@ -246,7 +247,8 @@ async fn omitted_routes_say_why() {
 #[tokio::test]
 async fn get_service_token() {
     let demo = Demo::start();
-    let (path, member) = ("/auth/token/cluster", "PYQL_CLUSTER_SERVICE_TOKEN");
+    let path = "/auth/token/cluster";
+    let member = "PYQL_CLUSTER_SERVICE_TOKEN";
     assert_expires_in_an_hour(&demo.admin.get(path).await[member]);
     let service = demo.admin.token("cluster", member).await;
     service.get("/cluster/pyql/table/jobs/select").await;

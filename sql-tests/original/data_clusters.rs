@@ -77,7 +77,8 @@ async fn standalone_endpoint_joins_by_request() {
         "database": {"name": "other_name", "uuid": uuid}, "tables": [], "consistency": ["employees"]});
 
     let owner = Api::login(&group.nodes[1].url(), "demo", "demo1234");
-    let (joiner, join) = (owner.token("join", "join").await, "/cluster/company/join");
+    let joiner = owner.token("join", "join").await;
+    let join = "/cluster/company/join";
     let refusal = joiner.send("POST", join, body.clone(), 400).await;
     assert!(refusal.to_string().contains("employees"), "{refusal}");
     body["replace"] = json!(true);

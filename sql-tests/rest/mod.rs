@@ -218,7 +218,8 @@ impl Replay {
 
     /// Fills the tables, and fetches the tokens.
     async fn prepare(&mut self) {
-        let (admin, user) = (self.admin.clone(), self.user.clone());
+        let admin = self.admin.clone();
+        let user = self.user.clone();
         for (table, rows) in rows() {
             for row in rows {
                 let path = format!("/cluster/company/table/{table}/insert");

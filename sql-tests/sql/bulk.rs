@@ -116,7 +116,8 @@ async fn large_insert_select_with_random_keys_keeps_all_constraints() {
             "INSERT INTO t SELECT md5(({id})::text)::uuid, {rest}, repeat('x', 900) FROM generate_series(1, 2000) g"
         )
     };
-    let (first, second) = (insert("g", "g, 2000"), insert("-g", "2000 + g, 1"));
+    let first = insert("g", "g, 2000");
+    let second = insert("-g", "2000 + g, 1");
     let total = "SELECT count(DISTINCT s), sum(n) FROM t";
     for (sql, expected) in [
         (create.to_owned(), ""),

@@ -174,10 +174,8 @@ const TERMS: &str = "\n\nAND n > ?\nAND 6 / n > 1 AND n <> 0\nAND c = 'i  '\nAND
 
 /// Adding 0 to the key columns, at each `^`, makes a statement run as a query.
 async fn both_ways_agree(seed: u64) {
-    let (data, flags) = (
-        directory(),
-        ["--transaction-memory", "100000"].map(str::to_owned),
-    );
+    let data = directory();
+    let flags = ["--transaction-memory", "100000"].map(str::to_owned);
     let sandbox = Sandbox::with(data.path(), &flags);
     let clients = [sandbox.client().await, sandbox.client().await];
     let both = async |sql: &str| {
@@ -227,10 +225,8 @@ fn pick<'a>(random: &mut StdRng, lines: &'a str) -> &'a str {
 
 /// The written rows get indexes, first in memory and then in the scratch file.
 async fn written_rows_are_searched() {
-    let (data, flags) = (
-        directory(),
-        ["--transaction-memory", "400000"].map(str::to_owned),
-    );
+    let data = directory();
+    let flags = ["--transaction-memory", "400000"].map(str::to_owned);
     let sandbox = Sandbox::with(data.path(), &flags);
     let client = sandbox.client().await;
     let tables = "CREATE TABLE lines (id int PRIMARY KEY, bill text, place int);

@@ -421,7 +421,9 @@ async fn migrated(client: &Client) -> Result<i64, String> {
     );
     let rows = client.query_one(&rows, &[]).await;
     let rows = rows.map_err(|error| format!("{error:?}"))?;
-    let (all, fit, logged): (i64, i64, i64) = (rows.get(0), rows.get(1), rows.get(2));
+    let all: i64 = rows.get(0);
+    let fit: i64 = rows.get(1);
+    let logged: i64 = rows.get(2);
     if all == number + 1 && fit == all && logged == number {
         Ok(number)
     } else {

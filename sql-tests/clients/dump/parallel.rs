@@ -15,7 +15,8 @@ const SUM: &str =
 async fn parallel_dump_through_follower_reads_one_snapshot() {
     let group = Group::start(3).await;
     let follower = &group.nodes[1];
-    let (exporter, writer) = (follower.client().await, group.nodes[2].client().await);
+    let exporter = follower.client().await;
+    let writer = group.nodes[2].client().await;
     for table in ["a", "b", "c", "d"] {
         let create = format!(
             "CREATE TABLE {table} (id int PRIMARY KEY, n int); INSERT INTO {table} SELECT generate_series(1, 1000), 1"

@@ -242,7 +242,8 @@ impl Stage {
         } else {
             NODES.len()
         };
-        let (is_sharded, guest) = (self.is_sharded, address(GUEST));
+        let is_sharded = self.is_sharded;
+        let guest = address(GUEST);
         let count = format!("CASE cluster WHEN '{DATABASE}' THEN {count} ELSE 3 END");
         let states = format!(
             "SELECT concat_ws(' ',

@@ -88,7 +88,8 @@ async fn flipped_bit_on_a_follower_or_the_leader_is_repaired_nightly() {
     run(&group.nodes[0].client().await, FACTS).await;
     for (node, statements) in [(1, &[0, 2, 3, 4][..]), (0, &[0, 1, 2, 3, 4, 5])] {
         let node = &group.nodes[node];
-        let (client, file) = (node.client().await, replicas::file(node.data(), 0));
+        let client = node.client().await;
+        let file = replicas::file(node.data(), 0);
         for number in statements {
             survives(&client, &file, STATEMENTS[*number]).await;
         }

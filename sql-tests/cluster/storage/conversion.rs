@@ -24,7 +24,8 @@ fn inode(data: &Path) -> u64 {
 #[ignore = "run by ./test"]
 async fn table_that_outgrows_its_layout_is_converted_unnoticed() {
     let group = Group::start(3).await;
-    let (client, reader) = (group.nodes[0].client().await, group.nodes[0].client().await);
+    let client = group.nodes[0].client().await;
+    let reader = group.nodes[0].client().await;
     run(&client, NOTES).await;
     run(&client, WIDEN).await;
     // The reader waits for three conversions, whose threads get little time on a busy machine.
@@ -53,7 +54,8 @@ async fn only_replica_in_the_old_format_is_converted_under_writes() {
     let client = sandbox.client().await;
     run(&client, &[NOTES, WIDEN, FILL].join(";")).await;
     assert!(sandbox.terminate());
-    let (file, old) = (replicas::file(data, 0), data.join("old"));
+    let file = replicas::file(data, 0);
+    let old = data.join("old");
     pyql_sqlite::transfer::copy_out(&file, &old, &|_, _| {}).expect("it is copied");
     pyql_sqlite::copy::replace(&file, &old).expect("it is replaced");
     let old = inode(data);

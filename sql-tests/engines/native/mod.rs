@@ -86,7 +86,8 @@ async fn compare(
     let pushdowns = async || Some(counted_reads(observer?).await.1);
     for sql in script.lines().filter(|line| !line.starts_with("--")) {
         let before = pushdowns().await;
-        let (found, expected) = (answer(ours, sql).await, answer(theirs, sql).await);
+        let found = answer(ours, sql).await;
+        let expected = answer(theirs, sql).await;
         let is_query = sql.starts_with("SELECT") || sql.starts_with("WITH");
         if found != expected {
             wrong.push(format!("{sql}: {found:.300}, not {expected:.300}"));
@@ -184,10 +185,8 @@ async fn ascii_citext(options: &[&str]) -> Result<Vec<String>, String> {
     let _source = testbed.join("ascii", options).await?;
     let _mirror = testbed.join_as("mirror", "ascii", &[]).await?;
     testbed.is_in_sync("ascii").await?;
-    let (ours, plain) = (
-        testbed.client("ascii").await,
-        testbed.database("plain").await,
-    );
+    let ours = testbed.client("ascii").await;
+    let plain = testbed.database("plain").await;
     let script = include_str!("ascii_citext.sql");
     let reads = &script[..script.find("INSERT").expect("the script writes")];
     let mut wrong = Vec::new();
@@ -261,10 +260,8 @@ async fn checks_and_consent() -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;
     let _agents = start(&testbed, "shop", SCHEMA).await?;
     let plain = create(&testbed, "plain", SCHEMA).await;
-    let (owner, clients) = (
-        testbed.client("shop").await,
-        on_each_replica(&testbed).await,
-    );
+    let owner = testbed.client("shop").await;
+    let clients = on_each_replica(&testbed).await;
     let sorted = answer(&plain, NAMES).await;
     let mut wrong = Vec::new();
 

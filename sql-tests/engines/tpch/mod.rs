@@ -42,7 +42,8 @@ pub(crate) async fn postgres_runs_whole_queries() -> Result<Vec<String>, String>
         {
             wrong.push(format!("{sql}: no rows"));
         }
-        let (expected, found) = (rows(&embedded, sql).await, rows(&postgres, sql).await);
+        let expected = rows(&embedded, sql).await;
+        let found = rows(&postgres, sql).await;
         if found != expected {
             wrong.push(format!("{sql}: {found:?}, not {expected:?}"));
         }

@@ -22,7 +22,8 @@ async fn start() -> Move {
 pub(super) async fn roles() -> Vec<String> {
     let mut moved = start().await;
     moved.join(FOLLOW).await;
-    let (admin, node) = (moved.client().await, &moved.bed.node);
+    let admin = moved.client().await;
+    let node = &moved.bed.node;
     let named = [
         "is named eve_shop",
         "BYPASSRLS CREATEDB CREATEROLE",
@@ -79,7 +80,8 @@ pub(super) async fn roles() -> Vec<String> {
 
 /// Changes in the source arrive, but undo no change in pyql and spread no privilege from pyql.
 async fn later_changes(moved: &Move, clerk: &Client) -> Vec<String> {
-    let (admin, mut wrong) = (moved.client().await, Vec::new());
+    let admin = moved.client().await;
+    let mut wrong = Vec::new();
     let server = moved.bed.database("shop").await;
     let changes = [
         ("GRANT SELECT (secret) ON notes TO readers", "a"),
@@ -132,7 +134,8 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
     run(&moved.bed.database("shop").await, view).await;
     moved.bed.token = String::from_utf8_lossy(&created.stdout).trim().to_owned();
     moved.join(FOLLOW).await;
-    let (admin, node) = (moved.bed.client("pyql").await, &moved.bed.node);
+    let admin = moved.bed.client("pyql").await;
+    let node = &moved.bed.node;
     let eve = node
         .client_as("eve", PASSWORD, "shop")
         .await

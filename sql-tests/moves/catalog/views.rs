@@ -21,7 +21,8 @@ const REFRESH: &str = "REFRESH MATERIALIZED VIEW totals";
 pub(super) async fn refreshes() -> Vec<String> {
     let mut moved = Move::new(Kind::Postgres, "shop", TABLES).await;
     moved.join(FOLLOW).await;
-    let (client, mut source) = (moved.client().await, moved.direct().await);
+    let client = moved.client().await;
+    let mut source = moved.direct().await;
     assert_eq!(moved.followed("TABLE best").await, "1");
     assert_eq!(answer(&client, "TABLE blank").await, "55000");
     for (how, count) in [("", "2"), ("CONCURRENTLY", "3")] {
@@ -82,7 +83,8 @@ pub(super) async fn refreshes() -> Vec<String> {
 pub(super) async fn without_copy() -> Vec<String> {
     let mut moved = Move::new(Kind::Postgres, "shop", TABLES).await;
     moved.join(&["--action=init", "--no-embedded"]).await;
-    let (client, source) = (moved.client().await, moved.bed.database("shop").await);
+    let client = moved.client().await;
+    let source = moved.bed.database("shop").await;
     let mut wrong = Vec::new();
     for (step, count) in [("", "1"), (REFRESH, "2")] {
         run(&client, step).await;

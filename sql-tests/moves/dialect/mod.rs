@@ -67,7 +67,8 @@ async fn difference(kind: Kind, client: &Client, sql: &str, expected: &str) -> O
         (Ok(one), Ok(other)) => (one - other).abs() <= 1e-13 * one.abs().max(1.0),
         _ => one == other,
     };
-    let (ours, theirs) = (found.split(' '), expected.split(' '));
+    let ours = found.split(' ');
+    let theirs = expected.split(' ');
     if has_floats && ours.clone().count() == theirs.clone().count() && ours.zip(theirs).all(is_near)
     {
         return None;

@@ -41,10 +41,8 @@ pub(crate) async fn no_lost_updates(sandbox: &Sandbox) -> Vec<String> {
 pub(crate) async fn no_false_conflicts(sandbox: &Sandbox) -> Vec<String> {
     let mut checks = Checks::on(sandbox).await;
     checks.create_users(&["ann", "eve CREATEROLE"]).await;
-    let (ann, eve) = (
-        checks.client("ann", "pyql").await,
-        checks.client("eve", "pyql").await,
-    );
+    let ann = checks.client("ann", "pyql").await;
+    let eve = checks.client("eve", "pyql").await;
     for (client, sql) in [
         (&eve, "CREATE ROLE bait"),
         (&eve, "CREATE DATABASE of_eve"),

@@ -38,10 +38,8 @@ pub(crate) async fn quotas(sandbox: &Sandbox) -> Vec<String> {
     }
     let comment =
         "DO $$ BEGIN EXECUTE format('COMMENT ON SCHEMA public IS %L', repeat('x', 100000)); END $$";
-    let (one, two) = (
-        checks.client("eve", "one").await,
-        checks.client("heir", "two").await,
-    );
+    let one = checks.client("eve", "one").await;
+    let two = checks.client("heir", "two").await;
     checks.expect(&one, comment, "").await;
     checks.expect(&two, comment, "53400").await;
     checks
@@ -63,10 +61,8 @@ pub(crate) async fn names(sandbox: &Sandbox) -> Vec<String> {
         .create_users(&["eve CREATEROLE", "ann CREATEROLE", "app"])
         .await;
     checks.admin("CREATE DATABASE shop OWNER ann").await;
-    let (ann, eve) = (
-        checks.client("ann", "shop").await,
-        checks.client("eve", "pyql").await,
-    );
+    let ann = checks.client("ann", "shop").await;
+    let eve = checks.client("eve", "pyql").await;
     checks
         .expect(&ann, "CREATE TABLE t (a int); GRANT SELECT ON t TO app", "")
         .await;

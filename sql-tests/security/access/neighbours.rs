@@ -42,10 +42,8 @@ impl Checks<'_> {
 
     pub(super) async fn guests_do_not_use_up_the_quota(&mut self) {
         self.create_users(&["host", "crowd CREATEROLE"]).await;
-        let (host, crowd) = (
-            self.client("host", "pyql").await,
-            self.client("crowd", "pyql").await,
-        );
+        let host = self.client("host", "pyql").await;
+        let crowd = self.client("crowd", "pyql").await;
         self.admin("CALL pyql.set_limit('catalog_bytes_per_user', 1500, 'host')")
             .await;
         let members = String::from_iter(

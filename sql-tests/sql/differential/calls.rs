@@ -11,7 +11,8 @@ const COUNT: &str = "SELECT nextval('calls'), setval('calls', 0, false), count(*
 
 /// Runs all statements, and returns those whose rows, errors or calls differ.
 pub(crate) async fn run(ours: (u16, Login), theirs: (u16, Login)) -> Result<Vec<String>, String> {
-    let (mut ours, mut theirs) = (prepare(ours).await?, prepare(theirs).await?);
+    let mut ours = prepare(ours).await?;
+    let mut theirs = prepare(theirs).await?;
     let mut wrong = Vec::new();
     for statement in statements(&read("calls.txt")?) {
         let (found, expected) = tokio::try_join!(

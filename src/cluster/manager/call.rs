@@ -36,7 +36,8 @@ impl CatalogAnswer {
             Ok((index, answer)) => CatalogAnswer::Done(index, answer),
             Err(error) => {
                 let report = error.report();
-                let (detail, hint) = (report.detail.clone(), report.hint.clone());
+                let detail = report.detail.clone();
+                let hint = report.hint.clone();
                 CatalogAnswer::Failed(error.state().0, error.message().to_owned(), detail, hint)
             }
         }

@@ -111,7 +111,8 @@ impl CloneOrder {
     ) -> Result<T> {
         // The next leader of the session would begin again.
         let _lead = services.group.pin_leadership();
-        let (node, mut leader) = (&*services.node_services, None);
+        let node = &*services.node_services;
+        let mut leader = None;
         let result = match cancel
             .run_until_cancelled(self.fill(node, &mut leader))
             .await

@@ -81,7 +81,8 @@ pub(super) fn followed_endpoint(
             Some(group.parts.host.replica(replica.id)?)
         }
         ReplicaLocation::Embedded(node) => {
-            let (peers, node) = (group.parts.peers.clone()?, *node);
+            let peers = group.parts.peers.clone()?;
+            let node = *node;
             let transport = Transport::Node { peers, node };
             let id = (cluster, replica.id);
             Some(Arc::new(remote(group, transport, replica.engine, id)))

@@ -105,7 +105,8 @@ impl NodeParts {
         } else {
             return None;
         };
-        let (address, node) = (&expected.address, self.logs.node.id());
+        let address = &expected.address;
+        let node = self.logs.node.id();
         Some(format!(
             "the cluster is archived to {address}, but node {node} {fault}"
         ))

@@ -42,7 +42,8 @@ impl ClusterManager {
         );
         jobs.extend(self.clones.views().into_iter().map(of_cluster));
         if entry.group.is_moving() {
-            let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);
+            let members = self.group.log.members();
+            let assigned = &entry.group.assignment.members;
             let added = assigned
                 .iter()
                 .filter(|(id, role)| members.get(id) == Some(role));

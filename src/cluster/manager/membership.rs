@@ -65,7 +65,8 @@ impl Membership {
     pub(super) async fn run(self) {
         let ticker = || Ticker::new(&self.group, Some(self.cluster.replicas.clone()), POLL_EVERY);
         let changing = async {
-            let (mut ticker, mut last_error) = (ticker(), None);
+            let mut ticker = ticker();
+            let mut last_error = None;
             loop {
                 let result = self.reconcile().await;
                 match result {
@@ -77,7 +78,8 @@ impl Membership {
             }
         };
         let reporting = async {
-            let (mut ticker, mut sized_at) = (ticker(), None);
+            let mut ticker = ticker();
+            let mut sized_at = None;
             // No join runs yet, so this forgets only what an earlier leader has left.
             let _ = self.release_former_joins().await;
             loop {
@@ -115,7 +117,8 @@ impl Membership {
                 let cluster = self.cluster.id;
                 let command = CatalogCommand::ReplaceMember { cluster, member };
                 let replaced = CatalogAdmin::new(&self.group).change(command).await;
-                let (database, node) = (self.group.log.database(), member.node);
+                let database = self.group.log.database();
+                let node = member.node;
                 match replaced {
                     Ok(()) => tracing::warn!(database, %node, "a damaged member is rebuilt"),
                     Err(error) => {

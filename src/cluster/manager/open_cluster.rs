@@ -237,7 +237,8 @@ impl OpenCluster {
             parts.metrics.clone(),
             tasks.clone(),
         );
-        let (ids, space) = (parts.ids.clone(), parts.space.clone());
+        let ids = parts.ids.clone();
+        let space = parts.space.clone();
         DataCluster::new(
             replicas,
             state,

@@ -92,7 +92,8 @@ fn is_empty_second_cluster(parts: &NodeParts) -> bool {
 
 /// Whether this node would fail requests that another node can serve.
 fn is_worse_for_clients(parts: &NodeParts) -> bool {
-    let (logs, node) = (&parts.logs, &parts.logs.node);
+    let logs = &parts.logs;
+    let node = &parts.logs.node;
     let lacks_lease = !node.lease.is_valid() && node.weakness_of(node.id()).is_some();
     lacks_lease || logs.system.is_stuck() || logs.misses_leaders()
 }

@@ -59,7 +59,9 @@ pub(super) fn drop_if_abandoned(group: &Arc<GroupHandle>, entry: &Cluster, is_fi
     if !is_restoring(&entry.name) {
         return;
     }
-    let (own, id, name) = (group.clone(), entry.id, entry.name.clone());
+    let own = group.clone();
+    let id = entry.id;
+    let name = entry.name.clone();
     group.spawn("drop an unfinished restore", async move {
         let mut expected_until = is_first.then(|| own.runtime.now() + PIN_MAX.get());
         let mut failure = None;

@@ -207,7 +207,8 @@ impl NodeManager {
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |voter| voter != id)?;
-        let (log, catalog) = (&self.group.log, self.group.catalog());
+        let log = &self.group.log;
+        let catalog = self.group.catalog();
         let mut members = catalog
             .clusters
             .values()

@@ -171,7 +171,8 @@ impl Sender {
                 return Err(unreachable());
             }
         }
-        let (before, last) = (request.prev_log_id, request.last_log_id());
+        let before = request.prev_log_id;
+        let last = request.last_log_id();
         let request = Request::Append(self.target.number, request);
         let Some(Response::Append(Ok(answer))) = self.call(request).await else {
             return Err(unreachable());

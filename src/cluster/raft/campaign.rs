@@ -91,7 +91,8 @@ impl Log {
     /// Starts an election, unless this member supports a leader. In a leadership transfer, that
     /// leader has `released` its proofs.
     pub(super) async fn campaign(&self, released: Option<ProofId>) {
-        let (store, id) = (self.machine.store(), raft_id(self.member));
+        let store = self.machine.store();
+        let id = raft_id(self.member);
         let last = store.last();
         let Some(voting) = self.election.begin_voting(released, is_incumbent(id, last)) else {
             return;
@@ -197,7 +198,8 @@ impl Watcher {
     /// the next tick; `None` if only an event requires one.
     async fn tick(&mut self) -> Option<Duration> {
         let log = self.log.clone();
-        let (node, requests) = (&log.node, &log.election.requests);
+        let node = &log.node;
+        let requests = &log.election.requests;
         let minority = lacks_majority(node.id(), &log.voter_sets(), |voter| {
             node.neighbours.is_missing(voter)
         });

@@ -36,7 +36,8 @@ pub(super) fn check(catalog: &Arc<Catalog>, change: &CatalogChange) -> Result<()
     if change.is_outdated_in(catalog) {
         return Ok(());
     }
-    let (command, conditions) = (&change.command, &change.conditions);
+    let command = &change.command;
+    let conditions = &change.conditions;
     let Some(payers) = payers(catalog, command) else {
         return Ok(());
     };

@@ -213,7 +213,8 @@ impl Agreement {
         // Earlier bounds narrow the new bounds, unless the clock was set since.
         if let Some(old) = self.readings.get(&node) {
             let drift = (new.at - old.at).abs() / DRIFT_PARTS;
-            let (low, high) = (new.low.max(old.low - drift), new.high.min(old.high + drift));
+            let low = new.low.max(old.low - drift);
+            let high = new.high.min(old.high + drift);
             if low <= high {
                 (new.low, new.high) = (low, high);
             }
@@ -226,7 +227,8 @@ impl Agreement {
     fn decide(&mut self, own: i64, now: i64, is_alone: bool) -> Option<(i64, i64)> {
         self.readings
             .retain(|_, reading| now - reading.at <= READING_AGE_MAX);
-        let (old, since) = (self.offset, self.agreed_at);
+        let old = self.offset;
+        let since = self.agreed_at;
         (self.offset, self.state) = if self.readings.is_empty() {
             self.judge_own(own, now, is_alone)
         } else {
@@ -265,7 +267,8 @@ impl Agreement {
         };
         let mut offsets = Vec::from_iter(self.readings.values().map(estimate).chain([own]));
         offsets.sort_unstable();
-        let (low, high) = (offsets[(offsets.len() - 1) / 2], offsets[offsets.len() / 2]);
+        let low = offsets[(offsets.len() - 1) / 2];
+        let high = offsets[offsets.len() / 2];
         if high - low <= SKEW_MAX {
             return (own.clamp(low, high), ClockState::Confirmed);
         }
@@ -349,7 +352,8 @@ mod tests {
         for nodes in 1..=6 {
             for wrong in 0..nodes {
                 for error in [-200 * HOUR, -5 * SECOND, 5 * SECOND, 200 * HOUR] {
-                    let (mut running, mut offsets) = (started_with(RIGHT), vec![RIGHT; nodes]);
+                    let mut running = started_with(RIGHT);
+                    let mut offsets = vec![RIGHT; nodes];
                     round(&mut running, 0, &offsets);
                     offsets[wrong] += error;
                     assert_eq!(round(&mut running, SECOND, &offsets), None);

@@ -56,7 +56,8 @@ fn heartbeat(vote: Vote, last: LogId, committed: EntryId) -> Option<AppendEntrie
         committed.leader,
         last.index.min(committed.index.0),
     );
-    let (leader, common) = (common.leader_id, Some(common));
+    let leader = common.leader_id;
+    let common = Some(common);
     (vote.committed && vote.leader_id == leader && last.leader_id == leader).then(|| {
         AppendEntriesRequest {
             vote,

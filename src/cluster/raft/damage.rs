@@ -73,7 +73,8 @@ impl LocalNode {
         let catalog = self.catalog();
         let cluster = catalog.cluster(cluster)?;
         let damaged = Some(self.damaged_members(cluster)).filter(|members| !members.is_empty())?;
-        let (group, name) = (&cluster.group, catalog.unambiguous_name(cluster));
+        let group = &cluster.group;
+        let name = catalog.unambiguous_name(cluster);
         let has_intact = group.members().any(|member| !damaged.contains(&member));
         let assigned = group.assignment.members.iter();
         let voters = assigned

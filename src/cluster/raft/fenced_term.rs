@@ -34,7 +34,8 @@ impl Log {
         // The proofs that follow are this term's own.
         let supported = self.runtime.now() - self.election.since_any_support();
         self.confirm_election().await?;
-        let (node, boot) = (self.node(), self.node.boot());
+        let node = self.node();
+        let boot = self.node.boot();
         let opened = self.propose(Command::Fence { node, boot }).await?;
         let log = self.under(opened.index, supported);
         // The term has changed since the entry was logged, so another node may have led in between.

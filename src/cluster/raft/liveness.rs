@@ -163,7 +163,8 @@ impl Logs {
     fn keep_probing_disk(&self) {
         let node = self.node.clone();
         self.network.spawn(async move {
-            let (runtime, probe) = (&node.runtime, &node.condition.disk_probe);
+            let runtime = &node.runtime;
+            let probe = &node.condition.disk_probe;
             loop {
                 runtime.tick(PROBE_EVERY).await;
                 let others = node.neighbours.health().into_values();

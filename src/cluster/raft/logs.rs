@@ -300,7 +300,8 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
     {
         return Err(lost_entries(directory, *applied, None));
     }
-    let (node, group) = (config.node.0, config.group);
+    let node = config.node.0;
+    let group = config.group;
     let fresh = config.single_voter_init.then(|| runtime.random_uuid());
     let identity = move |stored| identify(stored, node, group, fresh);
     let (file, identity) = LogFile::open(runtime, directory, identity)

@@ -48,7 +48,9 @@ impl Sender {
             last_membership: snapshot.meta.last_membership,
             snapshot_id: format!("{:016x}", runtime.random_u64()),
         };
-        let (bytes, mut offset, mut failures) = (snapshot.snapshot, 0, 0);
+        let bytes = snapshot.snapshot;
+        let mut offset = 0;
+        let mut failures = 0;
         while failures < ATTEMPTS_MAX {
             let end = bytes.len().min(offset + CHUNK_BYTES);
             let done = end == bytes.len();

@@ -178,7 +178,8 @@ impl StateMachine {
         let answers = {
             let mut contents = self.0.contents.lock();
             let apply = |entry: Entry| -> Result<Answer, Violation> {
-                let (after, next) = (contents.applied, entry.log_id);
+                let after = contents.applied;
+                let next = entry.log_id;
                 self.store().check(Step::Apply { after, next })?;
                 invariant!(
                     command(&entry).is_none_or(|command| command.format() <= Format::own()),

@@ -23,7 +23,8 @@ pub(crate) fn as_values(query: &Query, overlay: &Overlay) -> Option<Query> {
         .iter()
         .filter(|table| overlay.memory_tables.contains_key(*table));
     (1..all.len()).contains(&in_memory.count()).then(|| {
-        let (mut query, mut room) = (query.clone(), VALUES_MAX);
+        let mut query = query.clone();
+        let mut room = VALUES_MAX;
         replace_in_query(&mut query, overlay, &mut room);
         query
     })

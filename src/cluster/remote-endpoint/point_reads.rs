@@ -130,7 +130,8 @@ impl PointReads {
             return None;
         }
         let query = by_key(&read.query, &read.parameters, &read.context)?;
-        let (table, schema) = (query.table, read.context.schema.stored());
+        let table = query.table;
+        let schema = read.context.schema.stored();
         // The replica does not know the schema changes of an open transaction.
         if schema.version != read.schema {
             return None;

@@ -147,7 +147,8 @@ impl PushdownClient {
         // One place is for rows, and one for an error.
         let (sender, receiver) = mpsc::channel(2);
         let end = StreamEnd(sender.clone().try_reserve_owned().ok());
-        let (calls, id) = (self.calls.clone(), query.id);
+        let calls = self.calls.clone();
+        let id = query.id;
         self.tasks.spawn("pushed-down query", async move {
             end.finish(tokio::select! {
                 biased;
@@ -329,7 +330,8 @@ impl PushedQuery {
     }
 
     async fn stream(&mut self, first: Vec<Row>, to: &mpsc::Sender<Result<Vec<Row>>>) -> Result<()> {
-        let (mut rows, mut is_last) = (first, false);
+        let mut rows = first;
+        let mut is_last = false;
         while (rows.is_empty() || to.send(Ok(rows)).await.is_ok()) && !is_last {
             let answer = self.next().await;
             let part = self.rows_of(answer).map_err(late_error)?;

@@ -90,7 +90,8 @@ impl Build {
         cancel: &CancellationToken,
     ) -> Result<Option<Build>> {
         let logged = written.logged_chunks().await?;
-        let (tables, definition) = (Vec::from_iter(written.tables()), cluster.definition()?);
+        let tables = Vec::from_iter(written.tables());
+        let definition = cluster.definition()?;
         let chunks_min = match logged.chunks.first() {
             Some(first) if definition.last_write > first.index => CONTENDED_LOAD_CHUNKS,
             _ => LARGE_LOAD_CHUNKS,

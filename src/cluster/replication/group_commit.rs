@@ -294,7 +294,8 @@ mod tests {
         let wait = async |returning: usize, blocking: usize| {
             let (submit, mut queue) = mpsc::channel(64);
             let (blocked, watched) = watch::channel(0);
-            let (mut delay, mut entry) = (GroupCommitDelay::new(watched), Vec::new());
+            let mut delay = GroupCommitDelay::new(watched);
+            let mut entry = Vec::new();
             let began = runtime.now();
             runtime.sleep(millis(3)).await;
             delay.logged(64, 0, began..runtime.now());

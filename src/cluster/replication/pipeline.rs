@@ -189,7 +189,8 @@ impl Pipeline {
         if let Some((state, message)) = proposed.answer.refused {
             return Err(Error::new(SqlState(state), message));
         }
-        let (last, index) = (self.last_entry, proposed.index);
+        let last = self.last_entry;
+        let index = proposed.index;
         if let Err(violation) =
             invariant!(last < index, "entry {index} is logged after entry {last}")
         {

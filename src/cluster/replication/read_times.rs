@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn an_estimate_rises_slowly_and_falls_at_once() {
-        let (times, now) = (ReadTimes::default(), Runtime::simulated(1).now());
+        let times = ReadTimes::default();
+        let now = Runtime::simulated(1).now();
         for (took, cost) in [(1, Some(1)), (9, Some(5)), (2, Some(2)), (0, None)] {
             times.record_on_node(SHAPE, millis(took), now);
             assert_eq!(times.cost(SHAPE, now), cost.map(millis));
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_refusal_concerns_one_replica_and_expires() {
-        let (times, now) = (ReadTimes::default(), Runtime::simulated(1).now());
+        let times = ReadTimes::default();
+        let now = Runtime::simulated(1).now();
         times.record_refusal(SHAPE, ReplicaId(2), millis(1000), now);
         assert!(!times.is_refused(SHAPE, ReplicaId(3), now));
         assert!(times.is_refused(SHAPE, ReplicaId(2), now + millis(99_000)));
@@ -116,7 +118,8 @@ mod tests {
 
     #[test]
     fn the_estimates_of_long_queries_outlast_many_others() {
-        let (times, now) = (ReadTimes::default(), Runtime::simulated(1).now());
+        let times = ReadTimes::default();
+        let now = Runtime::simulated(1).now();
         times.record_on_node(SHAPE, millis(1000), now);
         for other in 2..3000 {
             times.record_on_node(Shape(other), millis(1), now);

@@ -24,7 +24,8 @@ impl SchemaTurn {
         transaction: Option<Owner>,
         limits: &WaitLimits,
     ) -> Result<Option<SchemaTurn>> {
-        let (locks, session) = (&cluster.locks, limits.session);
+        let locks = &cluster.locks;
+        let session = limits.session;
         // The session that has the turn waits for our lock, so waiting for the turn would deadlock.
         if locks.is_held_in_session(session, LockKey::schema()) {
             return Ok(None);

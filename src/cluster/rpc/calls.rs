@@ -200,7 +200,8 @@ mod tests {
     async fn calls_that_this_node_cannot_understand_are_refused() {
         let (mut caller, called) = tokio::io::duplex(64);
         let mut incoming = IncomingCalls(called);
-        let (unknown_service, other_scale) = ([99, 1, 0, 0, 0, 0], [1, 2, 0, 0, 0, 0]);
+        let unknown_service = [99, 1, 0, 0, 0, 0];
+        let other_scale = [1, 2, 0, 0, 0, 0];
         let too_long = [1, 1, 4, 0, 0, 1];
         let calls = [unknown_service, other_scale, too_long].concat();
         caller.write_all(&calls).await.unwrap();

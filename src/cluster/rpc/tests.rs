@@ -116,7 +116,8 @@ async fn sockets_of_waiting_calls(client: &Peers) -> usize {
 
 #[tokio::test]
 async fn calls_that_wait_for_a_busy_node_open_no_sockets() {
-    let ((_first, shared), (_second, other)) = (open(), open());
+    let (_first, shared) = open();
+    let (_second, other) = open();
     for (client, limit) in [
         (&*shared, HandshakeLimit::BURSTS),
         (&other.with_own_connections(), HandshakeLimit::PERIODIC),

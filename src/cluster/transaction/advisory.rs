@@ -163,10 +163,8 @@ impl AdvisoryLocks {
     /// Releases all locks except those reported to the client. Returns `false` if one of these is
     /// missing.
     pub fn return_to(&self, owner: Owner, told: &[HeldLock]) -> bool {
-        let (mut holders, told) = (
-            self.holders.lock(),
-            counts(told).collect::<BTreeMap<_, _>>(),
-        );
+        let mut holders = self.holders.lock();
+        let told = counts(told).collect::<BTreeMap<_, _>>();
         let holder = holders.entry(owner).or_default();
         let untold = holder
             .counts

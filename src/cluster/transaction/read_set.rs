@@ -99,7 +99,8 @@ impl ReadSet {
     /// deletion that their conditions on the key allow counts as a conflict.
     pub fn indexed_ranges(&mut self) -> impl Iterator<Item = (&Arc<Table>, &mut ReadRange)> {
         self.tables.values_mut().flatten().flat_map(|reads| {
-            let (table, key) = (&reads.table, &reads.key);
+            let table = &reads.table;
+            let key = &reads.key;
             let ranges = reads.ranges.iter_mut();
             let indexed = ranges.filter(move |range| range.has_index(table, key));
             indexed.map(move |range| (table, range))
@@ -293,7 +294,8 @@ mod tests {
 
     /// The ways in which the log says that `old` becomes `new`.
     fn writes(old: Option<&Row>, new: Option<&Row>) -> Vec<Write> {
-        let (table, key) = (TABLE, vec![old.or(new).unwrap()[0].clone()]);
+        let table = TABLE;
+        let key = vec![old.or(new).unwrap()[0].clone()];
         let changes = vec![RowChange {
             key: key.clone(),
             before: old.map(|_| RowHash(0)),

@@ -70,7 +70,8 @@ impl Catalog {
             Some(user) => format!("role \"{}\"", user.name),
             None => "a role that was dropped".to_owned(),
         };
-        let (role, creator) = (describe(Some(role)), describe(self.creator_of(role)));
+        let creator = describe(self.creator_of(role));
+        let role = describe(Some(role));
         format!("{role} was created by {creator}, not by an admin")
     }
 }

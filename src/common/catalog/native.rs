@@ -60,7 +60,8 @@ impl ServerProfile {
     /// Names the first property in which a database differs from the `expected` profile.
     pub fn difference(&self, expected: &ServerProfile) -> Option<String> {
         if self.version != expected.version {
-            let (found, expected) = (self.version, expected.version);
+            let found = self.version;
+            let expected = expected.version;
             return Some(format!("major version {found} instead of {expected}"));
         }
         let properties = [

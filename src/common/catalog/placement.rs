@@ -437,7 +437,8 @@ pub fn has_majority<'a, T: Copy + 'a>(
     voters: impl IntoIterator<Item = &'a T>,
     counts: impl Fn(T) -> bool,
 ) -> bool {
-    let (mut all, mut votes) = (0, 0);
+    let mut all = 0;
+    let mut votes = 0;
     for voter in voters {
         all += 1;
         votes += usize::from(counts(*voter));

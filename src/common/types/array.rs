@@ -123,10 +123,8 @@ pub fn slice(array: &Array, ranges: &[(Option<i64>, Option<i64>)]) -> Array {
     }
     let mut taken = Vec::with_capacity(array.dimensions.len());
     for (i, (length, lower)) in array.dimensions.iter().enumerate() {
-        let (lower, upper) = (
-            i64::from(*lower),
-            i64::from(*lower) + i64::from(*length) - 1,
-        );
+        let upper = i64::from(*lower) + i64::from(*length) - 1;
+        let lower = i64::from(*lower);
         let (from, to) = ranges.get(i).copied().unwrap_or((None, None));
         let from = from.unwrap_or(lower).max(lower);
         let to = to.unwrap_or(upper).min(upper);

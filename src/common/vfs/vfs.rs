@@ -136,7 +136,8 @@ impl<'a> Buffer<'a> {
 
     /// Initialises the buffer, so that a layer can look at what it reads.
     pub(super) fn zeroed(self) -> &'a mut [u8] {
-        let (bytes, length) = (self.bytes.cast::<u8>(), self.length as usize);
+        let bytes = self.bytes.cast::<u8>();
+        let length = self.length as usize;
         // SAFETY: the buffer has this length, and nothing else refers to it.
         unsafe {
             bytes.write_bytes(0, length);

@@ -43,7 +43,8 @@ impl ApplyBatch<'_> {
 
     /// Reports a violated invariant and fails, unless the batch [is in order](Self::is_in_order).
     pub fn check_order(&self) -> Result<(), StorageError> {
-        let (after, upto) = (self.after, self.upto);
+        let after = self.after;
+        let upto = self.upto;
         invariant!(
             self.is_in_order(),
             "the entries after {after} and up to {upto} are out of order"

@@ -29,7 +29,8 @@ impl PendingRows {
     /// Collects what an overlay has of these tables. The error completes the words "because of".
     pub fn of(overlay: &Overlay, tables: &[TableId]) -> Result<Vec<PendingRows>, &'static str> {
         const TOO_MANY: &str = "the amount of uncommitted rows";
-        let (mut all, mut bytes) = (Vec::<PendingRows>::new(), 0);
+        let mut all = Vec::<PendingRows>::new();
+        let mut bytes = 0;
         for &table in tables {
             if overlay.table(table).is_none() || all.iter().any(|pending| pending.table == table) {
                 continue;

@@ -177,7 +177,8 @@ impl ChangeHistory {
             let ApplyContent::Transactions { transactions, .. } = entry.content else {
                 continue;
             };
-            let (mut changed, mut touched) = (BTreeMap::new(), BTreeMap::<_, RecentKeys>::new());
+            let mut changed = BTreeMap::new();
+            let mut touched = BTreeMap::<_, RecentKeys>::new();
             for write in transactions
                 .iter()
                 .flat_map(|transaction| &transaction.writes)

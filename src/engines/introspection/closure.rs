@@ -57,7 +57,9 @@ fn unqualified(name: &str) -> &str {
 
 /// The names of the tables to which a body writes, also through the routines that it calls.
 fn written_tables<'a>(body: &'a str, routines: &'a [[String; 2]]) -> BTreeSet<String> {
-    let (mut due, mut called, mut written) = (vec![body], BTreeSet::new(), BTreeSet::new());
+    let mut due = vec![body];
+    let mut called = BTreeSet::new();
+    let mut written = BTreeSet::new();
     while let Some(body) = due.pop() {
         // Whether a backslash escapes a quote depends on the engine and its settings, and only
         // MySQL has `#` comments. A write counts if any of these readings finds it.
@@ -98,7 +100,9 @@ fn words(mut text: &str) -> Vec<String> {
     fn until<'a>(text: &'a str, end: &str) -> (&'a str, &'a str) {
         text.split_once(end).unwrap_or((text, ""))
     }
-    let (mut found, mut word, mut is_dynamic) = (Vec::new(), String::new(), false);
+    let mut found = Vec::new();
+    let mut word = String::new();
+    let mut is_dynamic = false;
     while let Some(first) = text.chars().next() {
         text = &text[first.len_utf8()..];
         if first.is_alphanumeric() || matches!(first, '_' | '.') {

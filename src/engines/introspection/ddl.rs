@@ -130,7 +130,8 @@ impl Table {
                     .map(|column| format!("{side}.{}", quote(&column.name))),
             )
         };
-        let (mut always, mut on_update) = (String::new(), String::new());
+        let mut always = String::new();
+        let mut on_update = String::new();
         for column in &self.columns {
             let name = quote(&column.name);
             if let Some(value) = &column.on_update {
@@ -148,7 +149,8 @@ impl Table {
             (false, _) => "INSERT OR UPDATE",
         };
         if !on_update.is_empty() {
-            let (new, old) = (row("NEW"), row("OLD"));
+            let new = row("NEW");
+            let old = row("OLD");
             always += &format!(
                 "IF TG_OP = 'UPDATE' AND ROW({new})::text <> ROW({old})::text THEN {on_update}END IF; "
             );
@@ -167,7 +169,8 @@ impl Table {
 
 impl Collation {
     fn definition(&self) -> Definition {
-        let (name, locale) = (public(&self.name), quote_literal(&self.locale));
+        let name = public(&self.name);
+        let locale = quote_literal(&self.locale);
         Definition::new(
             format!("collation {}", self.name),
             format!(

@@ -67,7 +67,8 @@ fn format_of(shape: &str) -> Option<String> {
         ("Z", "\"Z\""),
         ("+00:00", "\"+00:00\""),
     ];
-    let (mut format, mut rest) = (String::new(), shape);
+    let mut format = String::new();
+    let mut rest = shape;
     for (part, pattern) in parts {
         if let Some(after) = rest.strip_prefix(part) {
             format += pattern;

@@ -325,10 +325,8 @@ impl Pipelined for MysqlReader {
         &'a mut self,
         query: &'a PushdownQuery,
     ) -> std::result::Result<Started<'a>, QueryFailure> {
-        let (reception, position) = (
-            self.reception.take(),
-            format!("{APPLIED} AND schema_version = {}", self.version.0),
-        );
+        let reception = self.reception.take();
+        let position = format!("{APPLIED} AND schema_version = {}", self.version.0);
         query::run_checked(&mut self.session, query, reception, &position).await
     }
 

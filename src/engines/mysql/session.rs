@@ -172,7 +172,8 @@ impl Session {
     /// In a transaction, MariaDB's `information_schema` omits a table while another session alters
     /// it, and only warns. That answer would look as if the table had been dropped.
     async fn check_no_table_was_skipped(&mut self) -> Result<()> {
-        let (mut connection, mut results) = (self.lend()?, Vec::new());
+        let mut connection = self.lend()?;
+        let mut results = Vec::new();
         let asked = query(&mut connection, "SHOW WARNINGS", &mut results);
         let answer = self.wait(0, asked).await?;
         self.keep(connection, answer)?;
@@ -192,7 +193,8 @@ impl Session {
     pub(super) async fn write(&mut self, sql: &str) -> Result<u64> {
         let mut connection = self.connection.take().ok_or_else(closed)?;
         let counted = async {
-            let (mut answer, mut written) = (connection.query_iter(sql).await?, 0);
+            let mut answer = connection.query_iter(sql).await?;
+            let mut written = 0;
             while let Some(columns) = answer.columns() {
                 written += if columns.is_empty() {
                     answer.affected_rows()

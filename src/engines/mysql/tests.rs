@@ -263,7 +263,8 @@ async fn rows_may_exceed_a_packet() {
 #[ignore = "run by ./test"]
 async fn table_does_not_look_dropped_while_its_owner_alters_it() {
     let pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY)").await;
-    let (mut owner, mut reader) = (session(&pair.config).await, session(&pair.config).await);
+    let mut owner = session(&pair.config).await;
+    let mut reader = session(&pair.config).await;
     owner.run("CREATE TABLE own (n int)").await.unwrap();
     reader.run("BEGIN; SELECT * FROM t").await.unwrap();
     let altering = async {

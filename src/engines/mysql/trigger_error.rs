@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn attempts_have_a_pause_between_them() {
-        let (mut error, start) = (TriggerError::default(), Instant::current());
+        let mut error = TriggerError::default();
+        let start = Instant::current();
         let attempts = [0, 1, 2, 3].map(|halves| {
             error.report("broken");
             error.take_due(start + ATTEMPT_PAUSE / 2 * halves).is_some()

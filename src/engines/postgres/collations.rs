@@ -85,7 +85,9 @@ pub(super) fn alter(table: &Table, column: &Column, schema: &Schema) -> Option<S
         .column_collation(table, column.id)
         .unwrap_or_default();
     let collation = for_mirror(declared, &column.ty, schema)?;
-    let (table, name, ty) = (table.qualified(), quote(&column.name), &column.ty);
+    let table = table.qualified();
+    let name = quote(&column.name);
+    let ty = &column.ty;
     Some(format!(
         "ALTER TABLE {table} ALTER COLUMN {name} TYPE {ty} COLLATE {collation}"
     ))

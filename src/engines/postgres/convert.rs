@@ -64,7 +64,8 @@ impl ColumnConversion<'_> {
 
 /// The statements that drop the trigger, the key and the indexes that pyql has given a table.
 fn strip(table: &Table) -> String {
-    let (name, key) = (table.qualified(), quote(&key_name(table)));
+    let name = table.qualified();
+    let key = quote(&key_name(table));
     let mut all = vec![
         format!("DROP TRIGGER IF EXISTS _pyql_edit ON {name}"),
         format!("ALTER TABLE {name} DROP CONSTRAINT IF EXISTS {key}"),

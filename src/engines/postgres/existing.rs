@@ -102,7 +102,8 @@ fn add_column(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
     };
     let declared: String = row.field(4)?;
     let numbering: &str = row.field(6)?;
-    let (generation, expression): (&str, Option<String>) = (row.field(7)?, row.field(8)?);
+    let generation: &str = row.field(7)?;
+    let expression: Option<String> = row.field(8)?;
     let column = Column {
         name,
         ty: stored_type(row.field(2)?, row.field(3)?, &declared),
@@ -137,7 +138,8 @@ fn stored_type(oid: i64, modifier: i32, declared: &str) -> Option<Type> {
 }
 
 fn add_constraint(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
-    let (table, name): (String, String) = (row.field(0)?, row.field(1)?);
+    let table: String = row.field(0)?;
+    let name: String = row.field(1)?;
     let kind = match row.field::<&str>(2)? {
         "p" => ConstraintKind::PrimaryKey,
         "u" => ConstraintKind::Unique,
@@ -173,8 +175,10 @@ fn action(letter: &str) -> Action {
 }
 
 fn add_index(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
-    let (table, name): (String, String) = (row.field(0)?, row.field(1)?);
-    let (unique, definition): (bool, String) = (row.field(2)?, row.field(4)?);
+    let table: String = row.field(0)?;
+    let name: String = row.field(1)?;
+    let unique: bool = row.field(2)?;
+    let definition: String = row.field(4)?;
     let complex: bool = row.field(5)?;
     let columns: Vec<String> = row.field(6)?;
     let mut tables = found.tables.iter_mut();

@@ -187,7 +187,8 @@ fn translated(
     };
     let bind =
         |sql| table_expression(sql, table, &binding).map_err(|error| error.message().to_owned());
-    let (options, mut keys) = (&index.options, Vec::new());
+    let options = &index.options;
+    let mut keys = Vec::new();
     for (at, (part, class)) in index.columns.iter().zip(index.classes(table)).enumerate() {
         let bound = match &part.key {
             IndexKey::Expression(sql, _) => bind(sql)?,
@@ -252,7 +253,8 @@ pub(super) async fn drop_refusing(
     if !is_of_value || has_class(error, *b"23") {
         return Ok(false);
     }
-    let (mut named, mut computing) = (Vec::new(), Vec::new());
+    let mut named = Vec::new();
+    let mut computing = Vec::new();
     for id in std::mem::take(&mut session.extra_work.written) {
         let Some(table) = schema.table(id) else {
             continue;

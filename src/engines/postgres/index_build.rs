@@ -218,7 +218,8 @@ impl IndexBuilder for ConcurrentBuilder {
             .fetch(&provisional(self.config.shard), Vec::new())
             .await?;
         for row in found {
-            let (name, index): (String, String) = (row.field(0)?, row.field(1)?);
+            let name: String = row.field(0)?;
+            let index: String = row.field(1)?;
             if !names.iter().any(|kept| kept.contains(&name)) {
                 session
                     .run(&format!("DROP INDEX CONCURRENTLY IF EXISTS {index}"))

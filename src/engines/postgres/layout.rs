@@ -69,8 +69,10 @@ impl ColumnLayout {
     /// Reads a row of [`COLUMNS`]. `None` if the column cannot have the values of the data cluster.
     fn read(column: &Column, listed: &Row) -> Result<Option<ColumnLayout>> {
         let ty = &column.ty;
-        let (declared, base): (u32, u32) = (listed.field(1)?, listed.field(2)?);
-        let (schema, name): (&str, &str) = (listed.field(4)?, listed.field(5)?);
+        let declared: u32 = listed.field(1)?;
+        let base: u32 = listed.field(2)?;
+        let schema: &str = listed.field(4)?;
+        let name: &str = listed.field(5)?;
         let collation: Option<String> = listed.field(6)?;
         let is_deterministic: bool = listed.field(7)?;
         let expected = server_type(ty).oid();

@@ -70,9 +70,12 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
         [only] if !only.iter().any(Value::is_null) => Some(only),
         _ => None,
     };
-    let (mut terms, mut lists, mut parameters) = (Vec::new(), Vec::new(), Vec::new());
+    let mut terms = Vec::new();
+    let mut lists = Vec::new();
+    let mut parameters = Vec::new();
     for (at, position) in search.positions.iter().enumerate() {
-        let (column, number) = (&table.columns[*position], at + 1);
+        let column = &table.columns[*position];
+        let number = at + 1;
         // The value may be outside of the range of a smaller type.
         let ty = &if column.ty.is_integer() {
             Type::Int8

@@ -60,7 +60,9 @@ pub(super) async fn make_room(
     let Some(row) = rows.first() else {
         return Ok(());
     };
-    let (kind, oid, is_taken): (&str, i64, bool) = (row.field(0)?, row.field(1)?, row.field(2)?);
+    let kind: &str = row.field(0)?;
+    let oid: i64 = row.field(1)?;
+    let is_taken: bool = row.field(2)?;
     let kind = match kind {
         "v" => "VIEW",
         "m" => "MATERIALIZED VIEW",
@@ -144,7 +146,9 @@ async fn free_names(session: &mut Session, schema: &str, table: i64) -> Result<(
                WHERE kept.relnamespace = 'pyql_kept'::regnamespace AND kept.relname = c.relname)";
     let table = Parameter::integer(table.unsigned_abs());
     for row in session.fetch(sql, vec![table]).await? {
-        let (name, kind, oid): (&str, &str, i64) = (row.field(0)?, row.field(1)?, row.field(2)?);
+        let name: &str = row.field(0)?;
+        let kind: &str = row.field(1)?;
+        let oid: i64 = row.field(2)?;
         let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
         let qualified = format!("{}.{}", quote(schema), quote(name));
         let other = quote(&format!("kept_{oid}_{name}"));

@@ -92,10 +92,8 @@ pub(crate) fn create_routine(
             .as_ref()
             .map(|initial| format!("INITCOND = {}", quote_literal(initial))),
     ];
-    let (name, types) = (
-        routine.namespace.qualify(&routine.name),
-        input_types(routine, context),
-    );
+    let name = routine.namespace.qualify(&routine.name);
+    let types = input_types(routine, context);
     format!(
         "CREATE OR REPLACE AGGREGATE {name} ({types}) ({})",
         joined(parts.into_iter().flatten())

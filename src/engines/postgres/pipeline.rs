@@ -81,7 +81,8 @@ fn parse_header(bytes: &[u8]) -> Option<(u8, usize)> {
 
 /// Splits off a request that executes a statement, and returns it without its Sync.
 fn split_execution<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (all, mut end) = (*bytes, 0);
+    let all = *bytes;
+    let mut end = 0;
     loop {
         let (tag, size) = parse_header(all.get(end..)?)?;
         end += HEADER_BYTES + size;
@@ -282,7 +283,8 @@ mod tests {
 
     #[test]
     fn only_executions_share_a_sync() {
-        let (mut rewriter, mut out) = (Rewriter::default(), BytesMut::new());
+        let mut rewriter = Rewriter::default();
+        let mut out = BytesMut::new();
         for tags in ["BES", "QBESBES", "PDSBES", "BESBESCS", "BESBE"] {
             assert!(!rewriter.join(&messages(tags), &mut out), "{tags}");
         }
@@ -299,7 +301,8 @@ mod tests {
             ("3EZ", "EZZZ"),
         ] {
             for size in 1..100 {
-                let (mut rewriter, mut out) = (Rewriter::default(), BytesMut::new());
+                let mut rewriter = Rewriter::default();
+                let mut out = BytesMut::new();
                 assert!(rewriter.join(&messages("BESBESBES"), &mut BytesMut::new()));
                 for part in messages(received).chunks(size) {
                     rewriter.receive(part, &mut out);

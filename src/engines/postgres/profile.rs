@@ -34,10 +34,8 @@ pub(super) async fn read(session: &mut Session) -> Result<ServerProfile, Storage
     let row = rows.first();
     let row = row.ok_or_else(|| StorageError::failed("PostgreSQL did not send its locale"))?;
     let optional = |position: usize| row.field::<Option<String>>(position);
-    let (libc, icu) = (
-        optional(4)?.unwrap_or_default(),
-        optional(5)?.unwrap_or_default(),
-    );
+    let libc = optional(4)?.unwrap_or_default();
+    let icu = optional(5)?.unwrap_or_default();
     let actual = optional(6)?.unwrap_or_else(|| libc.clone());
     Ok(ServerProfile {
         version,

@@ -89,7 +89,8 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
             let clause = clause(column, default, schema);
             needs_collation |= clause.as_ref() == Some(&same_order);
             statements.extend(clause.map(|clause| {
-                let (of, name) = (table.qualified(), quote(&column.name));
+                let of = table.qualified();
+                let name = quote(&column.name);
                 format!(
                     "ALTER TABLE {of} ALTER {name} TYPE {}{clause}",
                     column.declared()
@@ -101,7 +102,8 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
         && let Some(locale) = wanted
         && let Ok(definition) = Definition::of_icu(&locale, true)
     {
-        let (name, options) = (public(&locale), collation_options(&definition));
+        let name = public(&locale);
+        let options = collation_options(&definition);
         statements.insert(
             0,
             format!("CREATE COLLATION IF NOT EXISTS {name} ({options})"),

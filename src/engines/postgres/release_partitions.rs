@@ -48,7 +48,8 @@ pub(super) fn replacement(table: &Table, context: &Context) -> Option<Vec<String
 pub(super) fn attachment(table: &Table, context: &Context) -> Option<String> {
     let schema = &context.schema;
     if let Some(parent) = schema.inherits_from(table.id) {
-        let (name, parent) = (table.qualified(), schema.table(parent)?.qualified());
+        let name = table.qualified();
+        let parent = schema.table(parent)?.qualified();
         return Some(format!("ALTER TABLE {name} INHERIT {parent}"));
     }
     let parent = schema

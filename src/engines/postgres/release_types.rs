@@ -25,7 +25,8 @@ use super::stored;
 /// in their schema, since other tables may use them.
 pub(super) fn statements(context: &Context, own: &[OwnType], found: &Inventory) -> Vec<String> {
     let schema = &context.schema;
-    let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
+    let mut types: Vec<_> = schema.types.values().collect();
+    let mut statements = Vec::new();
     let mut left_out = Vec::new();
     types.retain(|user_type| {
         let is_same = |own: &&OwnType| {

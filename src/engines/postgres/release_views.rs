@@ -38,10 +38,8 @@ pub(super) fn hide(table: &Table) -> String {
 
 /// The statements that replace a hidden table, or else give it its name back.
 pub(super) fn replacement(view: &View, table: &Table, context: &Context) -> Vec<String> {
-    let (name, hidden) = (
-        table.qualified(),
-        table.namespace.qualify(&interim_name(table)),
-    );
+    let name = table.qualified();
+    let hidden = table.namespace.qualify(&interim_name(table));
     let columns = joined(table.visible().map(|(_, column)| quote(&column.name)));
     let query = deparse_stored::view_query(view, context, false, 0);
     let query = query.trim_end_matches(';');

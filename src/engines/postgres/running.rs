@@ -59,7 +59,8 @@ impl<'a> Execution<'a> {
         query: &'a PushdownQuery,
         settings: Option<String>,
     ) -> Result<Execution<'a>, QueryFailure> {
-        let (mut parameters, mut types) = (Vec::new(), Vec::new());
+        let mut parameters = Vec::new();
+        let mut types = Vec::new();
         for (ty, value) in &query.parameters {
             let declared = ServerType::from_oid(server_type(ty).oid());
             types.push(declared.ok_or_else(|| Untranslatable(format!("a value of type {ty}")))?);

@@ -244,7 +244,8 @@ impl ServerTable {
         lists: &[Row],
     ) -> Result<usize> {
         queue(session, lists, |lists| {
-            let (using, filter) = (self.unnested(key, 1, lists), self.joined_by(key, lists));
+            let using = self.unnested(key, 1, lists);
+            let filter = self.joined_by(key, lists);
             let sql = format!("DELETE FROM {} AS t USING {using}{filter}", self.name);
             (sql, self.keys(key, lists))
         })
@@ -280,7 +281,8 @@ impl ServerTable {
     /// What follows `k` to join it with `t` by a key. For a plain join, the statistics of a table
     /// that was small would leave a plan that reads all rows.
     fn joined_by(&self, key: &[usize], rows: &[Row]) -> String {
-        let (same, proof) = (self.same(key).join(" AND "), self.proof());
+        let same = self.same(key).join(" AND ");
+        let proof = self.proof();
         if rows.len() == 1 {
             return format!(" WHERE {same} AND {proof}");
         }

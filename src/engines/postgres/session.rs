@@ -143,7 +143,8 @@ impl Session {
                    AND current_setting('temp_file_limit') = '-1'";
             let found = session.fetch(sql, Vec::new()).await?;
             let found = found.first().ok_or_else(|| gone("settings"))?;
-            let (version, encoding): (i32, &str) = (found.field(0)?, found.field(1)?);
+            let version: i32 = found.field(0)?;
+            let encoding: &str = found.field(1)?;
             if version < VERSION_MIN || encoding != "UTF8" {
                 return Err(StorageError::failed(format!(
                     "PostgreSQL 13 or later with the encoding UTF8 is needed, this is {version} \
@@ -376,7 +377,8 @@ impl Session {
 
     /// Runs statements without parameters, and returns the number of rows that they have written.
     pub(super) async fn write(&mut self, sql: &str) -> Result<u64, StorageError> {
-        let (mut written, mut has_rows) = (0, false);
+        let mut written = 0;
+        let mut has_rows = false;
         for message in self.ask(sql, |client| client.simple_query(sql)).await? {
             match message {
                 SimpleQueryMessage::CommandComplete(count) => {

@@ -96,7 +96,8 @@ impl<'a> StagedColumn<'a> {
         let StagedColumn {
             name, key_names, ..
         } = self;
-        let (table, order) = (self.table.qualified(), stored::key_order(self.table));
+        let table = self.table.qualified();
+        let order = stored::key_order(self.table);
         let sql = format!(
             "INSERT INTO {name} SELECT {key_names}, row_number() OVER (ORDER BY {order}) FROM {table}"
         );
@@ -126,8 +127,10 @@ impl<'a> StagedColumn<'a> {
             }
         }));
         let find = format!("SELECT _pyql_value FROM {name} WHERE ({key_names}) = ({parameters})");
-        let (table, column) = (self.table.qualified(), quote(&self.column.name));
-        let (ty, find) = (column_type(&self.column.ty), quote_literal(&find));
+        let table = self.table.qualified();
+        let column = quote(&self.column.name);
+        let ty = column_type(&self.column.ty);
+        let find = quote_literal(&find);
         let sql = format!(
             "ALTER TABLE {name} ADD PRIMARY KEY ({key_names}); \
              CREATE FUNCTION {name}({types}) RETURNS {name}._pyql_value%TYPE \

@@ -71,7 +71,8 @@ pub(super) async fn write(
 
     // Deletions come first and insertions last, so that a unique value is free before another row
     // takes it.
-    let (stored, key) = (ServerTable::managed(table), table.key_positions());
+    let stored = ServerTable::managed(table);
+    let key = table.key_positions();
     stored.delete(session, &key, &changes.removed).await?;
     if let Some(staged) = StagedColumn::converted(table) {
         staged.add_own(session, &changes.updated).await?;

@@ -82,7 +82,8 @@ impl WriteConnection for Session {
         let rows = self.fetch(sql, Vec::new()).await?;
         let row = rows.first();
         let row = row.ok_or_else(|| StorageError::failed("the server's log has no end"))?;
-        let (written, flushed): (i64, i64) = (row.field(0)?, row.field(1)?);
+        let written: i64 = row.field(0)?;
+        let flushed: i64 = row.field(1)?;
         Ok((end_of_records(written), flushed))
     }
 

@@ -25,7 +25,8 @@ pub(crate) async fn start(
     schema: &Schema,
 ) -> Result<(), StorageError> {
     let syntax = connection.syntax();
-    let (table, options) = (syntax.own(HEARTBEAT), syntax.table_options);
+    let table = syntax.own(HEARTBEAT);
+    let options = syntax.table_options;
     let columns = "id integer PRIMARY KEY, number bigint NOT NULL";
     let create = format!("CREATE TABLE IF NOT EXISTS {table} ({columns}) {options}");
     connection.run(&create).await?;

@@ -79,7 +79,8 @@ pub(crate) async fn record(
     if connection.syntax().engine != EngineKind::Postgres {
         return Ok(());
     }
-    let (mut objects, stored) = (unmarked(schema), recorded(connection).await?);
+    let mut objects = unmarked(schema);
+    let stored = recorded(connection).await?;
     let mut versions = stored.clone();
     versions.retain(|oid, _| !redefined.contains(oid) && objects.remove(oid).is_some());
     for (at, aspect) in ASPECTS.into_iter().enumerate() {
@@ -100,7 +101,8 @@ pub(crate) async fn changed_object(
     schema: &Schema,
     kept: &Schema,
 ) -> Result<Option<ObjectName>> {
-    let (mut objects, kept) = (unmarked(schema), unmarked(kept));
+    let mut objects = unmarked(schema);
+    let kept = unmarked(kept);
     objects.retain(|oid, _| !kept.contains_key(oid));
     if objects.is_empty() {
         return Ok(None);

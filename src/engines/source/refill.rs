@@ -103,7 +103,9 @@ impl SavedSchema {
             version,
             creation,
         };
-        let (disk, path, bytes) = (runtime.disk(), self.path.clone(), pack(&new)?);
+        let disk = runtime.disk();
+        let path = self.path.clone();
+        let bytes = pack(&new)?;
         let written = runtime.blocking(move || disk.write(&path, &bytes)).await;
         written
             .map_err(|error| StorageError::failed(format!("{}: {error}", self.path.display())))?;
@@ -123,7 +125,8 @@ pub async fn prepare(
     runtime: &Runtime,
 ) -> Result<Option<Vec<String>>, SourceError> {
     let mut connection = engine.connect(runtime).await?;
-    let (connection, schema) = (&mut *connection, &refill.schema);
+    let connection = &mut *connection;
+    let schema = &refill.schema;
     let claim = claim_of(connection).await?;
     let is_own = match claim {
         Some(claim) => claim.cluster == cluster && !claim.is_ended,

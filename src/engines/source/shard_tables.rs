@@ -181,7 +181,8 @@ pub async fn reserve(
     data_cluster: &str,
     tables: &[String],
 ) -> Result<()> {
-    let (table, syntax) = (table(connection), connection.syntax());
+    let table = table(connection);
+    let syntax = connection.syntax();
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {table} (shard integer PRIMARY KEY, data_cluster text NOT NULL, table_names {} NOT NULL) {}; \
          INSERT INTO {table} VALUES ({}, {}, {})",
@@ -214,7 +215,8 @@ async fn update(connection: &mut dyn Queries, column: &str, value: &str) -> Resu
 /// Removes the shard's row, and the table with its last row.
 async fn remove(connection: &mut dyn Queries) -> Result<()> {
     if state::exists(connection, Shard::FIRST, TABLE).await? {
-        let (table, own) = (table(connection), connection.syntax().shard.number());
+        let table = table(connection);
+        let own = connection.syntax().shard.number();
         connection
             .run(&format!("DELETE FROM {table} WHERE shard = {own}"))
             .await?;
@@ -312,7 +314,8 @@ pub(crate) async fn follow(connection: &mut dyn Queries, schema: &Schema) -> Res
 
 /// Removes the shard's row and its endpoint id. The last shard leaves nothing behind.
 pub async fn leave(connection: &mut dyn Queries) -> Result<()> {
-    let (syntax, mut rest) = (connection.syntax(), read(connection).await?);
+    let syntax = connection.syntax();
+    let mut rest = read(connection).await?;
     rest.retain(|holding| holding.shard != syntax.shard);
     let is_last = rest.is_empty() && state::exists(connection, Shard::FIRST, TABLE).await?;
     for shard in Shard::each(|shard| shard) {
@@ -355,7 +358,8 @@ pub async fn identify(connection: &mut dyn Queries, shard: Shard, new: Uuid) -> 
 
 async fn store_identity(connection: &mut dyn Queries, shard: Shard, stored: &str) -> Result<()> {
     let syntax = connection.syntax();
-    let (table, options) = (syntax.own_of(shard, "identity"), syntax.table_options);
+    let table = syntax.own_of(shard, "identity");
+    let options = syntax.table_options;
     if !state::exists(connection, shard, "identity").await? {
         let create = format!(
             "CREATE TABLE IF NOT EXISTS {table} ({}) {options}",

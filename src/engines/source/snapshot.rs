@@ -109,7 +109,8 @@ impl Snapshot {
             return Err(SourceError::Failed("a page of rows was lost".to_owned()));
         }
         self.reading = Some((table, number + 1));
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while rows.len() < PAGE_ROWS
             && bytes < PAGE_BYTES
             && let more = self.next(table).await?

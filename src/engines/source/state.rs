@@ -146,7 +146,8 @@ pub(crate) async fn create(
         );
         connection.run(&sql).await?;
     }
-    let (identity, fence) = (syntax.own("identity"), syntax.own("guard"));
+    let identity = syntax.own("identity");
+    let fence = syntax.own("guard");
     let sql = [
         syntax.begin_write.to_owned(),
         format!("DELETE FROM {identity}; INSERT INTO {identity} VALUES (0, '{database}')"),
@@ -353,7 +354,8 @@ pub fn removal(syntax: &Syntax, name: &str) -> String {
 /// Fails with [`StorageError::Tampered`] unless the write fence has refused all writes of other programs.
 pub(crate) async fn expect_fenced(connection: &mut dyn Queries) -> Result<()> {
     let syntax = connection.syntax();
-    let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
+    let fence = syntax.own("guard");
+    let edits = syntax.own("edits");
     let sql = fence_query(syntax);
     match number(connection, &sql).await? {
         Some(0) => Ok(()),
@@ -379,7 +381,8 @@ pub fn position_query(syntax: &Syntax, column: &str) -> String {
 
 /// The query that returns 0 if the write fence is closed, 1 if it is open, and 2 after an edit.
 pub(crate) fn fence_query(syntax: &Syntax) -> String {
-    let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
+    let fence = syntax.own("guard");
+    let edits = syntax.own("edits");
     format!(
         "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 WHEN is_closed AND refuses THEN 0 ELSE 1 END FROM {fence}"
     )

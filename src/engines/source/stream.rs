@@ -66,7 +66,8 @@ impl Stream {
             events: sender,
             logged: watched,
         };
-        let (engine, clock) = (engine.clone(), runtime.clone());
+        let engine = engine.clone();
+        let clock = runtime.clone();
         let reading = runtime.spawn("read changes", async move {
             engine.stream(&following, link, &clock).await
         });
@@ -114,7 +115,8 @@ impl Stream {
         let mut deadline = self.runtime.now() + WAIT_MAX;
         let mut page = Page::default();
         // The number of changes that belong to complete transactions.
-        let (mut complete, mut bytes) = (0, 0);
+        let mut complete = 0;
+        let mut bytes = 0;
         while self.reached < until && bytes < PAGE_BYTES << u8::from(self.open.is_some()) {
             let wait = if self.open.is_some() {
                 WAIT_MAX

@@ -87,11 +87,9 @@ impl Switch<'_> {
         acknowledged: Index,
     ) -> Result<SourceAnswer, SourceError> {
         let syntax = self.connection.syntax();
-        let (fence, edits, entries) = (
-            syntax.own("guard"),
-            syntax.own("edits"),
-            syntax.own("source"),
-        );
+        let fence = syntax.own("guard");
+        let edits = syntax.own("edits");
+        let entries = syntax.own("source");
         if !is_commanded {
             self.check_settled().await?;
         }
@@ -170,7 +168,8 @@ impl Switch<'_> {
     /// Fails while the write fence is open, or a schema change is unfinished.
     async fn check_settled(&mut self) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
-        let (fence, entries) = (syntax.own("guard"), syntax.own("source"));
+        let fence = syntax.own("guard");
+        let entries = syntax.own("source");
         let is_open = self
             .exists(&format!("{fence} WHERE NOT (is_closed AND refuses)"))
             .await?;

@@ -143,7 +143,9 @@ impl Switch<'_> {
         statements: &str,
     ) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
-        let (begin, table, name) = (syntax.begin_write, syntax.own("source"), entry::SWITCH);
+        let begin = syntax.begin_write;
+        let table = syntax.own("source");
+        let name = entry::SWITCH;
         let raise = format!(
             "{begin}; UPDATE {table} SET number = {number} WHERE name = '{name}' AND number <= {number}"
         );
@@ -171,7 +173,8 @@ impl Switch<'_> {
 
     pub(crate) async fn close(&mut self, number: u64) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
-        let (wait, fence) = (syntax.wait_for_writers, syntax.own("guard"));
+        let wait = syntax.wait_for_writers;
+        let fence = syntax.own("guard");
         let close = format!(
             "{wait}UPDATE {fence} SET is_closed = true, refuses = true WHERE NOT is_closed"
         );
@@ -255,7 +258,8 @@ impl Switch<'_> {
         .await?;
         let statements = self.connection.restoration().await?;
         self.run_where_possible(&statements).await?;
-        let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
+        let fence = syntax.own("guard");
+        let edits = syntax.own("edits");
         // An update of an open fence would wait for the writers, and hold them up.
         if state::number(
             self.connection,

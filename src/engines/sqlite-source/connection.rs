@@ -186,7 +186,8 @@ impl FileConnection {
     pub(super) async fn limit_time(&mut self, limit: Duration) -> Result<()> {
         const STEPS_PER_CHECK: i32 = 10_000;
         self.end_query().await;
-        let (runtime, began) = (self.runtime.clone(), self.runtime.now());
+        let runtime = self.runtime.clone();
+        let began = self.runtime.now();
         let is_late = move || runtime.now().since(began) > limit;
         let set = self
             .connection
@@ -216,7 +217,8 @@ impl FileConnection {
 }
 
 fn run(connection: &Connection, sql: &str) -> rusqlite::Result<u64> {
-    let (mut statements, mut written) = (Batch::new(connection, sql), 0);
+    let mut statements = Batch::new(connection, sql);
+    let mut written = 0;
     while let Some(mut statement) = statements.next()? {
         let before = connection.total_changes();
         statement.raw_query().next()?;
@@ -240,7 +242,8 @@ fn read(
     let mut statement = connection.prepare(sql).map_err(storage_error)?;
     let mut rows = statement.raw_query();
     loop {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         while page.len() < PAGE_ROWS
             && bytes < PAGE_BYTES
             && let Some(found) = rows.next().map_err(storage_error)?
@@ -297,12 +300,10 @@ impl Queries for FileConnection {
     async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
         self.end_query().await;
         let (sender, pages) = mpsc::channel(1);
-        let (connection, sql, columns, runtime) = (
-            self.connection.clone(),
-            sql.to_owned(),
-            columns.clone(),
-            self.runtime.clone(),
-        );
+        let connection = self.connection.clone();
+        let sql = sql.to_owned();
+        let columns = columns.clone();
+        let runtime = self.runtime.clone();
         let send = move || {
             if let Err(error) = read(&connection.lock(), &sql, &columns, |page| {
                 sender.blocking_send(Ok(page)).is_ok()

@@ -60,10 +60,8 @@ impl WriteFence for FileConnection {
         let other = shard_tables::others(self).await?.pop();
         if let Some(other) = &other {
             // The last shard to leave restores the journal mode.
-            let (own, heir) = (
-                self.syntax().own("source"),
-                self.syntax().own_of(other.shard, "source"),
-            );
+            let own = self.syntax().own("source");
+            let heir = self.syntax().own_of(other.shard, "source");
             self.run(&format!(
                 "REPLACE INTO {heir} SELECT * FROM {own} WHERE name = '{HAD_JOURNAL}'"
             ))

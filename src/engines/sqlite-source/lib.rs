@@ -76,7 +76,8 @@ mod tests {
         application
             .execute_batch("CREATE TABLE t (id INTEGER PRIMARY KEY)")
             .unwrap();
-        let (engine, runtime) = (Arc::new(SourceFile(path, Shard::FIRST)), Runtime::real());
+        let engine = Arc::new(SourceFile(path, Shard::FIRST));
+        let runtime = Runtime::real();
         let schema = engine
             .connect(&runtime)
             .await

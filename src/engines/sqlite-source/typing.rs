@@ -56,7 +56,8 @@ pub(super) fn choose(
         quote(table)
     );
     let mut statement = connection.prepare(&sql).map_err(storage_error)?;
-    let (mut rows, mut with_null) = (statement.raw_query(), None);
+    let mut rows = statement.raw_query();
+    let mut with_null = None;
     while let Some(row) = rows.next().map_err(storage_error)? {
         for (position, candidates) in all.iter_mut().enumerate() {
             match row.get_ref(position).map_err(storage_error)? {
@@ -191,7 +192,8 @@ fn has_shapes(ty: &Type) -> bool {
 fn precision(declared: &str) -> Option<Type> {
     let numbers = declared.split_once('(')?.1.trim_end_matches(')');
     let (digits, scale) = numbers.split_once(',').unwrap_or((numbers, "0"));
-    let (digits, scale) = (digits.trim().parse().ok()?, scale.trim().parse().ok()?);
+    let digits = digits.trim().parse().ok()?;
+    let scale = scale.trim().parse().ok()?;
     ((1..=FLOAT_DIGITS).contains(&digits) && (0..=digits as i16).contains(&scale))
         .then_some(Type::Numeric(Some((digits, scale))))
 }

@@ -193,7 +193,8 @@ pub(super) fn timestamp_text(time: i64, ty: &Type, sample: &str) -> String {
 
 /// Writes a value; `None` if SQLite would change it.
 pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
-    let (ty, form) = (&column.ty, column.form.as_str());
+    let ty = &column.ty;
+    let form = column.form.as_str();
     let printed = || pyql_types::text::to_text(value, ty, Io::stored());
     Some(match (value, ty) {
         (Value::Null, _) => "NULL".to_owned(),

@@ -89,12 +89,17 @@ impl DifferenceScan<'_> {
             quote(&table.storage_name())
         );
         let key = key_columns(table);
-        let (names, marks) = (names(table, &key), vec!["?"; key.len()].join(", "));
+        let names = names(table, &key);
+        let marks = vec!["?"; key.len()].join(", ");
         let lookup = format!("{all} WHERE ({names}) = ({marks})");
-        let (mut in_own, mut in_agreed) = (own.prepare(&lookup)?, agreed.prepare(&lookup)?);
-        let (mut own, mut agreed) = (own.prepare(&all)?, agreed.prepare(&all)?);
-        let (mut own, mut agreed) = (own.query([])?, agreed.query([])?);
-        let (mut left, mut right) = (own.next()?, agreed.next()?);
+        let mut in_own = own.prepare(&lookup)?;
+        let mut in_agreed = agreed.prepare(&lookup)?;
+        let mut own = own.prepare(&all)?;
+        let mut agreed = agreed.prepare(&all)?;
+        let mut own = own.query([])?;
+        let mut agreed = agreed.query([])?;
+        let mut left = own.next()?;
+        let mut right = agreed.next()?;
         while left.is_some() || right.is_some() {
             self.throttle();
             if !left

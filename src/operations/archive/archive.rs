@@ -112,7 +112,8 @@ impl Archive {
         file: File,
         content: impl FnOnce() -> Result<Vec<u8>> + Send + 'static,
     ) -> Result<()> {
-        let (folder, key) = (self.path(folder), self.within.key.clone());
+        let folder = self.path(folder);
+        let key = self.within.key.clone();
         let path = format!("{folder}/{file}");
         let sealed = self
             .runtime()
@@ -144,7 +145,8 @@ impl Archive {
         file: File,
         then: impl FnOnce(&str, Vec<u8>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (folder, key) = (self.path(folder), self.within.key.clone());
+        let folder = self.path(folder);
+        let key = self.within.key.clone();
         let path = format!("{folder}/{file}");
         let sealed = self.within.store.read(&folder, &file.to_string()).await?;
         let sealed = sealed.ok_or_else(|| damaged(&path, "is missing"))?;

@@ -92,12 +92,14 @@ impl<'a> CatalogArchiver<'a> {
     /// Writes the queued catalogs. Returns when the store answers, but has lost the archive or the
     /// last catalog.
     pub(crate) async fn write(&self) {
-        let (archive, runtime) = (&self.archiver.archive, &self.group.runtime);
+        let archive = &self.archiver.archive;
+        let runtime = &self.group.runtime;
         let mut previous = match self.retry(|| archive.files(CATALOGS)).await.last() {
             Some(File::Catalog { time }) => Some(*time),
             _ => None,
         };
-        let (interval, mut checked) = (self.archiver.check_every(), runtime.now());
+        let interval = self.archiver.check_every();
+        let mut checked = runtime.now();
         loop {
             let next = self.waiting.lock().front().cloned();
             if let Some(next) = next {

@@ -120,8 +120,10 @@ impl ClusterArchiver {
     async fn record_end(self, cluster: ClusterId, led_until_drop: bool) {
         let last_write = self.last_stable_write();
         let position = *self.position.lock();
-        let (archiver, progress) = (self.archiver.clone(), self.progress.clone());
-        let (database, time) = (self.log.database(), archiver.now());
+        let archiver = self.archiver.clone();
+        let progress = self.progress.clone();
+        let database = self.log.database();
+        let time = archiver.now();
         let (folder, file) = if position.map_or(Index(0), |position| position.archived) < last_write
         {
             tracing::warn!(
@@ -247,7 +249,8 @@ impl ClusterArchiver {
 
     /// The index of a backup; `None` if the store has lost it or one of its pieces.
     async fn backup_index(&self, generation: Generation, time: i64) -> Result<Option<Index>> {
-        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        let archive = &self.archiver.archive;
+        let folder = generation.folder();
         let reason = match archive.get::<Backup>(&folder, File::Backup { time }).await {
             Ok(found) => {
                 let pieces = archive
@@ -307,7 +310,8 @@ impl ClusterArchiver {
 
     /// Writes new entries at once, but not more often than at the interval. Never returns.
     async fn write_log(&self) {
-        let (archiver, job) = (&self.archiver, &self.progress.changes);
+        let archiver = &self.archiver;
+        let job = &self.progress.changes;
         let runtime = archiver.archive.runtime();
         let mut stable = self.stable.clone();
         loop {
@@ -319,7 +323,8 @@ impl ClusterArchiver {
                 }
                 continue;
             }
-            let (began, time) = (runtime.now(), archiver.now());
+            let began = runtime.now();
+            let time = archiver.now();
             self.progress.state.lock().behind_since.get_or_insert(time);
             let written = || self.write_segments();
             let complete_at = archiver.retry(job, || self.log.database(), written).await;
@@ -382,7 +387,8 @@ impl ClusterArchiver {
         after: Index,
         end: Index,
     ) -> Result<Index> {
-        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        let archive = &self.archiver.archive;
+        let folder = generation.folder();
         let page = history::page(&self.log, after, end).await?;
         let upto = segment_end(after, page.iter().map(|entry| entry.index))?;
         let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
@@ -425,7 +431,8 @@ impl ClusterArchiver {
 
     /// Writes a backup whenever one is due. Never returns.
     async fn write_backups(&self, services: &GroupServices, cluster: &DataCluster) {
-        let (archiver, job) = (&self.archiver, &self.progress.backups);
+        let archiver = &self.archiver;
+        let job = &self.progress.backups;
         let name = || self.log.database();
         archiver.retry(job, name, || self.await_upload()).await;
         let mut checked = services.runtime().now();

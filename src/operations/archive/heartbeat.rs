@@ -28,7 +28,8 @@ pub(crate) fn run(archiver: Arc<Archiver>, leaders: Arc<Leaders>) -> BoxFuture<'
     Box::pin(async move {
         let parts = &archiver.parts;
         let interval = archiver.config.log_every.clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let (mut last, mut pause) = (None, INTERVAL_MIN);
+        let mut last = None;
+        let mut pause = INTERVAL_MIN;
         loop {
             // The first pauses are short, since the archive may not have begun at the first attempt.
             parts.runtime.sleep(pause).await;
@@ -46,7 +47,8 @@ async fn beat(
     last: &mut Option<(Heartbeat, Instant)>,
 ) -> Result<()> {
     archiver.check_store().await?;
-    let (node, runtime) = (&archiver.parts.logs.node, &archiver.parts.runtime);
+    let node = &archiver.parts.logs.node;
+    let runtime = &archiver.parts.runtime;
     match node.clock.state() {
         ClockState::Alone | ClockState::Confirmed => {}
         ClockState::Unknown => return Ok(()),
@@ -63,7 +65,8 @@ async fn beat(
         Some(last) => last,
         None => last.insert((resume(archiver).await?, runtime.now())),
     };
-    let (time, now) = (archiver.now(), runtime.now());
+    let time = archiver.now();
+    let now = runtime.now();
     let elapsed = micros(now.since(std::mem::replace(instant, now)));
     let oldest = heartbeat
         .timeline

@@ -62,7 +62,8 @@ pub(crate) async fn last_catalog(archive: &Archive) -> Result<Option<ArchivedCat
 
 /// The number of catalogs up to a point in time.
 async fn catalogs_until(archive: &Archive, files: &[File], at: PointInTime) -> Result<usize> {
-    let (mut search, mut previous) = (at.search(), 0);
+    let mut search = at.search();
+    let mut previous = 0;
     for (count, file) in (1..).zip(files) {
         let File::Catalog { mut time } = *file else {
             continue;
@@ -88,7 +89,8 @@ pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<Archiv
     let record: CatalogRecord = archive.get(CATALOGS, file).await?;
     let catalog = Arc::unwrap_or_clone(record.catalog);
     let mut with_later_roles = catalog.clone();
-    let (mut uncertain_until, mut dropped_unobserved) = (None, BTreeSet::new());
+    let mut uncertain_until = None;
+    let mut dropped_unobserved = BTreeSet::new();
     if let Some(&next @ File::Catalog { time: until }) = later.first() {
         let next: CatalogRecord = archive.get(CATALOGS, next).await?;
         uncertain_until = (next.follows_gap && *next.catalog != catalog).then_some(until);

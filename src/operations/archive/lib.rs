@@ -60,14 +60,13 @@ pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>
         leaders.groups.parts(),
         tasks,
     ));
-    let (beats, stop) = (
-        heartbeat::run(archiver.clone(), leaders.clone()),
-        tasks.token().clone(),
-    );
+    let beats = heartbeat::run(archiver.clone(), leaders.clone());
+    let stop = tasks.token().clone();
     tasks.spawn("archive heartbeat", async move {
         stop.run_until_cancelled(beats).await;
     });
-    let (leaders, own_tasks) = (leaders.clone(), tasks.clone());
+    let leaders = leaders.clone();
+    let own_tasks = tasks.clone();
     tasks.spawn("start archiving", async move {
         let terms = leaders.groups.node_services.watch_terms(|services| {
             let Some(progress) = services

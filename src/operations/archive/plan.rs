@@ -136,7 +136,8 @@ async fn search_log(
     start: (Index, i64),
     at: PointInTime,
 ) -> Result<Search<(Index, i64)>> {
-    let (mut search, mut last) = (at.search(), start);
+    let mut search = at.search();
+    let mut last = start;
     let skipped = if at.is_end() {
         chain.segments.len().saturating_sub(1)
     } else {
@@ -145,7 +146,8 @@ async fn search_log(
     let reads = chain.segments[skipped..]
         .iter()
         .map(|&(generation, after, upto)| async move {
-            let (folder, file) = (generation.folder(), File::Segment { after, upto });
+            let folder = generation.folder();
+            let file = File::Segment { after, upto };
             (
                 generation,
                 upto,

@@ -32,11 +32,13 @@ pub async fn build_snapshot(
     directory: &Path,
     progress: Progress<'_>,
 ) -> Result<Snapshot> {
-    let (first, backup) = (plan.generation, plan.backup);
+    let first = plan.generation;
+    let backup = plan.backup;
     let file = CopyFile::owned(directory.join(format!("{}.db", first.cluster)));
     for number in 0..backup.pieces {
         progress("reading the backup", (number, backup.pieces));
-        let (path, runtime) = (file.path().to_owned(), archive.runtime().clone());
+        let path = file.path().to_owned();
+        let runtime = archive.runtime().clone();
         let append = move |_: &str, piece: Vec<u8>| {
             let end = runtime.disk().length(&path).unwrap_or(0);
             runtime

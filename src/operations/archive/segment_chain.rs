@@ -25,7 +25,8 @@ impl SegmentChain {
         let all = BTreeMap::from_iter(
             same.flat_map(|listing| listing.segments().map(|range| (range, listing.generation))),
         );
-        let (mut segments, mut has_gap) = (Vec::new(), false);
+        let mut segments = Vec::new();
+        let mut has_gap = false;
         for ((after, upto), generation) in all {
             has_gap |= after > reached;
             if !has_gap && upto > reached {

@@ -218,7 +218,8 @@ async fn expire(archiver: &Archiver, group: &GroupHandle) -> Result<()> {
 }
 
 async fn expire_dropped(archiver: &Archiver, cluster: ClusterId, oldest: i64) -> Result<()> {
-    let (archive, folder) = (&archiver.archive, cluster_folder(cluster));
+    let archive = &archiver.archive;
+    let folder = cluster_folder(cluster);
     let files = archive.files(&folder).await?;
     match files.first() {
         Some(File::Dropped { time }) if *time <= oldest => {

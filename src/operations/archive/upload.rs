@@ -50,7 +50,8 @@ impl Upload {
         self.write_piece(&copy, 0).await?;
         group.prove_leadership().await?;
         let (tell, outcome) = oneshot::channel();
-        let (tasks, ended) = (self.archiver.tasks.clone(), group.ended().clone());
+        let tasks = self.archiver.tasks.clone();
+        let ended = group.ended().clone();
         let stop = tasks.token().clone();
         tasks.spawn("backup to the archive", async move {
             if let Some(finished) = stop.run_until_cancelled(self.finish(copy, ended)).await {
@@ -90,9 +91,12 @@ impl Upload {
     /// Tries again, so that a short failure does not waste a long backup. Gives up after
     /// [`FAILING_MAX`], or after the interval of backups if that is shorter.
     async fn write_piece(&self, copy: &OpenFile, number: u64) -> Result<()> {
-        let (archive, folder) = (&self.archiver.archive, self.generation.folder());
-        let (runtime, job) = (archive.runtime(), &self.progress.backups);
-        let (id, offset) = (self.id, number * PIECE_BYTES);
+        let archive = &self.archiver.archive;
+        let folder = self.generation.folder();
+        let runtime = archive.runtime();
+        let job = &self.progress.backups;
+        let id = self.id;
+        let offset = number * PIECE_BYTES;
         job.advance(offset, copy.length(), runtime.now());
         let deadline = runtime.now() + FAILING_MAX.min(self.archiver.config.backup_every);
         let write = || {

@@ -224,7 +224,8 @@ impl Run<'_> {
             let Ok(user) = setting.user.map(|user| self.role(user)).transpose() else {
                 continue;
             };
-            let (limit, value) = (setting.limit, Some(setting.value));
+            let limit = setting.limit;
+            let value = Some(setting.value);
             let current = node.limit(limit, user.unwrap_or(UserId(Uuid::nil())));
             if step == RestoreStep::Limits || current.is_some_and(|current| current < setting.value)
             {
@@ -267,7 +268,8 @@ impl Run<'_> {
     }
 
     async fn create_role(&mut self, old: &User, account: Option<UserId>) -> Result<()> {
-        let (id, name) = (old.id, &old.name);
+        let id = old.id;
+        let name = &old.name;
         if let Some(own) = own_role(&self.services.catalog(), old) {
             if own != id {
                 let note = format!("role {name} exists, and keeps its password and attributes");
@@ -330,7 +332,8 @@ impl Run<'_> {
     }
 
     fn cluster(&self, old: &Cluster) -> Result<ClusterId> {
-        let (catalog, owner) = (self.services.catalog(), self.role(old.owner)?);
+        let catalog = self.services.catalog();
+        let owner = self.role(old.owner)?;
         let named = |name: &str| {
             let mut clusters = catalog.clusters.values();
             clusters.find(|cluster| cluster.owner == owner && cluster.name == name)
@@ -346,7 +349,8 @@ impl Run<'_> {
     async fn restore_access(&mut self, old: &Cluster) -> Result<()> {
         let cluster = self.cluster(old)?;
         old.placement.check()?;
-        let (placement, access) = (old.placement.clone(), self.roles(&old.access)?);
+        let placement = old.placement.clone();
+        let access = self.roles(&old.access)?;
         if self.is_own_group {
             let roles = BTreeSet::from_iter(old.access.iter().chain(old.granted.keys()));
             let roles = roles

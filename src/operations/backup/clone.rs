@@ -66,7 +66,10 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         begin: &|_| job.begin("copying", "rows"),
     };
     let snapshot = snapshot::take_or_pin(&request, true).await?;
-    let (id, owner, catalog, entry) = (job.id, order.owner, services.catalog(), template.entry()?);
+    let id = job.id;
+    let owner = order.owner;
+    let catalog = services.catalog();
+    let entry = template.entry()?;
     let opened = job.work(move || {
         let export = Export::of(id, snapshot, &catalog, &entry)?;
         let mut schema = Schema::clone(&export.definitions.schema);
@@ -82,10 +85,8 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
     let (staged, schema) = opened.await?;
     check_disk_space(services, staged.bytes)?;
     job.check_client()?;
-    let (admin, name) = (
-        services.admin().on_behalf_of(vec![job.user]),
-        order.temporary_name(),
-    );
+    let admin = services.admin().on_behalf_of(vec![job.user]);
+    let name = order.temporary_name();
     let created = admin.create_unchecked(
         &name,
         owner,

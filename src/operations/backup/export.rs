@@ -56,7 +56,8 @@ pub(super) async fn run(
     };
     let entry = cluster.entry()?;
     let snapshot = snapshot::take_or_pin(&request, true).await?;
-    let (id, catalog) = (job.id, job.services.catalog());
+    let id = job.id;
+    let catalog = job.services.catalog();
     let export = job
         .work(move || Export::of(id, snapshot, &catalog, &entry))
         .await?;

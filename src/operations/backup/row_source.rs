@@ -87,7 +87,8 @@ impl RowSource {
         if replica.retained_bytes() <= RETAINED_BYTES_MAX.min(bytes / RETAINED_PART) {
             return Ok(());
         }
-        let (disk, path) = (runtime.disk(), replica.path());
+        let disk = runtime.disk();
+        let path = replica.path();
         let needed = disk.length(path).unwrap_or(0).max(bytes) + COPY_RESERVE_BYTES;
         if disk.available(path).is_some_and(|free| free < needed) {
             return Err(failed(StorageError::failed("the disk has no room for it")));

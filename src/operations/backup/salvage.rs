@@ -108,7 +108,8 @@ fn scan(
     reader: &mut TransferSource,
     schema: &Schema,
 ) -> Result<(u64, SequenceValues), StorageError> {
-    let (mut count, mut values) = (0, SequenceValues::default());
+    let mut count = 0;
+    let mut values = SequenceValues::default();
     for table in schema.tables.values() {
         let mut numbered = Vec::new();
         for (at, column) in table.columns.iter().enumerate() {

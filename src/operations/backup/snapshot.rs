@@ -75,7 +75,8 @@ pub(super) async fn take_or_pin(
         .manager()?
         .compactor
         .hold_log(state.applied);
-    let (catalog, entry) = (&request.services.catalog(), cluster.entry()?);
+    let catalog = &request.services.catalog();
+    let entry = cluster.entry()?;
     let before = state.cluster.as_ref().ok_or_else(dropped)?;
     // Replicas that were just opened pass the fencing entry only after their checks.
     let fencing_index = cluster.log.fencing_index().unwrap_or_default();
@@ -181,7 +182,8 @@ async fn copy(
     let handle = cluster.replicas.handle(replica.id);
     let handle = handle.ok_or_else(|| unusable(&"it is not served yet"))?;
     let local = request.services.group.parts.host.replica(replica.id);
-    let (progress, runtime) = ((request.begin)(&replica.location), cluster.runtime.clone());
+    let progress = (request.begin)(&replica.location);
+    let runtime = cluster.runtime.clone();
     let copying = async {
         let local = match local {
             Some(local) if may_pin => local,

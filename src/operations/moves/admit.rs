@@ -12,17 +12,13 @@ use crate::work::ImportTransaction;
 
 /// Removes the refused tables from the definitions. Fails if the others cannot be followed.
 pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> Result<()> {
-    let (report, title) = (
-        &definitions.report,
-        "the source cannot be followed any more",
-    );
+    let report = &definitions.report;
+    let title = "the source cannot be followed any more";
     refuse_any(title, report.stream_obstacles.iter())?;
     let mut left_out = BTreeSet::new();
     for table in &definitions.tables {
-        let (whole, part) = (
-            format!("{}: ", table.object),
-            format!(" of {}: ", table.object),
-        );
+        let whole = format!("{}: ", table.object);
+        let part = format!(" of {}: ", table.object);
         let is_own = |line: &&String| {
             line.starts_with(&whole) || line.starts_with("column ") && line.contains(&part)
         };

@@ -52,7 +52,8 @@ impl Link {
         let link = |cascade: &Cascade| {
             let (parent, parent_positions) = side(&cascade.parent, &cascade.parent_columns)?;
             let (child, positions) = side(&cascade.child, &cascade.columns)?;
-            let (on_delete, on_update) = (cascade.on_delete, cascade.on_update);
+            let on_delete = cascade.on_delete;
+            let on_update = cascade.on_update;
             let table = schema.table(child)?;
             let is_text = |at: &usize| {
                 matches!(
@@ -328,7 +329,8 @@ impl Applier<'_> {
                         .map(|position| row[*position].clone()),
                 )
             };
-            let (before, after) = (key(old), new.as_ref().map(key));
+            let before = key(old);
+            let after = new.as_ref().map(key);
             let replacement = match (
                 after,
                 if new.is_some() {

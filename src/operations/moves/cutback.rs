@@ -22,7 +22,8 @@ impl Migration {
             self.await_sync().await?;
         }
         self.check_cutback(discards)?;
-        let (agent, schema) = (self.agent()?, self.site.schema()?);
+        let agent = self.agent()?;
+        let schema = self.site.schema()?;
         let chosen = self.tables_to_follow(&schema, discards).await?;
         // Schema changes through pyql have changed both sides alike.
         let definitions = agent
@@ -76,7 +77,8 @@ impl Migration {
             return Ok(chosen);
         }
         let mut names = Vec::from_iter(tables.iter().map(|table| table.flat_name().into_owned()));
-        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut removed = Vec::new();
         for (table, name) in tables.iter().zip(&names) {
             if !chosen.contains(name) {
                 added.push((
@@ -118,7 +120,8 @@ impl Migration {
     }
 
     fn check_cutback(&self, discards: bool) -> Result<()> {
-        let (source, cluster) = (self.site.source()?, &self.site.cluster);
+        let source = self.site.source()?;
+        let cluster = &self.site.cluster;
         let refusal = if source.phase != Phase::Serving {
             "the data cluster does not accept the writes now"
         } else if !discards && self.replica_state(&source)? != Some(ReplicaState::InSync) {
@@ -142,7 +145,9 @@ impl Migration {
 
     /// Returns the position from which the source can be followed, unless its rows are unknown.
     async fn decide_cutback(&self, discards: bool) -> Result<Option<Position>> {
-        let (agent, source, schema) = (self.agent()?, self.site.source()?, self.site.schema()?);
+        let agent = self.agent()?;
+        let source = self.site.source()?;
+        let schema = self.site.schema()?;
         if self
             .site
             .cluster
@@ -179,7 +184,8 @@ impl Migration {
     /// Completes a cutback that is decided, and undoes any other. `decided` is the result of
     /// [`Migration::decide_cutback`], if this term knows it.
     pub(crate) async fn end_cutback(&mut self, decided: Option<Option<Position>>) -> Result<()> {
-        let (source, schema) = (self.site.source()?, self.site.schema()?);
+        let source = self.site.source()?;
+        let schema = self.site.schema()?;
         if self.replica_state(&source)? != Some(ReplicaState::Followed) {
             return self
                 .site

@@ -106,7 +106,8 @@ impl Migration {
         self.show_activity(Some("verifying"));
         self.catch_up_fully().await?;
         let comparison = self.open_comparison().await?;
-        let (snapshot, is_done) = (comparison.source.clone(), AtomicBool::new(false));
+        let snapshot = comparison.source.clone();
+        let is_done = AtomicBool::new(false);
         let comparing = async {
             let compared = comparison.run().await;
             is_done.store(true, Ordering::Relaxed);
@@ -234,7 +235,8 @@ impl Migration {
     pub(crate) async fn cut_over_fenced(&mut self, options: CutoverOptions) -> Result<()> {
         self.import().await?;
         check_report(&self.report, options)?;
-        let (agent, schema) = (self.agent()?, self.site.schema()?);
+        let agent = self.agent()?;
+        let schema = self.site.schema()?;
         if !options.copies_nothing {
             load::send_keyless(&self.site, &agent, load::keyless_tables(&schema).collect()).await?;
         }

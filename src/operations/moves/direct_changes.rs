@@ -103,7 +103,8 @@ impl Migration {
 
     /// Has the other replicas copied, after their differing rows are saved.
     fn outdate_other_replicas(&self) -> Result<()> {
-        let (own, replicas) = (self.handle()?.id, &self.site.cluster.replicas);
+        let own = self.handle()?.id;
+        let replicas = &self.site.cluster.replicas;
         for other in replicas
             .handles()
             .into_iter()
@@ -121,11 +122,9 @@ impl Migration {
         &self,
         named: Option<&'a [String]>,
     ) -> Result<Option<Reimport<'a>>> {
-        let (agent, number, schema) = (
-            self.agent()?,
-            self.site.source()?.number,
-            self.site.adopted()?,
-        );
+        let agent = self.agent()?;
+        let number = self.site.source()?.number;
+        let schema = self.site.adopted()?;
         let names = named.unwrap_or_default();
         check_adopted(&*self.site.schema()?, &schema, names)?;
         let acknowledged = self.acknowledged_index()?;
@@ -181,7 +180,8 @@ impl Migration {
     }
 
     async fn log_reimport(&mut self, reimport: &Reimport<'_>) -> Result<()> {
-        let (agent, mut work) = (self.agent()?, ImportTransaction::begin(&self.site).await?);
+        let agent = self.agent()?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         let before = work.schema();
         // The first source has the mark, whichever source was changed.
         let serving = before.source.clone().ok_or_else(schema_has_changed)?;
@@ -211,7 +211,8 @@ impl Migration {
             work.statements.change(privileges).await?;
             let mut new = Schema::clone(&work.schema());
             new.tables.retain(|id| before.table(*id).is_none());
-            let (number, new) = (work.source.number, Arc::new(new));
+            let number = work.source.number;
+            let new = Arc::new(new);
             agent
                 .switch(number, SwitchStep::SetAside(new.clone()))
                 .await?;
@@ -255,7 +256,8 @@ impl Migration {
         });
         work.statements.skips_checks = true;
         work.source_mut().imported = define::remembered(&definitions);
-        let (agent, mut report) = (self.agent()?, definitions.report.clone());
+        let agent = self.agent()?;
+        let mut report = definitions.report.clone();
         let before = work.schema();
         for id in &reimport.stale {
             if let Some(name) = work.schema().table(*id).map(|table| table.qualified()) {
@@ -322,7 +324,8 @@ fn check_adopted(schema: &Schema, adopted: &Schema, names: &[String]) -> Result<
 
 /// Fails if dropping a table would take something with it that the source cannot bring back.
 fn check_dependents(work: &ImportTransaction, engine: EngineKind, drop: &str) -> Result<()> {
-    let (schema, changes) = (work.schema(), work.statements.plan(drop)?.changes);
+    let schema = work.schema();
+    let changes = work.statements.plan(drop)?.changes;
     let lost = changes.iter().find_map(|change| {
         let is_own_view = engine != EngineKind::Postgres
             && matches!(change, SchemaChange::DropView(_))
@@ -344,7 +347,8 @@ fn check_dependents(work: &ImportTransaction, engine: EngineKind, drop: &str) ->
 
 /// Fails if a table would vanish or a policy would change, and the owner has not asked for that.
 fn check_losses(before: &Schema, after: &Schema, named: Option<&[String]>) -> Result<()> {
-    let (names, kept) = (named.unwrap_or_default(), root_names(after));
+    let names = named.unwrap_or_default();
+    let kept = root_names(after);
     let is_known = |name: &&String| {
         tables(before)
             .chain(tables(after))
@@ -368,10 +372,8 @@ fn check_losses(before: &Schema, after: &Schema, named: Option<&[String]>) -> Re
         let Some(new) = after.table_named(table.namespace, &table.name) else {
             continue;
         };
-        let (old, new) = (
-            &before.privileges_of(table.id.0).policies,
-            &after.privileges_of(new.id.0).policies,
-        );
+        let old = &before.privileges_of(table.id.0).policies;
+        let new = &after.privileges_of(new.id.0).policies;
         let name = table.flat_name();
         if let Some(lost) = old
             .iter()
@@ -404,7 +406,8 @@ fn former_privileges(before: &Schema, after: &Schema) -> Vec<SchemaChange> {
         let new = after
             .relation_named(*relation.namespace, relation.name)?
             .oid;
-        let (former, present) = (before.privileges_of(oid), after.privileges_of(new));
+        let former = before.privileges_of(oid);
+        let present = after.privileges_of(new);
         let columns = former.columns.iter().filter_map(|(id, grants)| {
             let name = &before.heading(TableId(oid))?.column(*id)?.name;
             Some((

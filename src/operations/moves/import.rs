@@ -38,7 +38,8 @@ impl Migration {
     }
 
     async fn import_all(&mut self) -> Result<()> {
-        let (agent, source) = (self.agent()?, self.site.source()?);
+        let agent = self.agent()?;
+        let source = self.site.source()?;
         let earlier = self.known.take();
         let mut follower = self.follower.take();
         self.show_activity(Some("reading definitions"));

@@ -91,7 +91,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_heartbeat_that_arrives_lowers_the_lag() {
-        let (mut lag, start) = (Lag::default(), Runtime::real().now());
+        let mut lag = Lag::default();
+        let start = Runtime::real().now();
         let at = |second| start + Duration::from_secs(second);
         let heartbeat = |number: u64| Heartbeat {
             number,

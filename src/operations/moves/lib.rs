@@ -56,7 +56,8 @@ use pyql_manager::NodeServices;
 
 /// Starts a driver in each term in which this node leads a data cluster.
 pub fn start(node_services: &Arc<NodeServices>, tasks: &TaskSet) {
-    let (node_services, stop) = (node_services.clone(), tasks.token().clone());
+    let node_services = node_services.clone();
+    let stop = tasks.token().clone();
     tasks.spawn("start migrations", async move {
         stop.run_until_cancelled(node_services.watch_terms(|services| driver::start(&services)))
             .await;

@@ -115,7 +115,8 @@ impl Migration {
 
     /// Waits for a source that is catching up. Returns whether it is in sync.
     pub(crate) async fn await_sync(&self) -> Result<bool> {
-        let (source, began) = (self.site.source()?, self.now());
+        let source = self.site.source()?;
+        let began = self.now();
         loop {
             match self.replica_state(&source)? {
                 Some(
@@ -173,7 +174,8 @@ impl Migration {
     }
 
     async fn poll(&mut self) -> Result<()> {
-        let (agent, began) = (self.agent()?, self.now());
+        let agent = self.agent()?;
+        let began = self.now();
         let polled = agent.poll().await?;
         self.manager.source.status.lock().retained_bytes = polled.retained_bytes;
         self.known

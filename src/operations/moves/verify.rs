@@ -94,7 +94,8 @@ impl Migration {
         let cluster = self.site.cluster.clone();
         let agent = self.agent()?;
         let time = cluster.runtime.unix_micros();
-        let (mut left_out, mut drift) = (BTreeSet::new(), Ok(()));
+        let mut left_out = BTreeSet::new();
+        let mut drift = Ok(());
         let (source, statements) = match (self.site.source()?.phase, self.known.clone()) {
             (Phase::Following, Some(known)) => {
                 let schema = self.site.schema()?;

@@ -134,7 +134,9 @@ async fn summarize(view: &ComparedView, cluster: &mut Statements) -> Result<View
 
 /// Finds out what a view leaves to chance, from its canonical text and that of the views below it.
 fn described(heading: &Arc<Table>, schema: &Schema) -> Result<ComparedView> {
-    let (mut text, mut open, mut seen) = (String::new(), vec![heading.id], BTreeSet::new());
+    let mut text = String::new();
+    let mut open = vec![heading.id];
+    let mut seen = BTreeSet::new();
     while let Some(id) = open.pop() {
         let Some(view) = schema.views.get(&id) else {
             continue;

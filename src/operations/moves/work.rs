@@ -64,10 +64,8 @@ impl MoveContext {
 
     /// The locale that CREATE DATABASE has asked for.
     pub(crate) fn declared_locale(&self) -> ErrorResult<Option<Arc<collation::Definition>>> {
-        let (id, catalog) = (
-            self.cluster.definition()?.id,
-            self.cluster.log.node.catalog(),
-        );
+        let id = self.cluster.definition()?.id;
+        let catalog = self.cluster.log.node.catalog();
         Ok(catalog
             .clusters
             .get(&id)
@@ -111,7 +109,8 @@ impl MoveContext {
 
     /// Fails unless all objects come from the source. `step` names what needs that.
     pub(crate) async fn expect_whole(&self, step: &str) -> Result<()> {
-        let (mut statements, source) = (Statements::begin(self)?, self.source()?);
+        let mut statements = Statements::begin(self)?;
+        let source = self.source()?;
         let schema = statements.schema.clone();
         if !schema.is_shared() {
             return Ok(());
@@ -194,7 +193,8 @@ impl Statements {
     }
 
     pub(crate) fn executor(&mut self) -> WriteExecutor<'_> {
-        let (context, wait_limits) = (Arc::new(self.context()), self.wait_limits());
+        let context = Arc::new(self.context());
+        let wait_limits = self.wait_limits();
         WriteExecutor::new(
             &mut self.transaction,
             self.schema.clone(),
@@ -273,7 +273,8 @@ impl Statements {
     }
 
     pub(crate) async fn commit(self) -> Result<()> {
-        let (context, wait_limits) = (Arc::new(self.context()), self.wait_limits());
+        let context = Arc::new(self.context());
+        let wait_limits = self.wait_limits();
         pyql_dispatch::commit(self.transaction, &context, &self.schema, &wait_limits).await?;
         Ok(())
     }

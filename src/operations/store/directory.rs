@@ -23,7 +23,8 @@ impl Directory {
         folder: &str,
         work: impl FnOnce(&Directory, &Path) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (own, path) = (self.clone(), self.root.join(folder));
+        let own = self.clone();
+        let path = self.root.join(folder);
         self.runtime.blocking(move || work(&own, &path)).await
     }
 

@@ -133,7 +133,8 @@ impl RunningAgent {
             };
             let listener = TcpListener::bind(config.http).await.map_err(refused)?;
             let http = listener.local_addr().map_err(refused)?;
-            let (identities, tasks) = (Identities::load(&config, runtime), TaskSet::new(runtime));
+            let identities = Identities::load(&config, runtime);
+            let tasks = TaskSet::new(runtime);
             let served = open_all(&config, &identities, &access, &tasks, runtime).await?;
             let name = served[0].name.clone();
             let routers = served
@@ -146,7 +147,8 @@ impl RunningAgent {
             let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
             tasks.spawn("http", serving);
             for database in &served {
-                let (stop, tended) = (tasks.token().clone(), database.clone());
+                let stop = tasks.token().clone();
+                let tended = database.clone();
                 let clock = runtime.clone();
                 tasks.spawn("tend the database", async move {
                     loop {

@@ -149,7 +149,8 @@ impl Bodies<'_> {
         let mut removed = Vec::new();
         for (table, trigger) in self.schema.all_triggers() {
             let name = format!("{} of table {}", trigger.name, table.flat_name());
-            let (object, state) = (format!("trigger {name}"), format!("trigger state {name}"));
+            let object = format!("trigger {name}");
+            let state = format!("trigger state {name}");
             // A partition's copy of a trigger has no definition.
             let own = definitions
                 .after_rows

@@ -199,7 +199,8 @@ impl Cluster {
             let message = "give --db, --cluster and --tables either once or equally often";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        let (mut databases, mut joins) = (Vec::new(), Vec::new());
+        let mut databases = Vec::new();
+        let mut joins = Vec::new();
         for (position, location) in locations.iter().cycle().take(count).enumerate() {
             let joining = self.joining(position, user.cloned())?;
             databases.push(DatabaseConfig {

@@ -312,7 +312,8 @@ mod tests {
         use clap::error::ErrorKind::{ArgumentConflict, InvalidSubcommand, UnknownArgument};
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         let mut paths = vec![root.join("src"), root.join("k8s/monitoring")];
-        let (program, mut count) = (Arguments::command(), 0);
+        let program = Arguments::command();
+        let mut count = 0;
         while let Some(path) = paths.pop() {
             if path.is_dir() {
                 paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));

@@ -103,7 +103,8 @@ enum Step {
 impl Step {
     /// Says which rows the step overwrites, and with what.
     fn overwrites(&self, cluster: &str, state: &Json) -> Option<String> {
-        let (sources, state) = (source_count(state), &state["source"]);
+        let sources = source_count(state);
+        let state = &state["source"];
         let database = &format!("database {cluster}");
         let source = &format!("the source {}", cell(state, "location"));
         let (what, with) = match self {

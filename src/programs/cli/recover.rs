@@ -129,7 +129,8 @@ fn describe_cluster(name: &str, answer: &str) -> Result<String> {
     let removed = recovery.removed.iter().map(|id| {
         format!("The member on node {id} is given up; if that node runs, it may get a new one.\n")
     });
-    let (survivor, source) = (recovery.survivor, explained(recovery.source));
+    let survivor = recovery.survivor;
+    let source = explained(recovery.source);
     let continued = format!("On node {survivor}, database {name} {source}.\n");
     Ok(removed.chain([continued]).collect())
 }

@@ -46,7 +46,8 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
 
 /// Checks the file of the logs, before they are opened.
 pub(super) async fn prepare_log(data: &Path, runtime: &Runtime) -> Result<()> {
-    let (disk, log) = (runtime.disk(), data.join("log"));
+    let disk = runtime.disk();
+    let log = data.join("log");
     let prepare = move || pyql_raft::prepare_log_file(&disk, &log);
     runtime.blocking(prepare).await
 }

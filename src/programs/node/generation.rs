@@ -31,7 +31,8 @@ pub(super) async fn keep_advancing(runtime: &Runtime, logs: &Logs, data: PathBuf
         if noted.replace(writes) != Some(writes)
             && let Ok(generation) = logs.advance_generation().await
         {
-            let (disk, path) = (runtime.disk(), data.join(FILE));
+            let disk = runtime.disk();
+            let path = data.join(FILE);
             let write = move || disk.write_part(&path, 0, format!("{generation:020}").as_bytes());
             if let Err(error) = runtime.blocking(write).await {
                 tracing::debug!(%error, "the generation of the log is not stored");

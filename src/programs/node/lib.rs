@@ -254,12 +254,14 @@ impl Node {
     fn start_upkeep(&self) {
         self.keep_known();
         self.prune_metrics();
-        let (groups, data) = (self.groups.clone(), self.membership.data.clone());
+        let groups = self.groups.clone();
+        let data = self.membership.data.clone();
         self.tasks.spawn("reset passwords", async move {
             let serving = password_reset::serve(&groups, &data);
             groups.parts().stopped.run_until_cancelled(serving).await;
         });
-        let (parts, data) = (self.parts.clone(), self.membership.data.clone());
+        let parts = self.parts.clone();
+        let data = self.membership.data.clone();
         self.tasks.spawn("advance the generation", async move {
             let advancing = generation::keep_advancing(&parts.runtime, &parts.logs, data);
             parts.stopped.run_until_cancelled(advancing).await;

@@ -58,8 +58,10 @@ pub async fn reset_password(
     runtime: &Runtime,
 ) -> Result<()> {
     check_directory(data, runtime)?;
-    let (disk, id) = (runtime.disk(), runtime.random_uuid());
-    let (request_file, response_file) = (data.join(REQUEST_FILE), data.join(RESPONSE_FILE));
+    let disk = runtime.disk();
+    let id = runtime.random_uuid();
+    let request_file = data.join(REQUEST_FILE);
+    let response_file = data.join(RESPONSE_FILE);
     let request = Request {
         id,
         user: user.to_owned(),
@@ -89,7 +91,8 @@ pub async fn reset_password(
 
 /// Explains the usual mistakes early. Security does not depend on these checks.
 fn check_directory(data: &Path, runtime: &Runtime) -> Result<()> {
-    let (log, shown) = (data.join("log"), data.display());
+    let log = data.join("log");
+    let shown = data.display();
     let owner = match log.metadata() {
         Ok(metadata) => metadata.uid(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -119,7 +122,8 @@ pub(super) async fn serve(groups: &Groups, data: &Path) {
     let _ = runtime.disk().remove(&file);
     loop {
         runtime.tick(POLL_PERIOD).await;
-        let (disk, path) = (runtime.disk(), file.clone());
+        let disk = runtime.disk();
+        let path = file.clone();
         let take = move || {
             disk.read(&path)
                 .and_then(|bytes| disk.remove(&path).map(|()| bytes))

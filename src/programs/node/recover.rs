@@ -114,7 +114,8 @@ struct Survivor<'a> {
 impl Survivor<'_> {
     async fn recover(&self, is_dry_run: bool, show: fn(&Recovery)) -> Result<Recovery> {
         let system = self.logs.load(0).await?;
-        let (state, catalog) = (system.state(), system.catalog());
+        let state = system.state();
+        let catalog = system.catalog();
         let survivor = self.group_file.id;
         if !catalog.nodes.contains_key(&survivor) {
             let message = format!("node {survivor} is not a member according to its own log");
@@ -122,7 +123,8 @@ impl Survivor<'_> {
         }
         let kept = self.kept_nodes(&system).await?;
         let epoch = catalog.recoveries + 1;
-        let (mut clusters, mut groups) = (Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut groups = Vec::new();
         let mut next_replica = catalog.next_replica;
         for cluster in catalog.clusters.values() {
             if let Some(source) = source_among(&catalog, cluster, survivor, &kept) {

@@ -19,7 +19,8 @@ impl World {
             return 0;
         }
         self.crash(machine);
-        let (copy, percent) = (self.next_directory(machine).1, self.any(&[100, 100, 30]));
+        let copy = self.next_directory(machine).1;
+        let percent = self.any(&[100, 100, 30]);
         power::lose(&process.directory, &copy, || self.chance(percent)).unwrap()
     }
 

@@ -49,7 +49,8 @@ async fn run_for(shards: &[&Arc<World>], millis: u64, writes: bool) {
             shard.note_demand();
             if writes {
                 for leader in shard.leaders() {
-                    let (world, reader) = (Arc::clone(shard), shard.any(&shard.nodes()));
+                    let world = Arc::clone(shard);
+                    let reader = shard.any(&shard.nodes());
                     shard.spawn(async move {
                         world.clone().append(leader, WriteMethod::Point, 0).await;
                         world.read(reader).await;
@@ -97,7 +98,8 @@ async fn is_served(shard: &Arc<World>, nodes: &[u64]) -> Verdict {
         let serves = match shard.serving(node) {
             Some(_) => shard.read(node).await.is_some(),
             None => {
-                let (logs, cluster) = (shard.groups(node).parts().logs.clone(), shard.cluster);
+                let logs = shard.groups(node).parts().logs.clone();
+                let cluster = shard.cluster;
                 let found = async move { logs.seek_leader(cluster).await };
                 shard.process(node).run(found).await.flatten().is_some()
             }
@@ -248,7 +250,8 @@ fn a_slow_leader_is_replaced_and_the_balancer_does_not_bring_it_back() {
 fn equally_slow_nodes_keep_their_leader() {
     check(|world| async move {
         world.found(3).await?;
-        let (before, shards) = (terms(&world), [&world]);
+        let before = terms(&world);
+        let shards = [&world];
         for sync_ms in [800, 3000, 6000] {
             tokio::select! {
                 biased;

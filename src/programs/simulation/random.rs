@@ -181,7 +181,9 @@ fn move_a_member(world: &Arc<World>) {
         .partition(|node| world.serving(*node).is_some());
     with.retain(|node| !world.process(*node).crashed.is_cancelled());
     if !with.is_empty() && !without.is_empty() {
-        let (world, from, to) = (world.clone(), world.any(&with), world.any(&without));
+        let from = world.any(&with);
+        let to = world.any(&without);
+        let world = world.clone();
         world
             .clone()
             .spawn(async move { world.move_replica(from, from, to).await });

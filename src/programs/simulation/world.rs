@@ -345,7 +345,8 @@ impl World {
         for node in 1..=nodes {
             self.start(node).await;
         }
-        let (founder, system) = (self.process(1), self.groups(1).system.clone());
+        let founder = self.process(1);
+        let system = self.groups(1).system.clone();
         self.until("a leader", || system.services().is_some())
             .await?;
         founder

@@ -125,7 +125,8 @@ impl Relay {
         request: ClusterReadRequest,
         mut rows: RowStream,
     ) -> Result<()> {
-        let (mut repeats, mut bytes) = (0, 0);
+        let mut repeats = 0;
+        let mut bytes = 0;
         // The rows that a repetition has read, until it has caught up.
         let mut repeated: Option<Prefix> = None;
         while let Ok(room) = self.sender.reserve().await

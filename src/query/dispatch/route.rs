@@ -140,7 +140,8 @@ impl Routing<'_> {
         if drawn.is_empty() {
             return Route::new(own, "no other replica can take it");
         }
-        let (shape, now) = (shape_of(query), self.cluster.runtime.now());
+        let shape = shape_of(query);
+        let now = self.cluster.runtime.now();
         let times = &self.cluster.read_times;
         let Some(time) = times.cost(shape, now) else {
             return Route::new(own, "sending the query would cost more");

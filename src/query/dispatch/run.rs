@@ -562,7 +562,8 @@ pub async fn commit(
         && transaction.draft().changes().is_empty()
         && transaction.has_written_rows()
     {
-        let (schema, context) = (schema.clone(), context.clone());
+        let schema = schema.clone();
+        let context = context.clone();
         let mut executor =
             WriteExecutor::new(&mut transaction, schema, context, wait_limits.clone());
         // Knowing the rows in each range that was read avoids false serialization failures.

@@ -49,7 +49,8 @@ pub fn join<'a>(
 ) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
         let manager = services.manager()?;
-        let (joins, applicant) = (&manager.joins, &joining.applicant);
+        let joins = &manager.joins;
+        let applicant = &joining.applicant;
         if !applicant.by_admin && !services.catalog().joins.admits_user(user.id) {
             let message = "permission denied to join databases: see pyql.join_rules";
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));

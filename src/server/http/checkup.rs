@@ -162,7 +162,8 @@ pub(super) async fn collect(http: &Http) -> Checkup {
     }
     let (nodes, agents, gathered) = join3(nodes, join_all(agents), services.gather()).await;
     let answers = |id: NodeId| nodes.iter().all(|node| node.id != id.0 || node.answers);
-    let (mut degraded, mut stopped) = (Vec::new(), Vec::new());
+    let mut degraded = Vec::new();
+    let mut stopped = Vec::new();
     for cluster in catalog.clusters.values() {
         let assignment = &cluster.group.assignment;
         if assignment.members.keys().all(|member| answers(member.node)) {

@@ -251,7 +251,8 @@ impl Front {
         }
         let body = relay::receive(body, Admission::of(&parts.extensions)?).await?;
         let node = &self.parts().logs.node;
-        let (catalog, bytes) = (node.catalog(), body.buffered().map(|bytes| &bytes[..]));
+        let catalog = node.catalog();
+        let bytes = body.buffered().map(|bytes| &bytes[..]);
         let cluster = target::cluster(&catalog, &parts, bytes);
         let mut keepers = target::keepers(&catalog, &parts, bytes).into_iter();
         if let (None, Some(keeper)) = (

@@ -21,7 +21,8 @@ pub(super) fn job_of(path: &str) -> Option<Uuid> {
 
 /// Returns the other node that has a job, if one says so.
 pub(super) async fn ask_others(parts: &NodeParts, job: Uuid) -> Option<NodeId> {
-    let (peers, node) = (parts.peers.as_ref()?, &parts.logs.node);
+    let peers = parts.peers.as_ref()?;
+    let node = &parts.logs.node;
     let catalog = node.catalog();
     let others = catalog.nodes.keys().copied();
     let others = others.filter(|id| *id != node.id() && !node.neighbours.is_missing(*id));

@@ -116,7 +116,8 @@ async fn status(http: Http, _: Admin) -> Response {
         .node_services
         .gather_states(ClusterScope::Open)
         .await;
-    let (mut agents, mut checks) = (Vec::new(), Vec::new());
+    let mut agents = Vec::new();
+    let mut checks = Vec::new();
     for cluster in catalog
         .clusters
         .values()

@@ -70,7 +70,8 @@ pub(super) fn routes() -> Router {
 
 async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> RouteResult {
     let cluster = visible(&http, &caller.user, &name)?;
-    let (placement, group) = (&cluster.placement, &cluster.group);
+    let placement = &cluster.placement;
+    let group = &cluster.group;
     let answers = |node| http.services.group.silence_of(node).is_none();
     let is_led = group.closure().is_none() && group.assignment.has_majority(answers);
     let members = group.assignment.members.iter();
@@ -117,7 +118,8 @@ async fn move_leader(
     Path(name): Path<String>,
     body: Body,
 ) -> RouteResult {
-    let (cluster, LeaderMove { node }) = (visible(&http, &user, &name)?, parsed(&body)?);
+    let cluster = visible(&http, &user, &name)?;
+    let LeaderMove { node } = parsed(&body)?;
     begun(http.admin(&user)?.move_leader(&cluster, node).await)
 }
 
@@ -127,8 +129,8 @@ async fn move_replica(
     Path(name): Path<String>,
     body: Body,
 ) -> RouteResult {
-    let (cluster, ReplicaMove { from_node, to_node }) =
-        (visible(&http, &user, &name)?, parsed(&body)?);
+    let cluster = visible(&http, &user, &name)?;
+    let ReplicaMove { from_node, to_node } = parsed(&body)?;
     begun(
         http.admin(&user)?
             .move_replica(&cluster, from_node, to_node)
@@ -142,7 +144,8 @@ async fn recover(
     Path(name): Path<String>,
     body: Body,
 ) -> RouteResult {
-    let (cluster, Recover { dry_run }) = (visible(&http, &user, &name)?, parsed(&body)?);
+    let cluster = visible(&http, &user, &name)?;
+    let Recover { dry_run } = parsed(&body)?;
     let admin = http.admin(&user)?;
     let recovery = http.services.recover_cluster(&admin, &cluster, dry_run);
     let recovery = recovery.await.map_err(|error| Failure::request(&error))?;

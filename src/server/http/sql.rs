@@ -115,10 +115,8 @@ fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, 
         );
         return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
     }
-    let (io, names) = (
-        session.env().io_for(types),
-        session.env().naming(&mut types.iter())?,
-    );
+    let io = session.env().io_for(types);
+    let names = session.env().naming(&mut types.iter())?;
     let read = |(given, ty): (&Json, &Type)| {
         read_parameter(ty, names.as_deref(), |ty| pyql_json::of_type(given, ty, io))
     };

@@ -291,7 +291,8 @@ mod tests {
 
     #[test]
     fn abandoned_attempt_counts_as_a_failure() {
-        let (logins, now) = (Logins::default(), Instant::now());
+        let logins = Logins::default();
+        let now = Instant::now();
         logins.attempt(host(1), "ann").finish();
         assert!(logins.record(host(1), Some("ann"), true, now).is_zero());
         drop(logins.attempt(host(1), "ann"));

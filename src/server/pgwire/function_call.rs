@@ -36,7 +36,8 @@ impl Connection {
         else {
             return Err(Error::internal("a function without a result").into());
         };
-        let (mut rows, canceller) = (RowSource::from(rows), self.session.canceller());
+        let mut rows = RowSource::from(rows);
+        let canceller = self.session.canceller();
         let mut result = Value::Null;
         loop {
             if let Some(value) = rows.ready().and_then(|mut row| row.pop()) {

@@ -258,7 +258,8 @@ enum SessionLocation {
 async fn named_cluster(server: &Server, packet: &[u8]) -> Result<Option<ClusterId>, Error> {
     let node = &server.parts().logs.node;
     node.lease.confirm().await?;
-    let (catalog, parameters) = (node.catalog(), StartupParameters::decode(packet).ok());
+    let catalog = node.catalog();
+    let parameters = StartupParameters::decode(packet).ok();
     Ok(parameters.and_then(|parameters| {
         resolve_name(
             &catalog,

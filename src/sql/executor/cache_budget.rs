@@ -93,7 +93,8 @@ impl<'a> CacheShare<'a> {
         if self.wanted <= OWN_BYTES {
             return false;
         }
-        let (free, size) = (self.budget.free(), self.bytes());
+        let free = self.budget.free();
+        let size = self.bytes();
         if self.taken > free.saturating_add(STEP_BYTES) {
             self.taken -= STEP_BYTES;
             self.budget.taken.fetch_sub(STEP_BYTES, Ordering::Relaxed);

@@ -75,7 +75,8 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
         })
     })?;
     connection.create_scalar_function("pyql_measure", 2, VOLATILE, |call| {
-        let (step, is_hashed) = (RelationId(call.get(0)?), call.get(1)?);
+        let step = RelationId(call.get(0)?);
+        let is_hashed = call.get(1)?;
         execution::with(|execution| {
             let measuring = execution.rendered.measuring.iter();
             measuring.for_each(|measuring| measuring.add_row(step, is_hashed));

@@ -102,7 +102,8 @@ pub fn run(
     };
     let restart = execution.context.restart_point();
     let mut has_rows = false;
-    let (mut held, mut room) = (Vec::new(), execution::hash_bytes(&execution.context, 1));
+    let mut held = Vec::new();
+    let mut room = execution::hash_bytes(&execution.context, 1);
     let ran = run_native(connection, rendered, parameters, &context, &mut |row| {
         if rendered.holds_rows {
             let too_large = || {

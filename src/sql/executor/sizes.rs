@@ -110,7 +110,8 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimat
     let mut leaves = 1_u32;
     loop {
         let page = pages.next().ok()??;
-        let (cells, bytes): (u32, u32) = (page.get(1).ok()?, page.get(2).ok()?);
+        let cells: u32 = page.get(1).ok()?;
+        let bytes: u32 = page.get(2).ok()?;
         match page.get_ref(0).ok()?.as_str().ok()? {
             "internal" => leaves = leaves.saturating_mul(cells + 1),
             "leaf" => {

@@ -150,7 +150,8 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
                 let (sign, column) = term.split_at_checked(1)?;
                 Some((sign, column.parse::<usize>().ok()?))
             });
-            let (mut equal, mut keys) = (Vec::new(), None);
+            let mut equal = Vec::new();
+            let mut keys = None;
             for ((sign, column), value) in columns.zip(given) {
                 let Some(ty) = types.get(column) else {
                     continue;
@@ -283,7 +284,8 @@ fn in_memory(
             written_rows.find(equal, written.rows().len(), |equal| {
                 let (positions, values): (Vec<_>, Vec<_>) = equal.iter().cloned().unzip();
                 let mut live = written.candidates(&positions, &values);
-                let (visited, test) = (live.len(), matcher(equal));
+                let visited = live.len();
+                let test = matcher(equal);
                 live.retain(|candidate| candidate.row.as_ref().is_some_and(&test));
                 // This is the order in which SQLite returns stored rows, and many
                 // clients rely on it.

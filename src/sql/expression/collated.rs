@@ -333,7 +333,8 @@ fn cast(value: Expression, ty: &Type) -> Expression {
     if value.ty == *ty {
         return value;
     }
-    let (operand, explicit) = (Box::new(value), false);
+    let operand = Box::new(value);
+    let explicit = false;
     Expression {
         kind: ExpressionKind::Cast { operand, explicit },
         ty: ty.clone(),

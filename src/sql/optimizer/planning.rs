@@ -323,7 +323,8 @@ impl Planning<'_> {
         query: &Query,
         timing: Timing,
     ) -> (HashMap<*const Query, f64>, Vec<RepeatedSubquery>) {
-        let (mut rows, mut repeated) = (HashMap::new(), Vec::new());
+        let mut rows = HashMap::new();
+        let mut repeated = Vec::new();
         visit::own_expressions(query, &mut |expression| {
             visit::any(expression, &mut |part| {
                 if let Some(inner) = visit::subquery(part) {
@@ -408,7 +409,8 @@ impl Planning<'_> {
             return None;
         }
         let filter = (!own.is_empty()).then(|| all_of(own.into_iter().cloned()));
-        let (values, work) = (joining.len(), self.plans.work);
+        let values = joining.len();
+        let work = self.plans.work;
         let rows = of_select(plain(
             joining.into_iter().cloned().collect(),
             select.from.clone(),

@@ -48,7 +48,8 @@ pub(crate) fn uses_only(expression: &Expression, relation: RelationId) -> bool {
 
 /// Whether a comparison of these operands connects different relations.
 pub fn joins(left: &Expression, right: &Expression) -> bool {
-    let (left, right) = (mentioned(left), mentioned(right));
+    let left = mentioned(left);
+    let right = mentioned(right);
     !left.is_empty() && !right.is_empty() && left != right
 }
 

@@ -114,7 +114,8 @@ impl FetchCalls {
             _ => return None,
         };
         let computed = take_volatile(&mut query, INPUT);
-        let (mut has_effect, mut has_stable) = (false, false);
+        let mut has_effect = false;
+        let mut has_stable = false;
         for (_, column) in &computed {
             visit::any(column, &mut |part| {
                 if let ExpressionKind::Call { function, .. } = &part.kind {

@@ -104,7 +104,8 @@ impl KeyAccess {
     /// with something that fails or that the column cannot store.
     pub fn key(&self, parameters: &[Value], context: &Context) -> Vec<Option<Value>> {
         let value = |(position, part): &(usize, Option<Expression>)| {
-            let (part, ty) = (part.as_ref()?, &self.table.columns[*position].ty);
+            let part = part.as_ref()?;
+            let ty = &self.table.columns[*position].ty;
             let value = evaluate(part, parameters, context)
                 .ok()
                 .filter(|value| !value.is_null())?;

@@ -120,8 +120,11 @@ impl Embedded {
         progress: Arc<CopyProgress>,
     ) -> Result<Box<ConvertedFile>, Fault> {
         let file = CopyFile::owned(copy_path(&self.path, self.runtime.random_u64()));
-        let (gate, disk, path) = (self.gate.clone(), self.runtime.disk(), self.path.clone());
-        let (incarnation, before) = (gate.incarnation(), gate.applied());
+        let gate = self.gate.clone();
+        let disk = self.runtime.disk();
+        let path = self.path.clone();
+        let incarnation = gate.incarnation();
+        let before = gate.applied();
         let abandoned = CancellationToken::new();
         let _waiting = abandoned.clone().drop_guard();
         let mut pace = Throttle::of_share(COPY_SHARE);
@@ -157,7 +160,8 @@ impl Embedded {
     ) -> Result<Box<ConvertedFile>, Fault> {
         let goal = self.position().await?;
         while new.writer.log_position().applied < goal.applied {
-            let (after, term) = (new.writer.log_position().applied, goal.term);
+            let after = new.writer.log_position().applied;
+            let term = goal.term;
             let (entries, upto) = host
                 .entries(self.conversion.cluster, [after, goal.applied])
                 .await?;

@@ -134,7 +134,8 @@ impl QueryRunner {
 
 impl QueryJob<'_> {
     async fn run(&mut self) -> Result<(), QueryAnswer> {
-        let (request, runner) = (self.request, self.runner);
+        let request = self.request;
+        let runner = self.runner;
         if !(Format::OLDEST..=Format::own()).contains(&request.format) {
             let reason = "an agent of another release";
             return Err(QueryAnswer::Refused(reason.to_owned()));
@@ -146,7 +147,8 @@ impl QueryJob<'_> {
             self.turn = Some(turn.ok_or(QueryAnswer::Busy)?);
         }
         let _connection = self.count_connection().await?;
-        let (level, incarnation) = (request.level, request.incarnation);
+        let level = request.level;
+        let incarnation = request.incarnation;
         runner.gate.enter(level, incarnation).await?;
         let gate = runner.gate.clone();
         self.pinned = request.pinned.map(|id| runner.pinned.get(id)).transpose()?;

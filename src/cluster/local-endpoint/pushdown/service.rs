@@ -108,8 +108,10 @@ impl QueryService {
         if let Some(earlier) = self.open.lock().insert(id, query.clone()) {
             earlier.cancel.cancel();
         }
-        let (runner, runtime) = (self.runner.clone(), self.runtime.clone());
-        let (open, own) = (self.open.clone(), query.clone());
+        let runner = self.runner.clone();
+        let runtime = self.runtime.clone();
+        let open = self.open.clone();
+        let own = query.clone();
         self.tasks.spawn("query", async move {
             let cancel = &own.cancel;
             let run = async move { Box::pin(runner.run(&request, &sender, cancel)).await };

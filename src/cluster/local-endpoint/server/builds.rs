@@ -104,7 +104,8 @@ impl IndexBuilds {
         }
         let mut state = BuildState::Declined;
         if all.len() < BUILDS_MAX {
-            let (mut name, ended) = (String::new(), CancellationToken::new());
+            let mut name = String::new();
+            let ended = CancellationToken::new();
             if let Some(index) = index {
                 (name, state) = (index.name.clone(), BuildState::Scanning(0, index.rows));
                 self.tasks.spawn(

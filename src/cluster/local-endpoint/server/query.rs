@@ -145,7 +145,8 @@ impl Run<'_, '_> {
     }
 
     async fn in_snapshot(&mut self, snapshot: &mut ServerSnapshot) -> Result<Ending, QueryAnswer> {
-        let (schema, applied) = (snapshot.schema.clone(), snapshot.log_position.applied);
+        let schema = snapshot.schema.clone();
+        let applied = snapshot.log_position.applied;
         let connection = snapshot.connection().pushdown();
         let translated = self.translate(connection, &schema).await?;
         match translated.and_then(|query| self.check(applied, applied).map(|()| query)) {

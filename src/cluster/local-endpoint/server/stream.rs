@@ -70,7 +70,8 @@ impl Readers {
             total += snapshot.connection().count(table).await.map_err(failed)?;
         }
         progress.set(0, total);
-        let ((requests, received), (report, failure)) = (channel(1), mpsc::sync_channel(1));
+        let (requests, received) = channel(1);
+        let (report, failure) = mpsc::sync_channel(1);
         let rows = Box::new(StreamedRows {
             log_position: snapshot.log_position,
             schema,

@@ -48,7 +48,8 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
     let mut begun = BTreeMap::<ClusterId, Instant>::new();
     let mut planned = None;
     let steady_after = shortened_in_tests(STEADY_AFTER);
-    let (mut meter, mut scaler) = (Meter::default(), Scaler::new(group.parts.scaling));
+    let mut meter = Meter::default();
+    let mut scaler = Scaler::new(group.parts.scaling);
     loop {
         group.runtime.tick(POLL_EVERY).await;
         let usage = meter.measure_if_due(&services).await;

@@ -268,7 +268,8 @@ fn improve(loads: &mut Loads, clusters: &[&Cluster]) -> Option<(usize, CatalogCo
     }
     let (at, from, to) = best_transfer(loads, clusters)?;
     loads.move_leader(Some(from), Some(to));
-    let (cluster, to) = (clusters[at].id, Some(to));
+    let cluster = clusters[at].id;
+    let to = Some(to);
     Some((at, CatalogCommand::MoveLeader { cluster, to }))
 }
 

@@ -63,7 +63,8 @@ impl Meter {
         let calls = Vec::from_iter(asked.iter().map(|id| services.ask_load(*id)));
         let answers = join_all(calls).await;
         let before = self.last.take().map(|sample| sample.1).unwrap_or_default();
-        let (mut counters, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+        let mut counters = BTreeMap::new();
+        let mut nodes = BTreeMap::new();
         for (id, answer) in asked.into_iter().zip(answers) {
             let Some(new) = answer else { continue };
             let usage = before
@@ -175,10 +176,8 @@ mod tests {
             ("one read that the limit pauses", 200, 1, 400, 20.0),
             ("reads that wait for a CPU", 400, 100, 5000, 100.0),
         ] {
-            let (old, new) = (
-                counters(0, 0, 0, 0),
-                counters(2000, cpu_time, reads, read_time),
-            );
+            let old = counters(0, 0, 0, 0);
+            let new = counters(2000, cpu_time, reads, read_time);
             let busy = NodeUsage::between(&old, &new).unwrap().clusters[&FIRST].busy;
             assert_eq!((100.0 * busy.unwrap()).round(), percent, "{case}");
             assert!(NodeUsage::between(&new, &old).is_none());

@@ -102,7 +102,8 @@ pub(crate) async fn discard_replicas(
 /// Keeps the directory's list of damaged members true for this node. Never returns.
 pub(crate) async fn keep_reporting(parts: &NodeParts, system: &Serving) {
     let node = &parts.logs.node;
-    let (mut applied, mut changes) = (node.catalog_applied(), node.damaged.changes());
+    let mut applied = node.catalog_applied();
+    let mut changes = node.damaged.changes();
     let mut announced = BTreeSet::new();
     loop {
         if !report(parts, system, &mut announced).await {
@@ -121,7 +122,8 @@ pub(crate) async fn keep_reporting(parts: &NodeParts, system: &Serving) {
 /// members whose damage was logged and whose files were kept.
 async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u64>) -> bool {
     let logs = &parts.logs;
-    let (catalog, damaged) = (logs.node.catalog(), logs.node.damaged.all());
+    let catalog = logs.node.catalog();
+    let damaged = logs.node.damaged.all();
     announced.retain(|number| damaged.contains_key(number));
     let mut is_done = true;
     for entry in catalog.clusters.values() {
@@ -132,7 +134,8 @@ async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u6
             continue;
         };
         let damage = damaged.get(&member.number);
-        let (cluster, is_damaged) = (entry.id, damage.is_some());
+        let cluster = entry.id;
+        let is_damaged = damage.is_some();
         if let Some(damage) = damage
             && announced.insert(member.number)
         {
@@ -192,7 +195,8 @@ async fn keep_evidence(
     {
         logs.record_lost_entry(number, index).await?;
     }
-    let (disk, directory) = (runtime.disk(), host.kept_directory(entry.id, number));
+    let disk = runtime.disk();
+    let directory = host.kept_directory(entry.id, number);
     let copy = directory.join("log.db");
     if disk.exists(&copy) {
         return Ok(());

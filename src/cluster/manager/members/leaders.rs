@@ -269,7 +269,8 @@ impl LeaderFinder {
     pub async fn replaced(&self, leader: NodeId) {
         let member = self.member();
         let node = self.node();
-        let (mut applied, mut neighbours) = (node.catalog_applied(), node.neighbours.changes());
+        let mut applied = node.catalog_applied();
+        let mut neighbours = node.neighbours.changes();
         let fenced = self
             .position()
             .fencing_entry
@@ -406,7 +407,8 @@ impl LeaderFinder {
             .filter(|voter| !neighbours.is_missing(**voter))
             .count();
         if !voters.is_empty() && reached < majority_of(voters.len()) {
-            let (own, all) = (self.node().id(), voters.len());
+            let own = self.node().id();
+            let all = voters.len();
             return Err(Error::unavailable(format!(
                 "the database has no quorum: node {own} reaches {reached} of its {all} voters, which is no majority"
             )));

@@ -168,7 +168,8 @@ impl Groups {
         name: &'static str,
         work: impl FnOnce(Arc<Groups>) -> F,
     ) {
-        let (work, stopped) = (work(self.clone()), self.parts().stopped.clone());
+        let work = work(self.clone());
+        let stopped = self.parts().stopped.clone();
         self.tasks.spawn(name, async move {
             stopped.run_until_cancelled(work).await;
         });

@@ -158,7 +158,8 @@ impl Serving {
         prepare: impl Fn(Arc<GroupServices>) -> F,
     ) {
         let _closed = self.closed.clone().drop_guard();
-        let (log, stopped) = (&self.log, &self.closing);
+        let log = &self.log;
+        let stopped = &self.closing;
         let mut leadership = log.watch_leadership();
         let mut connectivity = log.connectivity();
         while !stopped.is_cancelled() {

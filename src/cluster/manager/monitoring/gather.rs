@@ -59,7 +59,8 @@ impl GroupServices {
         // Its clients from before its election are still relayed, so this node follows too.
         reports.push((self.node(), self.node_services.activity(group)));
         let mut gathered = Gathered::default();
-        let (mut reads, mut sessions) = (HashMap::new(), Vec::new());
+        let mut reads = HashMap::new();
+        let mut sessions = Vec::new();
         for (node, report) in reports {
             if let Some(cluster) = self.cluster.opened() {
                 for (event, count) in ENDS.into_iter().zip(report.reads.ends) {

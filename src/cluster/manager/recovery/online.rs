@@ -86,7 +86,8 @@ impl GroupServices {
 
     /// Asks the members that are not lost. Fails with 57P03 if one of them does not answer.
     async fn remaining_members(&self, cluster: &Cluster) -> Result<Vec<MemberReport>> {
-        let (catalog, missing) = (self.catalog(), self.group.log.node.neighbours.missing());
+        let catalog = self.catalog();
+        let missing = self.group.log.node.neighbours.missing();
         let is_lost = |member: &MemberId| {
             let silence = missing.get(&member.node);
             !catalog.is_usable(*member)

@@ -118,7 +118,8 @@ impl LogFile {
             broken: Default::default(),
             room: DiskSpace::new(runtime.disk(), directory.to_owned(), files),
         });
-        let (path, connection) = (opened.path, opened.connection);
+        let path = opened.path;
+        let connection = opened.connection;
         let file = LogFile(Arc::new(FileInner {
             path: path.clone(),
             writer: writer::start(runtime, path, connection, state.clone(), opened.lock)?,
@@ -165,7 +166,8 @@ impl LogFile {
 
     /// Copies the log of a closed member into a file of its own, if the disk has room for that.
     pub(crate) async fn export(&self, number: u64, target: PathBuf) -> Result<(), String> {
-        let (slot, file) = (self.slot_of(number)?, self.clone());
+        let slot = self.slot_of(number)?;
+        let file = self.clone();
         let copy = move || {
             // The other logs must not wait for the common reader meanwhile.
             let connection = database::connect_existing(&file.0.path)?;
@@ -357,7 +359,8 @@ impl LogFile {
         let mut removals = self.0.state.removals.lock();
         removals.entry(slot).or_insert(entries.clone()).end = entries.end;
         drop(removals);
-        let (changes, done) = (Vec::new(), JobCompletion::Nobody);
+        let changes = Vec::new();
+        let done = JobCompletion::Nobody;
         // This only wakes the writer, which may have ended.
         let _ = self.send(WriteJob {
             slot,

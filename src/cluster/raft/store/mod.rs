@@ -263,7 +263,8 @@ impl Store {
         &self,
         ask: impl FnOnce(&EntrySizes) -> u64,
     ) -> Result<u64, String> {
-        let (slot, first) = (self.0.slot, self.first());
+        let slot = self.0.slot;
+        let first = self.first();
         let uncounted = self.0.sizes.lock().uncounted(first);
         if !uncounted.is_empty() {
             let ends = (first, uncounted.end - 1);
@@ -334,7 +335,8 @@ impl Store {
         meta: &SnapshotMeta,
         state: Vec<u8>,
     ) -> Result<(), String> {
-        let (covered, meta) = (meta.last_log_id, encode(meta)?);
+        let covered = meta.last_log_id;
+        let meta = encode(meta)?;
         let _turn = self.0.snapshot_turn.lock().await;
         if covered < self.0.marks.lock().covered {
             return Ok(());

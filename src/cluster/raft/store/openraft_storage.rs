@@ -130,7 +130,8 @@ impl RaftLogStorage<Group> for Store {
         let mut changes = Vec::new();
         let mut appended = Vec::new();
         for entry in entries {
-            let (after, next) = (appended.last().map(KeptEntry::log_id), entry.log_id);
+            let after = appended.last().map(KeptEntry::log_id);
+            let next = entry.log_id;
             self.check(Step::Append { after, next }).map_err(violated)?;
             if let EntryPayload::Membership(_) = entry.payload {
                 *self.0.last_membership.lock() = Some(entry.log_id);

@@ -219,7 +219,8 @@ mod tests {
 
     #[test]
     fn tail_memory_limit_counts_decoded_rows() {
-        let (all_bytes, proposal) = (Arc::<AtomicUsize>::default(), wide_insert());
+        let all_bytes = Arc::<AtomicUsize>::default();
+        let proposal = wide_insert();
         let mut tail = Tail::new(0, all_bytes.clone());
         for index in 1..=100 {
             let log_id = crate::raft::log_id(0, 0, index);

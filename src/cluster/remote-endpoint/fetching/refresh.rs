@@ -55,7 +55,8 @@ impl Refresh<'_> {
         mut self,
         began: Instant,
     ) -> Result<Result<(), CacheDefect>, ReadError> {
-        let (cache, spec) = (self.cache, self.spec);
+        let cache = self.cache;
+        let spec = self.spec;
         let mut scans = spec.growing_scans();
         for round in 0..ROUNDS_MAX {
             let state = &*self.state;
@@ -95,7 +96,9 @@ impl Refresh<'_> {
         &self,
         scans: &mut [GrowingScan<'_>],
     ) -> Result<Vec<RowRequest>, ReadError> {
-        let (cache, spec, state) = (self.cache, self.spec, &*self.state);
+        let cache = self.cache;
+        let spec = self.spec;
+        let state = &*self.state;
         let mut missing = spec.joined_rows(cache, state).await;
         if missing.is_empty() {
             for scan in scans {
@@ -108,7 +111,8 @@ impl Refresh<'_> {
 
     /// Brings the rows up to date and adds those that are missing.
     async fn add(&mut self, missing: Vec<RowRequest>) -> Result<Result<(), Error>, ReadError> {
-        let (state, spec) = (&*self.state, self.spec);
+        let state = &*self.state;
+        let spec = self.spec;
         let asked = self.calls.runtime.now();
         let schema = state.schema.as_ref();
         let request = Fetch {

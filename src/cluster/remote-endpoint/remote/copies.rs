@@ -151,7 +151,8 @@ impl RemoteCopies {
     /// file takes over the definitions of the copy.
     async fn portable_copy(&self, copy: &Path) -> Result<Option<CopyFile>, Fault> {
         let failed = |error: &dyn std::fmt::Display| Fault::Failed(format!("a copy: {error}"));
-        let (runtime, path) = (&self.calls.runtime, copy.to_owned());
+        let runtime = &self.calls.runtime;
+        let path = copy.to_owned();
         let has_heaps = move || TransferSource::open(&path)?.has_heaps();
         if self.expectation.is_none()
             || self.engine != EngineKind::Sqlite
@@ -166,7 +167,8 @@ impl RemoteCopies {
         disk.create_directory(&self.directory)
             .map_err(|error| failed(&error))?;
         self.check_room(disk.length(copy).map_err(|error| failed(&error))?)?;
-        let (path, target) = (copy.to_owned(), self.new_file());
+        let path = copy.to_owned();
+        let target = self.new_file();
         let write =
             move || transfer::copy_out(&path, target.path(), &|_, _| {}).map(|_| Some(target));
         runtime
@@ -202,7 +204,8 @@ impl RemoteCopies {
         }
         // The disk must take both files.
         self.check_room(head.length.saturating_mul(2))?;
-        let (received, target) = (self.fetch(head).await?, self.new_file());
+        let received = self.fetch(head).await?;
+        let target = self.new_file();
         let applied = head.index;
         // The indexes are built here, and may be much larger than the rows.
         let bounds = CopyBounds {

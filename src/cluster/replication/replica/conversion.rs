@@ -65,7 +65,8 @@ async fn run(replicas: &Replicas) {
 }
 
 async fn convert(replicas: &Replicas, handle: &ReplicaHandle) -> Result<(), Fault> {
-    let (applied, progress) = (handle.applied(), Arc::<CopyProgress>::default());
+    let applied = handle.applied();
+    let progress = Arc::<CopyProgress>::default();
     handle.update(|status| status.conversion = Some((applied, progress.clone())));
     let stay_awake = async {
         loop {

@@ -339,7 +339,8 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        let (status, runtime) = (handle.status(), &replicas.runtime);
+        let status = handle.status();
+        let runtime = &replicas.runtime;
         let is_plain = !status.save_differences
             && status.failed_copies < DIRECT_COPIES_MAX
             && !replicas.is_source(handle.id)
@@ -370,7 +371,8 @@ impl Repair<'_> {
         let _feeding = runtime.spawn_long("read a copy", async move {
             stop.run_until_cancelled(feed).await
         });
-        let (term, loaded) = (Some(replicas.log.own_term()), progress.clone());
+        let term = Some(replicas.log.own_term());
+        let loaded = progress.clone();
         let mut loading = runtime.spawn_long("load a copy", async move {
             to.stream_in(rows, term, loaded).await
         });

@@ -95,7 +95,8 @@ impl Skipper<'_> {
     /// Whether an earlier leader may have acknowledged an entry which the source has lost since. Only
     /// a reopened source can have lost it, and another replica would show that.
     fn is_up_to_owner(self, index: Index) -> bool {
-        let (replicas, order) = (self.replicas, self.sender.source_first());
+        let replicas = self.replicas;
+        let order = self.sender.source_first();
         self.is_acknowledged(index, true)
             && !order.has_others()
             && order.source().is_some_and(|(_, since)| since > index)
@@ -126,7 +127,8 @@ impl Skipper<'_> {
     /// Logs a [`Command::Skip`], and answers the client. Returns `false` if the log refuses.
     async fn log_skip(self, index: Index, outcome: Outcome) -> bool {
         let replicas = self.replicas;
-        let (cluster, transaction) = (replicas.cluster, outcome.id);
+        let cluster = replicas.cluster;
+        let transaction = outcome.id;
         let skipped = replicas
             .log
             .propose(Command::Skip {

@@ -21,7 +21,8 @@ impl OpenTransaction {
     /// Locks whole tables. The attempts wait longer only if the transactions in their way keep
     /// changing, so that a busy table is locked in the end.
     pub async fn lock_yielding(&self, tables: &[TableId], limits: &WaitLimits) -> Result<()> {
-        let (locks, runtime) = (&self.cluster.locks, &self.cluster.runtime);
+        let locks = &self.cluster.locks;
+        let runtime = &self.cluster.runtime;
         let keys = || tables.iter().map(|table| LockKey::table(*table));
         let owners = (self.owner(), Some(limits.session));
         let lock_all = async || {
@@ -33,7 +34,8 @@ impl OpenTransaction {
         };
         let attempts = async {
             let mark = locks.mark(self.owner());
-            let (mut timeout, mut earlier) = (FIRST_TIMEOUT, Vec::new());
+            let mut timeout = FIRST_TIMEOUT;
+            let mut earlier = Vec::new();
             loop {
                 if let Ok(locked) = runtime.timeout(timeout, lock_all()).await {
                     return locked;

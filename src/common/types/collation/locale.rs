@@ -73,7 +73,8 @@ impl Locale {
         let pairs = keywords.split(';').filter(|pair| !pair.is_empty());
         for (position, pair) in pairs.enumerate() {
             let (keyword, value) = pair.split_once('=').ok_or_else(|| invalid(name))?;
-            let (keyword, value) = (spelled(&KEYWORDS, keyword), spelled(&VALUES, value));
+            let keyword = spelled(&KEYWORDS, keyword);
+            let value = spelled(&VALUES, value);
             tag += &format!(
                 "{}-{keyword}-{value}",
                 if position == 0 { "-u" } else { "" }

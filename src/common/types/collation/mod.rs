@@ -146,8 +146,10 @@ fn folded(text: &str, tag: &str) -> Result<String> {
     let collator = locale::collator(tag)?;
     let replacement = |own: char| {
         let equals = |other: &char| {
-            let (mut one, mut two) = ([0; 4], [0; 4]);
-            let (one, two) = (own.encode_utf8(&mut one), other.encode_utf8(&mut two));
+            let mut one = [0; 4];
+            let mut two = [0; 4];
+            let one = own.encode_utf8(&mut one);
+            let two = other.encode_utf8(&mut two);
             one == two || collator.compare(one, two).is_eq()
         };
         let candidates = mysql::plainer_forms(own, rules);
@@ -230,14 +232,16 @@ mod tests {
     #[test]
     fn the_rules_of_mysql_decide_what_is_equal() {
         let key = |text, tag| equality_key(&Value::text(text), tag).unwrap();
-        let (general, unicode) = ("und-x-mysql-general-pad", "sv-u-ks-level1-x-mysql");
+        let general = "und-x-mysql-general-pad";
+        let unicode = "sv-u-ks-level1-x-mysql";
         assert_eq!(key("Straße ", general), key("STRASE", general));
         assert_eq!(key("Straße", unicode), key("STRASSE", unicode));
         let older = "und-u-ks-level1-x-mysql-uca4";
         assert_ne!(key("Łukasz", older), key("Lukasz", older));
         assert_eq!(key("Øé😀", older), key("øe😄", older));
         assert_ne!(key("a ", unicode), key("a", unicode));
-        let (padded, modern) = ("und-u-ks-level1-x-mysql-pad", "und-u-ks-level1-x-mysql");
+        let padded = "und-u-ks-level1-x-mysql-pad";
+        let modern = "und-u-ks-level1-x-mysql";
         assert_eq!(key("a\u{a0} ", padded), key("a", padded));
         assert_ne!(key("O’Brien", modern), key("O'Brien", modern));
         assert_ne!(key("‘a", modern), key("’a", modern));

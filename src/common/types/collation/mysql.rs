@@ -154,7 +154,8 @@ pub(super) fn plainer_forms(letter: char, rules: Option<MysqlRules>) -> [char; 4
 
 /// The letter with which the canonical decomposition of a letter begins, if accents follow it.
 fn without_accents(letter: char) -> char {
-    let (mut first, mut has_accents) = (None, false);
+    let mut first = None;
+    let mut has_accents = false;
     decompose_canonical(letter, |part| match first {
         None => first = Some(part),
         Some(_) => has_accents = true,

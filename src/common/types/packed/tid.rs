@@ -19,7 +19,8 @@ pub(super) fn parse(text: &str) -> Result<Value> {
     let read = || {
         let inner = text.trim().strip_prefix('(')?.strip_suffix(')')?;
         let (block, offset) = inner.split_once(',')?;
-        let (block, offset): (u32, u16) = (block.trim().parse().ok()?, offset.trim().parse().ok()?);
+        let block: u32 = block.trim().parse().ok()?;
+        let offset: u16 = offset.trim().parse().ok()?;
         Some(pack(i64::from(block) << 16 | i64::from(offset)))
     };
     read().ok_or_else(|| invalid_syntax("tid", text))

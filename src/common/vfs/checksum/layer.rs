@@ -251,7 +251,8 @@ impl<T: FileLayer> FileLayer for Checked<T> {
         let read = self.inner.read(below, Buffer::of(page), offset);
         // SQLite guesses the page size of a file that was empty when it was opened.
         let is_guess = offset == 0 && page_bytes(page).is_some_and(|bytes| bytes != page.len());
-        let (in_wal, start) = (self.frames.is_some(), offset as u64);
+        let in_wal = self.frames.is_some();
+        let start = offset as u64;
         // SQLite would take the missing end of a truncated database for zeros.
         if read == Err(ffi::SQLITE_IOERR_SHORT_READ) && !in_wal && offset > 0 {
             return self.written_end.map_or(Err(ffi::SQLITE_CORRUPT), |_| read);

@@ -93,8 +93,10 @@ impl Wal<'_> {
         length: u64,
     ) -> io::Result<WalState> {
         let mut frame = vec![0; self.frame_bytes];
-        let (mut has_ended, mut follows_commit) = (false, false);
-        let (mut state, mut dropped) = (WalState::Complete, Vec::new());
+        let mut has_ended = false;
+        let mut follows_commit = false;
+        let mut state = WalState::Complete;
+        let mut dropped = Vec::new();
         let starts = FIRST_FRAME..=length.saturating_sub(self.frame_bytes as u64);
         for offset in starts.step_by(self.frame_bytes) {
             reader.read_exact(&mut frame)?;

@@ -210,7 +210,8 @@ fn destroyed_frame_is_inconsistent_only_after_a_checkpoint() {
     writer
         .execute_batch(&"UPDATE t SET b = b + 1;".repeat(3))
         .unwrap();
-    let (copy, page) = (crash(&path), 32 + 2 * FRAME_BYTES + 24);
+    let copy = crash(&path);
+    let page = 32 + 2 * FRAME_BYTES + 24;
     change(&wal(&copy), |bytes| {
         bytes[page..].copy_from_slice(&old[page..])
     });

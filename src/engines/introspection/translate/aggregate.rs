@@ -158,7 +158,8 @@ impl Scope<'_> {
             self.plain(value)?
         };
         value.letters.has_labels = false;
-        let (settled, key) = (self.settled(&value), self.sort_key(&value)?);
+        let settled = self.settled(&value);
+        let key = self.sort_key(&value)?;
         let sql = if key.sql == settled.sql {
             call.of(name, &key.sql)
         } else {
@@ -211,10 +212,8 @@ impl Scope<'_> {
             }
             _ => return differs("group_concat with DISTINCT and several values"),
         };
-        let (text, separator) = (
-            self.text(&value)?,
-            separator.unwrap_or_else(|| Term::text(",")),
-        );
+        let text = self.text(&value)?;
+        let separator = separator.unwrap_or_else(|| Term::text(","));
         let keeps_type =
             matches!(value.kind, Kind::Integer | Kind::Enum) || value.letters.is_citext;
         let sql = if call.distinct.is_empty() || !keeps_type {

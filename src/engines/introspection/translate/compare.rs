@@ -125,7 +125,8 @@ impl Scope<'_> {
         if is_mixed && !(is_equality && has_word) {
             return refused();
         }
-        let (left, right) = (self.plain(left)?, self.plain(right)?);
+        let left = self.plain(left)?;
+        let right = self.plain(right)?;
         let both = [self.adapted(&left, &right)?, self.adapted(&right, &left)?];
         let all = |test: fn(Kind) -> bool| both.iter().all(|term| test(term.kind));
         if all(|kind| kind == Kind::Text) {
@@ -249,7 +250,8 @@ impl Scope<'_> {
             "<=",
             &[self.operand(low)?, self.operand(high)?],
         )?;
-        let ([value, low], [again, high]) = (&pairs[0], &pairs[1]);
+        let [value, low] = &pairs[0];
+        let [again, high] = &pairs[1];
         Ok(Term::condition(if value.sql == again.sql {
             format!("{value} BETWEEN {low} AND {high}")
         } else {
@@ -288,7 +290,8 @@ impl Scope<'_> {
             _ => vec![self.operand(value)?],
         };
         let rows = self.query(query)?;
-        let (mut left, mut right) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut right = Vec::new();
         for (value, column) in values.iter().zip(rows.columns(values.len())?) {
             let [value, column] = self.comparable([value, &column], operator)?;
             left.push(value.rounded());

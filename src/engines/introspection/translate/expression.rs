@@ -52,7 +52,8 @@ impl Scope<'_> {
         self,
         all: impl IntoIterator<Item = &'e Expr>,
     ) -> Translated<Vec<Term>> {
-        let (mut terms, mut bytes) = (Vec::new(), 0);
+        let mut terms = Vec::new();
+        let mut bytes = 0;
         for expr in all {
             let term = self.term(expr)?;
             bytes += term.sql.len();

@@ -26,7 +26,8 @@ impl Scope<'_> {
         items: &[TableWithJoins],
         sources: &mut Vec<Relation>,
     ) -> Translated<String> {
-        let (mut sql, mut first) = (String::new(), sources.len());
+        let mut sql = String::new();
+        let mut first = sources.len();
         for item in items {
             // In SQLite a comma binds as tightly as JOIN.
             if sql.is_empty() {
@@ -187,7 +188,8 @@ impl Scope<'_> {
 
     /// Translates WITH, and adds its queries to `known`.
     pub(super) fn with_clause(self, with: &With, known: &mut Vec<Relation>) -> Translated<String> {
-        let (mut parts, mut keyword) = (Vec::new(), "WITH");
+        let mut parts = Vec::new();
+        let mut keyword = "WITH";
         for query in &with.cte_tables {
             let scope = Scope {
                 with: &known[..],
@@ -266,7 +268,8 @@ impl Scope<'_> {
             _ => (0, Whole::Never),
         };
         for (first, next) in start.outputs.iter_mut().zip(&step.outputs) {
-            let (first, next) = (&mut first.term, &next.term);
+            let first = &mut first.term;
+            let next = &next.term;
             if first.kind != next.kind || first.form != next.form || digits(first) != digits(next) {
                 return differs(format!(
                     "a recursion from {} to {}",

@@ -96,7 +96,8 @@ impl Scope<'_> {
 
     /// Translates `+`, `-`, `*`, `/`, `%` and `DIV`.
     pub(super) fn arithmetic(self, left: &Term, sign: &str, right: &Term) -> Translated<Term> {
-        let (left, mut right) = (self.number(left)?, self.number(right)?);
+        let left = self.number(left)?;
+        let mut right = self.number(right)?;
         let kind = match (left.kind.max(right.kind), self.is_mysql()) {
             (Kind::Decimal, false) => Kind::Float,
             (Kind::Integer, true) if sign == "/" => Kind::Decimal,
@@ -230,7 +231,8 @@ impl Scope<'_> {
         /// The fraction of a float times this is an integer, which becomes a decimal without loss.
         const TWO_TO_62: u64 = 1 << 62;
         let number = self.number(value)?;
-        let (float, unit) = (number.widened(Kind::Float), digits.unsigned_abs());
+        let float = number.widened(Kind::Float);
+        let unit = digits.unsigned_abs();
         let sql = match (self.is_mysql(), number.kind) {
             (true, Kind::Integer) => {
                 return Ok(Term::simple(
@@ -300,7 +302,8 @@ impl Scope<'_> {
                 let mut sizes = target
                     .split(['(', ',', ')'])
                     .filter_map(|part| part.trim().parse::<u8>().ok());
-                let (size, scale) = (sizes.next().unwrap_or(10), sizes.next().unwrap_or(0));
+                let size = sizes.next().unwrap_or(10);
+                let scale = sizes.next().unwrap_or(0);
                 Some(decimal(format!("{exact}::numeric({size}, {scale})"), scale))
             }
             _ => None,
@@ -311,7 +314,8 @@ impl Scope<'_> {
 /// MariaDB's arithmetic. It cuts a quotient off after whole groups of digits, and rounds only the
 /// final result: 1 / 3 is 0.3333, and 1 / 3 * 3 is 1.0000.
 pub(super) fn decimal_arithmetic(left: &Term, sign: &str, right: &Term) -> Translated<Term> {
-    let (one, other) = (left.precise_scale(), right.precise_scale());
+    let one = left.precise_scale();
+    let other = right.precise_scale();
     let too_long = || {
         differs(format!(
             "a decimal with more than {SCALE_MAX} digits after the point"

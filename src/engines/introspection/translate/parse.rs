@@ -169,7 +169,8 @@ pub(super) fn bare(mut expr: &Expr) -> &Expr {
 
 /// Decodes a text of MySQL. sqlparser would also decode `\a` and `\f`, which MySQL does not have.
 fn unescaped(written: &str, quote: char) -> String {
-    let (mut text, mut rest) = (String::new(), written.chars());
+    let mut text = String::new();
+    let mut rest = written.chars();
     while let Some(next) = rest.next() {
         if next != '\\' && next != quote {
             text.push(next);

@@ -53,7 +53,8 @@ impl Rows {
     /// Describes the rows as a table whose columns have these names, or else their own. Also returns
     /// the list of the names in the translation.
     pub(super) fn relation(&self, names: &[String], dialect: Dialect) -> (Relation, String) {
-        let (mut fields, mut taken) = (Vec::new(), Vec::<String>::new());
+        let mut fields = Vec::new();
+        let mut taken = Vec::<String>::new();
         for (position, output) in self.outputs.iter().enumerate() {
             let name = names.get(position).unwrap_or(&output.name);
             let wanted = if name.is_empty() {

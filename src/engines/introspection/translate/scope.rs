@@ -360,7 +360,8 @@ pub(super) fn named<'a>(all: &'a [Relation], name: &str) -> Option<&'a Relation>
 pub(super) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
     const STEM_BYTES_MAX: usize = 50;
     let stem = &wanted[..wanted.floor_char_boundary(STEM_BYTES_MAX)];
-    let (mut name, mut number) = (quote(stem), 0);
+    let mut name = quote(stem);
+    let mut number = 0;
     while ["\"\"", "\"new\"", "\"old\""].contains(&name.as_str()) || is_taken(&name) {
         number += 1;
         name = quote(&format!("{stem}_{number}"));

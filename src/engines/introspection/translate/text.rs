@@ -130,7 +130,8 @@ impl Scope<'_> {
             ("ltrim" | "rtrim", [_] | [_, _]) => of_texts(name)?,
             // SQLite does not look at the replacement if there is nothing to search for.
             ("replace", [value, searched, new]) if !is_mysql && new.constant.is_none() => {
-                let (value, searched) = (self.text(value)?, self.text(searched)?);
+                let value = self.text(value)?;
+                let searched = self.text(searched)?;
                 Term::operation(
                     format!(
                         "CASE WHEN {searched} = '' THEN {value} ELSE {} END",
@@ -189,7 +190,8 @@ impl Scope<'_> {
 
     /// A negative position counts from the end. In SQLite a negative count goes to the left.
     fn substring(self, value: &Term, from: &Term, count: Option<&Term>) -> Translated<Term> {
-        let (text, from) = (self.text(value)?, self.count(from)?);
+        let text = self.text(value)?;
+        let from = self.count(from)?;
         let end = format!("length({text}) + 1");
         let start = match from.integer() {
             Some(1..) => from.sql,

@@ -65,7 +65,8 @@ fn pattern(format: &Term, fields: &[(char, &str)]) -> Translated<String> {
     else {
         return refused();
     };
-    let (mut pattern, mut rest) = (String::new(), format.chars());
+    let mut pattern = String::new();
+    let mut rest = format.chars();
     while let Some(next) = rest.next() {
         match next {
             '%' => {

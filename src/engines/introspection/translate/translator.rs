@@ -72,10 +72,8 @@ impl<'a> Translator<'a> {
             .parse(&view.query, |parser| parser.parse_query().map_err(unparsed))?;
         let rows = job.scope(&[]).query(&query)?;
         rows.columns(view.columns.len())?;
-        let (name, columns) = (
-            public(&view.name),
-            joined(view.columns.iter().map(|column| quote(column))),
-        );
+        let name = public(&view.name);
+        let columns = joined(view.columns.iter().map(|column| quote(column)));
         let mut create = format!("CREATE VIEW {name} ({columns}) AS {}", rows.sql);
         if let Some(level) = &view.check_option {
             create += &format!(" WITH {level} CHECK OPTION");

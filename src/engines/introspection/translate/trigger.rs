@@ -100,7 +100,8 @@ impl Translator<'_> {
             .iter()
             .filter(|trigger| trigger.table == table.name)
         {
-            let (theirs, job) = (Firing::of(other), self.trigger_job(other));
+            let theirs = Firing::of(other);
+            let job = self.trigger_job(other);
             if theirs.event == firing.event
                 && theirs != firing
                 && self
@@ -122,7 +123,8 @@ impl Translator<'_> {
         job: &Job<'_>,
         rows: &[Relation],
     ) -> Translated<Script<'t>> {
-        let (scope, event) = (job.scope(rows), Firing::of(trigger).event);
+        let scope = job.scope(rows);
+        let event = Firing::of(trigger).event;
         let mut script = Script {
             table,
             body: String::new(),
@@ -139,7 +141,8 @@ impl Translator<'_> {
             let condition = scope.condition(&job.language.expression(condition)?)?;
             skips.push(format!("{} IS NOT TRUE", script.checked(&condition)));
         }
-        let (mut enter, mut leave) = (String::new(), String::new());
+        let mut enter = String::new();
+        let mut leave = String::new();
         match self.dialect {
             // In SQLite a trigger does not fire while it runs.
             Dialect::Sqlite => {
@@ -275,7 +278,8 @@ pub(crate) fn trigger_definitions(
         function.truncate(function.floor_char_boundary(MAX_NAME_BYTES - HASH_DIGITS));
         function += &format!("_{hash:08x}");
     }
-    let (called, on) = (public(&function), public(table));
+    let called = public(&function);
+    let on = public(table);
     let body = quote_literal(&format!("BEGIN {body} END"));
     [
         Definition::new(

@@ -131,7 +131,8 @@ impl Scope<'_> {
         if self.is_mysql() && !self.job.language.has_mode("NO_AUTO_VALUE_ON_ZERO") {
             given = format!("nullif({given}, 0)");
         }
-        let (table, column) = (quote_literal(&table.sql), quote_literal(&field.name));
+        let table = quote_literal(&table.sql);
+        let column = quote_literal(&field.name);
         let sql = format!("coalesce({given}, nextval(pg_get_serial_sequence({table}, {column})))");
         Ok(Term::simple(sql, Kind::Integer))
     }

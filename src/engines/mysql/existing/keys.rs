@@ -137,7 +137,8 @@ fn folded_index(
     let mut is_needed = false;
     let mut parts = Vec::new();
     for part in &key.parts {
-        let (field, mut text) = (listed.field(&part.column)?, indexed(key, part));
+        let field = listed.field(&part.column)?;
+        let mut text = indexed(key, part);
         let collation = &field.collation;
         if field.lacks_collation(table) {
             is_needed = true;

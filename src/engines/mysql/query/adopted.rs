@@ -83,9 +83,11 @@ impl Translator<'_> {
         let Some((own, detail)) = found.filter(|wrapped| wrapped.1.ends_with("_ci")) else {
             return Ok(None);
         };
-        let (charset, binary) = (detail.split('_').next().unwrap_or_default(), self.collation);
+        let charset = detail.split('_').next().unwrap_or_default();
+        let binary = self.collation;
         let lowered = |sql: &str| format!("LOWER(CONVERT({sql} USING utf8mb4) COLLATE {binary})");
-        let (mut loose, mut exact) = (Vec::new(), Vec::new());
+        let mut loose = Vec::new();
+        let mut exact = Vec::new();
         for item in list {
             let value = match self.evaluate(item)? {
                 Value::Citext(text) if text.is_ascii() => {
@@ -96,7 +98,8 @@ impl Translator<'_> {
             loose.push(format!("CONVERT({value} USING {charset}) COLLATE {detail}"));
             exact.push(lowered(&value));
         }
-        let (loose, exact) = (loose.join(", "), exact.join(", "));
+        let loose = loose.join(", ");
+        let exact = exact.join(", ");
         let mut sql = format!("({own} IN ({loose}) AND {} IN ({exact}))", lowered(&own));
         if symbol == "<>" {
             sql = format!("({sql} = 0)");

@@ -447,7 +447,8 @@ async fn types_are_sorted_grouped_and_joined_alike() {
 
 /// Queries that compare the values of two tables for equality.
 fn joins(one: &Sample, other: &Sample) -> Vec<String> {
-    let (a, b) = (&one.table, &other.table);
+    let a = &one.table;
+    let b = &other.table;
     let mut queries = vec![
         format!("SELECT a.id, b.id FROM {a} a JOIN {b} b ON a.v = b.w"),
         format!("SELECT a.id, b.id FROM {a} a LEFT JOIN {b} b ON a.v = b.w AND b.id > 0"),

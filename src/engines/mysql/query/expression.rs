@@ -118,7 +118,8 @@ impl Translator<'_> {
                 right,
                 negated,
             } => {
-                let (mut left, right) = (self.term(left)?, self.term(right)?);
+                let mut left = self.term(left)?;
+                let right = self.term(right)?;
                 self.equate(&mut left, &right)?;
                 format!("({}({} <=> {}))", not(&!negated), left.sql, right.sql)
             }
@@ -235,7 +236,8 @@ impl Translator<'_> {
                 vec![self.term(text)?, self.value(pattern, &Type::Text)?]
             }
             (Name::Operator(_), [left, right]) if *ty == Type::Bool => {
-                let (mut one, other) = (self.compared(left, right)?, self.compared(right, left)?);
+                let mut one = self.compared(left, right)?;
+                let other = self.compared(right, left)?;
                 // The server turns NOT (a <> b) into an equality.
                 if matches!(name, Name::Operator("=" | "<>")) {
                     self.check_precision(&one, &other)?;

@@ -65,7 +65,8 @@ impl Reception {
 
 impl Translator<'_> {
     pub(super) fn statement(mut self) -> Result<Translated> {
-        let (query, context) = (self.call.query, self.call.context);
+        let query = self.call.query;
+        let context = self.call.context;
         let clauses = self.clauses(query)?;
         let mut selected = Selected::default();
         let mut outputs = clauses.columns.to_vec();

@@ -214,7 +214,8 @@ impl Translator<'_> {
             JoinKind::Right => ("RIGHT JOIN", Some(sides[0])),
             JoinKind::Full => return refuse("FULL JOIN"),
         };
-        let (left, right) = (self.item(sides[0])?, self.item(sides[1])?);
+        let left = self.item(sides[0])?;
+        let right = self.item(sides[1])?;
         let optional = optional.map(|side| visit::relations_of(from_ref(side)));
         self.optional.extend(optional.iter().flatten());
         // MySQL makes it a semijoin, and then skips conditions on the rows that have no partner.

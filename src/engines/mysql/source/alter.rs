@@ -132,7 +132,8 @@ impl Translator<'_> {
 
     /// Refuses new names that the server would reject, since it cannot undo a transaction's earlier changes.
     fn check_names(&self) -> Translation<()> {
-        let (before, after) = (self.step.before.table(self.table.id), self.after());
+        let before = self.step.before.table(self.table.id);
+        let after = self.after();
         if before.is_none_or(|before| before.name != after.name) && !is_table_name(&after.name) {
             return Err(format!("the table name {}", quote(&after.name)));
         }

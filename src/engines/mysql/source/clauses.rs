@@ -75,7 +75,8 @@ impl AlterTable {
 
 /// Puts words in lower case, and makes one term of each number and of each list in parentheses.
 fn terms(tokens: &[&str]) -> Vec<String> {
-    let (mut terms, mut depth) = (Vec::<String>::new(), 0);
+    let mut terms = Vec::<String>::new();
+    let mut depth = 0;
     for token in tokens {
         match terms.last_mut() {
             Some(last) if depth > 0 || is_numeral(last) && is_numeral(token) => {

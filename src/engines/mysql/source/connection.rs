@@ -116,7 +116,8 @@ impl SourceConnection {
 
     /// Runs a statement, and has another session end it if it waits for a lock.
     async fn run_or_interrupt(&mut self, sql: &str) -> Result<()> {
-        let (config, runtime) = (self.config.clone(), self.runtime.clone());
+        let config = self.config.clone();
+        let runtime = self.runtime.clone();
         let session = self.session().await?;
         let waits = format!(
             "SELECT id FROM information_schema.processlist WHERE id = is_used_lock({}) AND state LIKE 'Waiting for%lock'",
@@ -191,7 +192,8 @@ impl Queries for SourceConnection {
             .map(|statement| texts(&SYNTAX, statement))
             .collect::<Result<_>>()?;
         let session = self.session().await?;
-        let (mut queries, mut proven) = (Vec::new(), BTreeSet::new());
+        let mut queries = Vec::new();
+        let mut proven = BTreeSet::new();
         for (number, parts) in all.into_iter().enumerate() {
             if let Statement::Rows(target, action, _) = &statements[number]
                 && target.is_fenced

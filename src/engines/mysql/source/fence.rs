@@ -261,7 +261,9 @@ impl WriteFence for SourceConnection {
         {
             statements.push(format!("DROP TRIGGER IF EXISTS {}", quote(&name)));
             for row in shown(self, "TRIGGER", &name).await? {
-                let (mode, text, collation) = (row.string(1), row.string(2), row.string(4));
+                let mode = row.string(1);
+                let text = row.string(2);
+                let collation = row.string(4);
                 // The text is sent in UTF-8.
                 let charset = if text.is_ascii() {
                     row.string(3)

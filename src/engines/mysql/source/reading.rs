@@ -131,10 +131,8 @@ impl Pipelined for SourceConnection {
         &'a mut self,
         query: &'a PushdownQuery,
     ) -> Result<Started<'a>, QueryFailure> {
-        let (reception, position) = (
-            self.reader.reception.take(),
-            position_query(self.syntax(), "number"),
-        );
+        let reception = self.reader.reception.take();
+        let position = position_query(self.syntax(), "number");
         query::run_checked(self.session().await?, query, reception, &position).await
     }
 

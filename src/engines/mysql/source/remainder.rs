@@ -65,7 +65,8 @@ pub(super) async fn add(
     let report = &mut found.report;
     name_variables(connection, report).await?;
     for row in connection.records(OPTIONS).await? {
-        let (table, options) = (row.string(0), row.string(1));
+        let table = row.string(0);
+        let options = row.string(1);
         if names.contains(&table) && !options.is_empty() {
             report.notes.push(format!(
                 "the storage options of table {table} are ignored, and stay in the source: {options}"
@@ -108,7 +109,8 @@ async fn add_zone(connection: &mut SourceConnection, found: &mut Definitions) ->
             [Some(winter), Some(summer)] if winter == summer => {
                 // POSIX counts the hours west of Greenwich.
                 let (east, west) = if winter < 0 { ('-', '+') } else { ('+', '-') };
-                let (hours, minutes) = (winter.unsigned_abs() / 60, winter.unsigned_abs() % 60);
+                let hours = winter.unsigned_abs() / 60;
+                let minutes = winter.unsigned_abs() % 60;
                 format!("<{east}{hours:02}{minutes:02}>{west}{hours:02}:{minutes:02}")
             }
             _ => {
@@ -141,7 +143,8 @@ async fn name_variables(connection: &mut SourceConnection, report: &mut Report) 
     let names = VARIABLES.map(|variable| variable.0).join("', '");
     let sql = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ('sql_mode', '{names}')");
     for row in connection.records(&sql).await? {
-        let (name, value) = (row.string(0), row.string(1));
+        let name = row.string(0);
+        let value = row.string(1);
         let is_usual = match VARIABLES.iter().find(|variable| variable.0 == name) {
             Some((_, usual)) => usual.contains(&value.as_str()),
             None => value.contains("STRICT_") && value.split(',').all(is_strict),

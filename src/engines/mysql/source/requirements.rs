@@ -70,7 +70,8 @@ async fn check_privileges(
     report: &mut Report,
 ) -> Result<()> {
     let database = connection.config.database().to_owned();
-    let (config, runtime) = (connection.config.clone(), connection.runtime.clone());
+    let config = connection.config.clone();
+    let runtime = connection.runtime.clone();
     let tried = async {
         let end = capture::log_end(connection).await?;
         capture::read_log(&config, &end, end.offset, &runtime)

@@ -436,7 +436,8 @@ impl LoggedField {
         let text = match kind {
             MYSQL_TYPE_TINY | MYSQL_TYPE_SHORT | MYSQL_TYPE_INT24 | MYSQL_TYPE_LONG
             | MYSQL_TYPE_LONGLONG => {
-                let (number, unused) = (little_endian(raw), 64 - 8 * raw.len());
+                let number = little_endian(raw);
+                let unused = 64 - 8 * raw.len();
                 if self.listed.is_unsigned() {
                     number.to_string()
                 } else {
@@ -518,10 +519,8 @@ impl LoggedField {
 fn time(raw: &[u8]) -> String {
     let fraction_bits = 8 * (raw.len() - 3);
     let signed = big_endian(raw) as i64 - (0x80_0000 << fraction_bits);
-    let (whole, fraction) = (
-        signed.unsigned_abs() >> fraction_bits,
-        signed.unsigned_abs() & ((1 << fraction_bits) - 1),
-    );
+    let whole = signed.unsigned_abs() >> fraction_bits;
+    let fraction = signed.unsigned_abs() & ((1 << fraction_bits) - 1);
     let sign = if signed < 0 { "-" } else { "" };
     format!(
         "{sign}{:02}:{:02}:{:02}.{:06}",
@@ -546,10 +545,8 @@ fn timestamp(raw: &[u8]) -> String {
         day,
         time,
     } = Civil::from_timestamp(micros + UNIX_EPOCH);
-    let (seconds, micros) = (
-        time / MICROSECONDS_PER_SECOND,
-        time % MICROSECONDS_PER_SECOND,
-    );
+    let seconds = time / MICROSECONDS_PER_SECOND;
+    let micros = time % MICROSECONDS_PER_SECOND;
     format!(
         "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}.{micros:06}",
         seconds / 3600,

@@ -73,7 +73,8 @@ impl TextDecoder {
                 )
             }
             TextDecoder::Listed(characters) => {
-                let (mut rest, mut text) = (&bytes[..], Vec::with_capacity(bytes.len()));
+                let mut rest = &bytes[..];
+                let mut text = Vec::with_capacity(bytes.len());
                 while !rest.is_empty() {
                     let (code, character) = (1..=CHARACTER_BYTES_MAX)
                         .find_map(|length| characters.get_key_value::<[u8]>(rest.get(..length)?))?;

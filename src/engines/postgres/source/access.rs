@@ -115,7 +115,9 @@ fn privileges(words: &str) -> Privileges {
 }
 
 fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
-    let (mut roles, mut logins, mut unused) = (Vec::new(), Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut logins = Vec::new();
+    let mut unused = Vec::new();
     for [
         name,
         is_used,

@@ -183,7 +183,8 @@ impl SourceConnection {
 
 impl OpenQuery {
     async fn page(&mut self) -> Result<Vec<Row>> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while rows.len() < PAGE_ROWS && bytes < PAGE_BYTES {
             let found = match self
                 .messages

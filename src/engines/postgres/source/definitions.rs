@@ -91,7 +91,8 @@ pub(super) async fn read(
     for [namespace, name, qualified, version, readable, populated] in
         connection.texts(&views).await?
     {
-        let (found, is_readable) = (&mut draft.found, readable == "t");
+        let found = &mut draft.found;
+        let is_readable = readable == "t";
         found
             .populated
             .extend((populated == "t").then(|| qualified.clone()));

@@ -175,7 +175,9 @@ impl<'a> Decoder<'a> {
     }
 
     fn describe(&self, input: &mut Input) -> Result<Described, SourceError> {
-        let (namespace, name, identity) = (input.name()?, input.name()?, input.byte()?);
+        let namespace = input.name()?;
+        let name = input.name()?;
+        let identity = input.byte()?;
         if namespace == "pyql" && name == self.shard.name(HEARTBEAT) {
             return Ok(Described::Heartbeat);
         }
@@ -193,9 +195,12 @@ impl<'a> Decoder<'a> {
             )
         };
         let layout = self.layouts.get(&table.id).ok_or_else(outdated)?.clone();
-        let (mut positions, mut key, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut key = Vec::new();
+        let mut names = Vec::new();
         for _ in 0..u16::from_be_bytes(input.take()?) {
-            let (flags, column) = (input.byte()?, input.name()?);
+            let flags = input.byte()?;
+            let column = input.name()?;
             input.take::<8>()?;
             let position = table.column_named(&column).map(|(position, _)| position);
             if flags & 1 != 0 {

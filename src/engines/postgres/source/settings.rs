@@ -46,7 +46,8 @@ pub(super) async fn read(
     found: &mut Definitions,
 ) -> Result<Vec<String>> {
     // An older session still has the defaults with which it has started.
-    let (config, runtime) = (connection.config.clone(), connection.runtime.clone());
+    let config = connection.config.clone();
+    let runtime = connection.runtime.clone();
     let mut fresh = SourceConnection::open(&config, &runtime).await?;
     let path = fresh
         .list("SELECT pg_catalog.unnest(pg_catalog.current_schemas(false))")
@@ -59,7 +60,8 @@ pub(super) async fn read(
         }
         let role = Some(role).filter(|role| !role.is_empty());
         let setting = Setting { role, name, value };
-        let (object, notes) = (setting.object(), &mut found.report.notes);
+        let object = setting.object();
+        let notes = &mut found.report.notes;
         if is_tuning == "t" {
             notes.push(format!(
                 "{object} is ignored: it tunes the server, and changes no answer"

@@ -93,10 +93,8 @@ async fn position_of(
     let publication = connection.publication();
     let slot = connection.slot();
     let Position { origin, offset } = connection.marker().await?;
-    let (snapshot, end) = (
-        text(snapshot),
-        format!("'{:X}/{:X}'", offset >> 32, offset as u32),
-    );
+    let snapshot = text(snapshot);
+    let end = format!("'{:X}/{:X}'", offset >> 32, offset as u32);
     let copy = format!("'pyql_snapshot_{:x}'", connection.runtime.random_u64());
     let create = format!("SELECT pg_copy_logical_replication_slot({slot}, {copy}, true)");
     connection.run(&create).await?;

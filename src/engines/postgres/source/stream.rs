@@ -49,7 +49,8 @@ pub(super) async fn run(
         .start(&slot, &publication, following.start())
         .await?;
     let mut received = 0;
-    let (mut told, mut heard) = (runtime.now(), runtime.now());
+    let mut told = runtime.now();
+    let mut heard = runtime.now();
     loop {
         if runtime.now().since(told) >= STATUS_PERIOD {
             let logged = *link.logged.borrow();

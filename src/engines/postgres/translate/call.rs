@@ -99,7 +99,8 @@ impl Translator<'_> {
             _ => true,
         };
         if !has_version {
-            let (name, version) = (function.name, target.version);
+            let name = function.name;
+            let version = target.version;
             return refuse(format_args!("function {name} in PostgreSQL {version}"));
         }
         Ok(rule)
@@ -201,7 +202,8 @@ impl Translator<'_> {
         if let Some(frame) = &window.frame {
             over += &self.frame(frame)?;
         }
-        let (name, over) = (function.name, over.trim_start());
+        let name = function.name;
+        let over = over.trim_start();
         Ok(format!(
             "pg_catalog.{name}({arguments}){filter} OVER ({over})"
         ))

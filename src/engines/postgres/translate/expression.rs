@@ -120,7 +120,8 @@ impl Translator<'_> {
                 negated,
             } => {
                 self.target.require_equality(&left.ty)?;
-                let (left, right) = (self.expression(left)?, self.expression(right)?);
+                let left = self.expression(left)?;
+                let right = self.expression(right)?;
                 Ok(format!(
                     "({left} IS {}DISTINCT FROM {right})",
                     not(*negated)
@@ -141,7 +142,8 @@ impl Translator<'_> {
                 let symbol = self.operator(operator, &operand.ty, array.ty.element())?;
                 let [left, right] = self.searched(symbol, [&**operand, &**array])?;
                 // Without a cast, a subquery that returns an array would be read as a set.
-                let (word, ty) = (quantifier(*all), server_type(&array.ty));
+                let word = quantifier(*all);
+                let ty = server_type(&array.ty);
                 Ok(format!("({left} {symbol} {word} ({right}::{ty}))"))
             }
             Kind::AnyQuery {
@@ -173,7 +175,8 @@ impl Translator<'_> {
             Kind::Coalesce(arguments) => Ok(format!("COALESCE({})", self.list(arguments)?)),
             Kind::NullIf { left, right, equal } => {
                 self.operator(equal, &left.ty, &right.ty)?;
-                let (left, right) = (self.expression(left)?, self.expression(right)?);
+                let left = self.expression(left)?;
+                let right = self.expression(right)?;
                 Ok(format!("NULLIF({left}, {right})"))
             }
             Kind::Extreme {
@@ -257,7 +260,8 @@ impl Translator<'_> {
             }
             None => format!("ARRAY[{}]", self.list(list)?),
         };
-        let (word, array) = (quantifier(negated), in_collation(array, collation));
+        let word = quantifier(negated);
+        let array = in_collation(array, collation);
         Ok(format!("({operand} {symbol} {word} ({array}))"))
     }
 
@@ -281,7 +285,8 @@ impl Translator<'_> {
             };
             left.push(in_collation(self.expression(operand)?, collation));
         }
-        let (operands, query) = (left.join(", "), self.query(query)?);
+        let operands = left.join(", ");
+        let query = self.query(query)?;
         Ok(match (symbol, all) {
             // The server uses a hash table for ANY, but not for ALL.
             ("<>", true) => format!("(NOT (({operands}) = ANY ({query})))"),

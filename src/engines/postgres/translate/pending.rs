@@ -25,7 +25,9 @@ impl<'a> Translator<'a> {
         let Some(pending) = self.pending_rows(table) else {
             return Ok(table.qualified());
         };
-        let (mut own, mut sent, mut lists) = (Vec::new(), Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut sent = Vec::new();
+        let mut lists = Vec::new();
         for (at, column) in table.columns.iter().enumerate() {
             if column.hidden && self.server.is_source && self.layout_of(table, column).is_err() {
                 continue;
@@ -61,10 +63,13 @@ impl<'a> Translator<'a> {
 
     /// The condition that the transaction has not written the key of a stored row.
     fn is_unchanged(&mut self, table: &Table, pending: &PendingRows) -> Translated {
-        let (mut own, mut sent, mut lists) = (Vec::new(), Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut sent = Vec::new();
+        let mut lists = Vec::new();
         for (at, position) in table.key_positions().into_iter().enumerate() {
             let column = &table.columns[position];
-            let (stored, ty) = (self.layout_of(table, column)?, &column.ty);
+            let stored = self.layout_of(table, column)?;
+            let ty = &column.ty;
             if !ty.is_citext() {
                 self.target.require_equality(ty)?;
             }
@@ -72,7 +77,8 @@ impl<'a> Translator<'a> {
             sent.push(compared(&format!("CAST(k{at} AS {})", type_name(ty)), ty));
             lists.push(self.values_at(&pending.keys, at, ty)?);
         }
-        let (own, sent) = (own.join(", "), sent.join(", "));
+        let own = own.join(", ");
+        let sent = sent.join(", ");
         Ok(format!(
             "({own}) NOT IN (SELECT {sent} FROM {})",
             unnested(&lists)

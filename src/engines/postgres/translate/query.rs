@@ -39,7 +39,8 @@ impl Translator<'_> {
                     SetOperator::Except => "EXCEPT",
                 };
                 let all = if *all { " ALL" } else { "" };
-                let (left, right) = (self.query(left)?, self.query(right)?);
+                let left = self.query(left)?;
+                let right = self.query(right)?;
                 format!("({left}) {operator}{all} ({right})")
             }
         };
@@ -220,7 +221,8 @@ impl Translator<'_> {
                 right,
                 on,
             } => {
-                let (left, right) = (self.from(left)?, self.from(right)?);
+                let left = self.from(left)?;
+                let right = self.from(right)?;
                 let kind = match kind {
                     JoinKind::Cross | JoinKind::Inner => "",
                     JoinKind::Left => "LEFT ",

@@ -509,7 +509,8 @@ async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> 
 
 /// Gives the rows the hidden keys that all replicas give them: from 1, in the order of the old key.
 async fn number_rows(tables: &mut Tables, table: &Table) -> Result<()> {
-    let (mut pages, mut next) = (Pages::after(None), 1);
+    let mut pages = Pages::after(None);
+    let mut next = 1;
     while let Some((after, limit)) = pages.wanted() {
         tables.open_ordered(table, after, limit as u64).await?;
         let rows = tables.rest(|_| true).await?;

@@ -174,7 +174,8 @@ impl Batch {
     /// Returns the remembered rows with these keys, and the other keys. Forgets all rows of the table.
     pub(super) fn take_old(&mut self, table: TableId, keys: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
         let mut known = self.old.remove(&table).unwrap_or_default();
-        let (mut rows, mut missing) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut missing = Vec::new();
         for key in keys {
             match known.remove(&encode_key(&key)) {
                 Some(row) => rows.push(row),

@@ -43,7 +43,8 @@ pub(super) async fn check(
     layout: &Layout,
     changes: Option<&RowChanges>,
 ) -> Result<()> {
-    let (table, syntax) = (&layout.table, connection.syntax());
+    let table = &layout.table;
+    let syntax = connection.syntax();
     for key in keys {
         if key.parent != [table.namespace.name(), table.name.as_str()] {
             continue;
@@ -119,7 +120,8 @@ fn removed_values(changes: &RowChanges, positions: &[usize]) -> Vec<Row> {
 }
 
 fn violation(key: &ForeignKey, verb: &str) -> StorageError {
-    let (parent, child) = (&key.parent[1], &key.child[1]);
+    let parent = &key.parent[1];
+    let child = &key.child[1];
     let message = format!(
         "update or delete on table \"{parent}\" violates a foreign key of table \"{child}\", which pyql did not import and which {verb} to the row: change that table in the source first, or drop its key"
     );

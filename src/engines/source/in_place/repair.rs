@@ -63,7 +63,8 @@ pub(super) async fn table(
     copy: &mut dyn CopyReader,
     may_overwrite: bool,
 ) -> Result<u64> {
-    let (layout, width) = (tables.layout(table).await?, table.visible().count());
+    let layout = tables.layout(table).await?;
+    let width = table.visible().count();
     let connection = &mut *tables.connection;
 
     // The table may not fit into memory, so both sides are compared by sums of hashes. Only the
@@ -79,7 +80,8 @@ pub(super) async fn table(
     }
 
     // The copies of rows without a key are pyql's own, so they are replaced even if no row differs.
-    let (mut after, mut count) = (None, 0);
+    let mut after = None;
+    let mut count = 0;
     while let Some(rows) = next_rows(copy, table, &mut after)? {
         count += rows.len() as u64;
         for row in &rows {
@@ -125,7 +127,8 @@ async fn overwrite(
     copy: &mut dyn CopyReader,
     buckets: &mut Buckets,
 ) -> Result<usize> {
-    let (table, width) = (&*layout.table, layout.columns.len());
+    let table = &*layout.table;
+    let width = layout.columns.len();
 
     // Rows are counted by hash, because a table without a key may have duplicates.
     let mut present: HashMap<RowHash, u64> = HashMap::new();
@@ -138,7 +141,8 @@ async fn overwrite(
 
     // What the copy does not account for must go. Hashes cannot delete rows, so a second scan
     // fetches them.
-    let (mut unwanted, mut after) = (present.clone(), None);
+    let mut unwanted = present.clone();
+    let mut after = None;
     while let Some(rows) = next_rows(copy, table, &mut after)? {
         for row in &rows {
             take(&mut unwanted, &row[..width]);

@@ -25,7 +25,8 @@ impl Writer {
         may_overwrite: bool,
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
-        let (schema, position) = (copy.schema().clone(), copy.log_position());
+        let schema = copy.schema().clone();
+        let position = copy.log_position();
         let syntax = self.connection().syntax();
         self.begin_copy(&schema, may_overwrite).await?;
         let mut statements = vec![self.storing(&schema).await?];
@@ -76,8 +77,10 @@ impl Writer {
 
     /// Begins the transaction, and deletes what the copy replaces.
     async fn begin_copy(&mut self, schema: &Schema, may_overwrite: bool) -> Result<()> {
-        let (connection, database) = (&mut *self.tables.connection, self.tables.database);
-        let (syntax, adopted) = (connection.syntax(), schema.adopted_by(database));
+        let connection = &mut *self.tables.connection;
+        let database = self.tables.database;
+        let syntax = connection.syntax();
+        let adopted = schema.adopted_by(database);
         if may_overwrite {
             close_fence(connection, &adopted).await?;
         } else if schema.is_shared() && schema.is_source(database) {
@@ -113,7 +116,8 @@ impl Writer {
         copy: &mut dyn CopyReader,
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<u64> {
-        let (mut after, mut count) = (None, 0);
+        let mut after = None;
+        let mut count = 0;
         while let rows = copy.rows(table, after.take())?
             && let Some(last) = rows.last()
         {
@@ -158,7 +162,8 @@ async fn close_fence(connection: &mut dyn Connection, schema: &Schema) -> Result
         return Err(StorageError::tampered(obstacle));
     }
     let syntax = connection.syntax();
-    let (begin, fence) = (syntax.begin_write, syntax.own("guard"));
+    let begin = syntax.begin_write;
+    let fence = syntax.own("guard");
     for statement in connection.missing_triggers(schema).await? {
         connection.run(&statement).await?;
     }

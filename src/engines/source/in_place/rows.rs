@@ -155,7 +155,8 @@ impl TableWriter<'_> {
     }
 
     async fn run(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
-        let (syntax, layout) = (self.connection.syntax(), self.layout);
+        let syntax = self.connection.syntax();
+        let layout = self.layout;
         let table = target(layout, false);
         if matches!(action, Action::Insert) || has_exact_key(layout) {
             let statement = Statement::Rows(table, action.clone(), new.to_vec());

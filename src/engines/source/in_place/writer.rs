@@ -212,7 +212,8 @@ impl Writer {
         }
         let removed = Vec::from_iter(old.iter().map(|row| keyless::encoded(id, row)));
         let added = Vec::from_iter(changes.new_rows().map(|row| keyless::encoded(id, row)));
-        let (connection, copies) = (&mut *self.tables.connection, &self.own.copies);
+        let connection = &mut *self.tables.connection;
+        let copies = &self.own.copies;
         self.batch
             .queue(connection, copies, Action::Delete, &removed)
             .await?;
@@ -222,7 +223,8 @@ impl Writer {
     }
 
     async fn write_managed(&mut self, changes: &TableChanges, old: Vec<Row>) -> Result<()> {
-        let (table, store) = (&changes.table, &self.tables.store);
+        let table = &changes.table;
+        let store = &self.tables.store;
         let connection = &mut *self.tables.connection;
         if changes.emptied {
             self.batch.flush(connection).await?;
@@ -340,7 +342,8 @@ impl Writer {
         let paired = repair::pair(table, old, changes.new_rows().cloned().collect());
         let exchanges_values = paired.updated.len() > changes.updated.len();
         let at_once = at_once || changes.emptied || needs_counts || exchanges_values;
-        let (batch, connection) = (&mut self.batch, &mut *self.tables.connection);
+        let batch = &mut self.batch;
+        let connection = &mut *self.tables.connection;
 
         // The owner may have replaced the table since the last check of the shapes.
         let is_fenced = !self.altering.has_created(table.id);
@@ -557,7 +560,8 @@ impl WriteConnection for Writer {
         // Searches that are a single statement wait for one common round trip. Any other search
         // bypasses the batch, so the queued writes must go first.
         let mut found: Vec<Vec<Row>> = vec![Vec::new(); all.len()];
-        let (mut statements, mut numbers) = (Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut numbers = Vec::new();
         for (number, request) in all.iter().enumerate() {
             let partial::Search::Rows {
                 positions, nulls, ..

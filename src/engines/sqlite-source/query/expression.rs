@@ -88,7 +88,8 @@ impl Translator<'_> {
         if is_ready && is_supplied(expression) {
             return self.supplied(expression);
         }
-        let (mut own, mut arguments) = (expression.clone(), Vec::new());
+        let mut own = expression.clone();
+        let mut arguments = Vec::new();
         self.extract(&mut own, &mut arguments)?;
         if !is_evaluable(&own) {
             return refuse("a window or a function that returns a set");
@@ -234,7 +235,8 @@ impl Translator<'_> {
 
     /// Translates WHERE or ON.
     pub(super) fn condition(&mut self, all: &Expression) -> Translated {
-        let (mut terms, mut parts) = (Vec::new(), Vec::new());
+        let mut terms = Vec::new();
+        let mut parts = Vec::new();
         add_terms(all, &mut terms);
         for term in terms {
             match (self.search(term), term.as_binary_call()) {

@@ -118,7 +118,8 @@ impl<'a> Translator<'a> {
                     JoinKind::Left => "LEFT JOIN",
                     JoinKind::Right | JoinKind::Full => return refuse("RIGHT or FULL JOIN"),
                 };
-                let (left, right) = (self.item(left)?, self.item(right)?);
+                let left = self.item(left)?;
+                let right = self.item(right)?;
                 let on = on
                     .as_ref()
                     .map(|condition| self.condition(condition))

@@ -113,7 +113,8 @@ fn check_all(
         .iter()
         .map(|c| quote(&c.storage_name()))
         .collect();
-    let (name, columns) = (quote(&table.table.storage_name()), columns.join(", "));
+    let name = quote(&table.table.storage_name());
+    let columns = columns.join(", ");
     // Equal values may print differently, so all layouts must report the same row.
     let sql = format!(
         "SELECT {} FROM {name} WHERE ({columns}) IS (SELECT {columns} FROM {name} {nulls} \

@@ -219,7 +219,8 @@ impl StoredEntries {
                 .iter()
                 .try_for_each(|row| self.change(database, Some(row), None));
         }
-        let (mut packed, mut own) = (Vec::new(), Vec::new());
+        let mut packed = Vec::new();
+        let mut own = Vec::new();
         for row in rows {
             own.clear();
             self.packed_positions()

@@ -39,7 +39,8 @@ impl LoadedChunks {
         if stored.has_deferrable() || table.foreign_keys.iter().any(|key| key.parent == table.id) {
             return Err(declined());
         }
-        let (mut loaded, mut encoded) = (LoadedChunks::default(), Vec::new());
+        let mut loaded = LoadedChunks::default();
+        let mut encoded = Vec::new();
         for position in 0..chunks.count() {
             let mut count = 0;
             for write in chunks.read(position).map_err(StorageError::failed)? {

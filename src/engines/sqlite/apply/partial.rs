@@ -152,7 +152,8 @@ impl PartialReplica for PartialDatabase {
             self.begin_attempt(true)?;
             let database = &self.database;
             let tables = &mut self.tables;
-            let (builds, savepoints) = (&mut Builds::default(), self.savepoints);
+            let builds = &mut Builds::default();
+            let savepoints = self.savepoints;
             let outcomes = entries
                 .iter()
                 .map(|entry| transactions(database, tables, builds, entry, changed, savepoints));
@@ -201,7 +202,8 @@ impl PartialReplica for PartialDatabase {
 
         // The changes are the difference between the rows that were loaded and those that are here
         // now. A loaded key that the scan does not meet was deleted.
-        let (mut changed, mut added) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut added = Vec::new();
         let names = pyql_executor::layout::all_names(&table.table);
         let sql = format!("SELECT {names} FROM {}", quote(&table.table.storage_name()));
         let mut statement = self.database.prepare(&sql)?;
@@ -333,7 +335,8 @@ impl PartialDatabase {
         let mut statement = self.database.prepare(&sql)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
-            let (entry, owner): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+            let entry: Vec<u8> = row.get(0)?;
+            let owner: Vec<u8> = row.get(1)?;
             match loaded.remove(&entry) {
                 Some(before) if before == owner => continue,
                 Some(_) => removed.push(vec![bytes(entry.clone())]),

@@ -216,7 +216,8 @@ impl Build {
         let sql = format!("SELECT *, rowid FROM {} ORDER BY rowid", self.row_log);
         let mut select = database.prepare(&sql)?;
         let mut changes = select.query([])?;
-        let (mut records, mut last) = (0, 0);
+        let mut records = 0;
+        let mut last = 0;
         while records < REPLAYED_RECORDS
             && let Some(change) = changes.next()?
         {

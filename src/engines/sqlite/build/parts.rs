@@ -53,7 +53,8 @@ pub(super) struct RowConversion {
 
 impl RowConversion {
     pub(super) fn new(planned: &PlannedChange, schema: &Arc<Schema>) -> Result<RowConversion> {
-        let (old, new) = (&planned.table, &planned.changed_table);
+        let old = &planned.table;
+        let new = &planned.changed_table;
         let unknown = || Error::internal("a column comes from nowhere");
         let converted = match &planned.change {
             SchemaChange::SetType { column, using, .. } => {

@@ -133,7 +133,9 @@ impl Sort {
         chunks: &dyn ChunkReader,
         sorter: &mut Sorter,
     ) -> Result<(), StorageError> {
-        let (mut item, mut last, mut ascends) = (Vec::new(), Vec::<u8>::new(), true);
+        let mut item = Vec::new();
+        let mut last = Vec::<u8>::new();
+        let mut ascends = true;
         let mut batch = SortedBatch::default();
         let mut sink = |item: &[u8]| {
             let (tree, _, record) = decode_item(item).ok_or_else(damaged)?;
@@ -170,7 +172,8 @@ impl Sort {
         source: &Connection,
         mut visit: impl FnMut(&Row) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (stored, projection) = (&self.stored.0, &self.projection);
+        let stored = &self.stored.0;
+        let projection = &self.projection;
         let needed = projection.needed.keys();
         let read = Vec::from_iter(
             needed.filter_map(|id| projection.table.position(*id).zip(stored.column(*id))),
@@ -206,7 +209,8 @@ impl Sort {
         item: &mut Vec<u8>,
         mut sink: impl FnMut(&[u8]) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (mut number, mut count) = (0, 0);
+        let mut number = 0;
+        let mut count = 0;
         for part in &*self.parts {
             let records = part.records(row).map_err(StorageError::of)?;
             if records.is_doubtful {
@@ -255,7 +259,8 @@ impl Sort {
 fn encode_item(number: usize, tree: &Tree, record: &Row, item: &mut Vec<u8>) {
     item.clear();
     put_key(&Value::Int(number as i64), false, item);
-    let (mut unique_bytes, mut has_null) = (0, false);
+    let mut unique_bytes = 0;
+    let mut has_null = false;
     for (count, (column, descends)) in (1..).zip(&tree.key) {
         let value = &record[tree.positions[*column]];
         put_key(value, *descends, item);

@@ -101,7 +101,8 @@ impl Tree {
             unique_columns: 0,
         }];
         if is_heap {
-            let (name, key) = (key_index_name(table), ascending(table.key_positions()));
+            let name = key_index_name(table);
+            let key = ascending(table.key_positions());
             trees.push(Tree::over(table, layout, (name, None), key, true));
         }
         trees
@@ -127,7 +128,8 @@ impl Tree {
     /// The part of CREATE TABLE after the name.
     pub(super) fn declaration(&self) -> String {
         let options = if self.has_rowid { "" } else { " WITHOUT ROWID" };
-        let (columns, order) = (self.columns(), self.order());
+        let columns = self.columns();
+        let order = self.order();
         format!("({columns}, PRIMARY KEY ({order})){options}")
     }
 

@@ -90,7 +90,8 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
 /// Splits a CREATE TRIGGER, whose table has these columns.
 fn parts(all: &[Token], columns: &[&str]) -> Option<ForeignTrigger> {
     let find = |word: &str| all.iter().position(|token| token.is(word));
-    let (on, begin) = (find("ON")?, find("BEGIN")?);
+    let on = find("ON")?;
+    let begin = find("BEGIN")?;
     let spelled = |token: &Token| match token {
         Token::Word(name) | Token::Name(name) => columns
             .iter()

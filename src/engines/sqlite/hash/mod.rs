@@ -264,7 +264,8 @@ fn lacks_a_row(table: &Table) -> StorageError {
 pub(super) fn select(table: &Table, layout: Layout, chunk: &TableChunk) -> String {
     let key = pyql_executor::layout::key_columns(table);
     let names = pyql_executor::layout::names(table, &key);
-    let (columns, name) = (all_names(table), quote(&table.storage_name()));
+    let columns = all_names(table);
+    let name = quote(&table.storage_name());
     let mut sql = match layout {
         Layout::Clustered => format!("SELECT {columns} FROM {name} NOT INDEXED"),
         Layout::Heap => {

@@ -307,7 +307,8 @@ impl FileSchemaChange<'_> {
 
     /// Declares the table's valid foreign keys, if they have changed.
     fn follow_foreign_keys(&self, id: TableId) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         if old.valid_foreign_keys().eq(new.valid_foreign_keys()) {
             return Ok(());
         }
@@ -317,7 +318,8 @@ impl FileSchemaChange<'_> {
     /// Changes the constraints of a table or drops a column, in a time that does not grow with
     /// its rows.
     fn redefine(&self, id: TableId) -> Result<(), StorageError> {
-        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let old = self.table_before(id)?;
+        let new = self.table_after(id)?;
         let filled = self.entry.table(id).map(Arc::as_ref);
         let sources = self.sources(id, &Value::Null)?;
         if self.replace_if_small(&old.storage_name(), &sources, id)?

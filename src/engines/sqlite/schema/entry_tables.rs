@@ -71,7 +71,8 @@ pub(super) fn follow(
                 StoredEntries::all(table, schema).map_err(StorageError::of)
             })
         });
-        let (old, new) = (old?, new?);
+        let old = old?;
+        let new = new?;
         let stays = |entries: &StoredEntries, others: &[StoredEntries]| {
             let own = entries.definition.table.id;
             !done.replaces(id, ObjectId(own.0))

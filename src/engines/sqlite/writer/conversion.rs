@@ -73,7 +73,8 @@ impl Writer {
             version.wrapping_add(VERSION_DISTANCE),
         )?;
         let file = File::open(target).map_err(io)?;
-        let (growing, mut synced) = (File::open(target).map_err(io)?, 0);
+        let growing = File::open(target).map_err(io)?;
+        let mut synced = 0;
         let mut sync = move || {
             let length = growing.metadata()?.len();
             if length < synced + UNSYNCED_BYTES_MAX {

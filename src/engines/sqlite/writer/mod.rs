@@ -438,7 +438,8 @@ impl Writer {
                 schema: version, ..
             } => {
                 self.expect_version(version)?;
-                let (tables, builds) = (&mut self.tables, &mut self.builds);
+                let tables = &mut self.tables;
+                let builds = &mut self.builds;
                 apply::transactions(&self.database, tables, builds, entry, changed, savepoints)
             }
             ApplyContent::Schema {

@@ -28,8 +28,10 @@ const REMOVAL_POLL: Duration = Duration::from_millis(20);
 impl Migration {
     /// Begins to import the tables of a database that the data cluster lacks. Returns whether there are any.
     pub(crate) async fn admit_tables(&mut self, attachment: &Attachment) -> Result<bool> {
-        let (cluster, found) = (self.site.cluster.definition()?, &attachment.found);
-        let (schema, database) = (&cluster.schema, found.database);
+        let cluster = self.site.cluster.definition()?;
+        let found = &attachment.found;
+        let schema = &cluster.schema;
+        let database = found.database;
         let mut tables = new_tables(&cluster, found, &attachment.chosen);
         let known = schema.source_in(database);
         if let Some(arrival) = known.and_then(|source| source.share.arrival.as_ref())
@@ -116,12 +118,11 @@ impl Migration {
             if !replica.location.is_remote() || replica.state.needs_repair() && !is_whole {
                 continue;
             }
-            let (agent, id) = (
-                self.manager
-                    .joins
-                    .connect_to_replica(cluster, replica.endpoint)?,
-                replica.id,
-            );
+            let agent = self
+                .manager
+                .joins
+                .connect_to_replica(cluster, replica.endpoint)?;
+            let id = replica.id;
             let silent = |_| {
                 Error::unavailable(format!(
                     "the agent of replica {id} does not answer: start it"
@@ -134,7 +135,8 @@ impl Migration {
 
     /// Makes a database a source without tables. If that is interrupted, its next join begins again.
     async fn enlist(&self, agent: &Agent, attachment: &Attachment, arrival: Arrival) -> Result<()> {
-        let (joins, cluster) = (&self.manager.joins, &self.site.cluster);
+        let joins = &self.manager.joins;
+        let cluster = &self.site.cluster;
         let Attachment {
             applicant, found, ..
         } = attachment;
@@ -215,7 +217,8 @@ fn check_cluster(
     table: &str,
     definitions: &Definitions,
 ) -> Result<()> {
-    let (schema, found) = (&cluster.schema, &attachment.found);
+    let schema = &cluster.schema;
+    let found = &attachment.found;
     let is_new = !schema.is_source(found.database);
     let has_collations = schema
         .objects

@@ -103,7 +103,8 @@ pub(super) fn keep_new(
 }
 
 fn is_new(statements: &Statements, source: Uuid, definition: &Definition) -> Result<bool> {
-    let (schema, object) = (&statements.schema, &definition.object);
+    let schema = &statements.schema;
+    let object = &definition.object;
     let subjects = |sql: &str| {
         let changes = statements.plan(sql).ok()?.changes;
         Some(Vec::from_iter(
@@ -167,7 +168,8 @@ pub(crate) async fn keep_order(
                 })
     };
     let known = Collation::built_in().find(fits);
-    let (mut collation, mut undo) = (known.unwrap_or(Collation::C), None);
+    let mut collation = known.unwrap_or(Collation::C);
+    let mut undo = None;
     if let (None, Some(locale)) = (known, locale) {
         let object = NamedObject {
             id: ObjectId(schema.next_object),
@@ -215,7 +217,8 @@ async fn assign(statements: &mut Statements, schema: &Schema, collation: Collati
                 statements.change(vec![change]).await?;
                 continue;
             }
-            let (own, ty) = (quote(&column.name), column.declared());
+            let own = quote(&column.name);
+            let ty = column.declared();
             let sql = format!(
                 "ALTER TABLE {} ALTER {own} TYPE {ty} COLLATE {name}",
                 table.qualified()

@@ -84,7 +84,8 @@ impl Migration {
 
     async fn define_hidden(&self, attempt: &mut Attempt) -> Result<()> {
         let mut work = ImportTransaction::begin(&self.site).await?;
-        let (before, arrival) = (work.schema(), &mut attempt.arrival);
+        let before = work.schema();
+        let arrival = &mut attempt.arrival;
         arrival.oids = (before.next_object, u32::MAX);
         let source = work.source_mut();
         source.number += 1;
@@ -132,7 +133,8 @@ impl Migration {
 
     /// Returns the last hidden key that a row has got.
     async fn copy_arriving(&self, definitions: &Definitions) -> Result<i64> {
-        let (agent, mut work) = (self.agent()?, ImportTransaction::begin(&self.site).await?);
+        let agent = self.agent()?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         self.show_activity(Some("closing the guard"));
         agent
             .switch(work.source.number, SwitchStep::FenceArriving(work.schema()))
@@ -152,7 +154,8 @@ impl Migration {
     }
 
     async fn adopt_arriving(&self, attempt: &mut Attempt) -> Result<()> {
-        let (agent, found) = (self.agent()?, &attempt.definitions);
+        let agent = self.agent()?;
+        let found = &attempt.definitions;
         self.expect_unchanged(attempt).await?;
         let mut work = ImportTransaction::begin(&self.site).await?;
         let before = work.schema();
@@ -190,7 +193,8 @@ impl Migration {
     /// Fails if the arriving tables were altered during the copy.
     async fn expect_unchanged(&self, attempt: &Attempt) -> Result<()> {
         self.await_sync().await?;
-        let (agent, earlier) = (self.agent()?, &attempt.definitions);
+        let agent = self.agent()?;
+        let earlier = &attempt.definitions;
         if agent.poll().await?.fingerprint == earlier.fingerprint {
             return Ok(());
         }

@@ -34,7 +34,8 @@ pub(super) async fn carry(
     };
     let unprotected = unprotected_tables(definitions, work);
     let earlier = std::mem::take(&mut carried.privileges);
-    let (mut changes, mut next_id) = (Vec::new(), schema.next_object);
+    let mut changes = Vec::new();
+    let mut next_id = schema.next_object;
     for object in &access.objects {
         for defaults in mapping.defaults(object) {
             let key =
@@ -55,7 +56,8 @@ pub(super) async fn carry(
             continue;
         };
         report.set_aside.extend(mapping.lost_definer(oid, object));
-        let (old, mut new) = (schema.privileges_of(oid), mapping.privileges(oid, object));
+        let old = schema.privileges_of(oid);
+        let mut new = mapping.privileges(oid, object);
         if let Some(kind) = mapping.gains_privileges(oid, object) {
             let (word, name, _) = schema.describe(oid);
             report.notes.push(format!(
@@ -92,7 +94,8 @@ pub(super) async fn carry(
 
 /// The tables that lack a restrictive policy. They get no grants, or roles would see too many rows.
 fn unprotected_tables(definitions: &Definitions, work: &ImportTransaction) -> Vec<u32> {
-    let (schema, mut found) = (work.schema(), Vec::new());
+    let schema = work.schema();
+    let mut found = Vec::new();
     for policy in definitions
         .after_rows
         .iter()
@@ -188,7 +191,8 @@ impl Mapping<'_> {
 
     /// Names a routine that would gain privileges, because its owner is not carried.
     fn lost_definer(&self, oid: u32, object: &ObjectAccess) -> Option<String> {
-        let (routine, role) = (self.schema.routines.get(&ObjectId(oid))?, &object.owner);
+        let routine = self.schema.routines.get(&ObjectId(oid))?;
+        let role = &object.owner;
         (routine.options.is_security_definer && !self.roles.contains_key(role)).then(|| {
             format!(
                 "{} {} is SECURITY DEFINER, and runs as the database's owner instead of role {role}",
@@ -274,7 +278,8 @@ impl Mapping<'_> {
         if name.is_some() && namespace.is_none() {
             return Vec::new();
         }
-        let (own, mut found) = (self.owner_of(object).map(Role::User), Vec::new());
+        let own = self.owner_of(object).map(Role::User);
+        let mut found = Vec::new();
         let of_owner = DefaultGrants {
             owner: None,
             namespace: namespace.map(|namespace| namespace.oid()),

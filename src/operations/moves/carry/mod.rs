@@ -36,10 +36,8 @@ const ENTRIES_MAX: usize = 10_000;
 const SETTING_BYTES_MAX: usize = 1 << 20;
 
 fn check_size(definitions: &Definitions) -> Result<()> {
-    let (roles, settings) = (
-        definitions.access.iter().flat_map(|access| &access.roles),
-        &definitions.settings,
-    );
+    let roles = definitions.access.iter().flat_map(|access| &access.roles);
+    let settings = &definitions.settings;
     let entries = settings.len() + roles.map(|role| role.member_of.len()).sum::<usize>();
     let bytes: usize = settings
         .iter()
@@ -159,10 +157,8 @@ struct Importer<'a> {
 
 impl Importer<'_> {
     fn new(site: &MoveContext, admin: Option<UserId>) -> ErrorResult<Importer<'_>> {
-        let (id, catalog) = (
-            site.cluster.definition()?.id,
-            site.cluster.log.node.catalog(),
-        );
+        let id = site.cluster.definition()?.id;
+        let catalog = site.cluster.log.node.catalog();
         let gone = || Error::unavailable("the database or its owner was dropped");
         let cluster = catalog.clusters.get(&id).ok_or_else(gone)?;
         let owner = catalog.users.get(&cluster.owner).ok_or_else(gone)?;

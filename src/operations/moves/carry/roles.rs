@@ -123,7 +123,8 @@ impl Importer<'_> {
         carried: &mut Carried,
         report: &mut Report,
     ) -> Result<RoleIds> {
-        let (owner, mut ids) = (&self.owner, RoleIds::new());
+        let owner = &self.owner;
+        let mut ids = RoleIds::new();
         let catalog = self.catalog();
         carried.roles.retain(|id, _| catalog.users.contains_key(id));
         let origin = hash(self.cluster.id.0.to_string()) & ORIGIN_BITS;
@@ -131,7 +132,8 @@ impl Importer<'_> {
         let mut created =
             BTreeSet::from_iter(users.filter(|id| id.0.as_u128() & ORIGIN_BITS == origin));
         for role in &access.roles {
-            let (name, is_login) = (&role.name, role.name == access.login);
+            let name = &role.name;
+            let is_login = role.name == access.login;
             if role.is_superuser || is_login && *name == owner.name {
                 ids.insert(name.clone(), owner.id);
                 continue;

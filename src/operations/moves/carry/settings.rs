@@ -63,7 +63,8 @@ impl Importer<'_> {
         roles: &RoleIds,
         report: &mut Report,
     ) -> BTreeMap<(Option<UserId>, String), &'a Setting> {
-        let (owner, mut wanted) = (self.owner.id, BTreeMap::new());
+        let owner = self.owner.id;
+        let mut wanted = BTreeMap::new();
         let login = definitions.access.as_ref().map(|access| &access.login);
         for setting in &definitions.settings {
             let users = setting.role.as_ref().map_or(vec![None], |role| {
@@ -100,7 +101,8 @@ impl Importer<'_> {
         value: Option<&String>,
         carried: &Carried,
     ) -> ErrorResult<()> {
-        let (cluster, catalog) = (Some(self.cluster.id), self.catalog());
+        let cluster = Some(self.cluster.id);
+        let catalog = self.catalog();
         let scope = DefaultScope { cluster, user };
         let current = catalog
             .defaults_of(scope)

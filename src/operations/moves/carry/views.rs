@@ -25,7 +25,8 @@ pub(super) async fn copy(
     definitions: &Definitions,
     carried: &mut Carried,
 ) -> Result<bool> {
-    let (schema, earlier) = (work.schema(), std::mem::take(&mut carried.views));
+    let schema = work.schema();
+    let earlier = std::mem::take(&mut carried.views);
     let mut has_changed = false;
     for listed in &definitions.materialized {
         let namespace = schema.namespace_named(&listed.namespace);
@@ -66,7 +67,8 @@ async fn copy_rows(work: &mut ImportTransaction, agent: &Agent, table: &Arc<Tabl
         .source
         .automatic
         .is_some_and(|options| options.copies_nothing);
-    let (number, mut key) = (work.source.number, 0);
+    let number = work.source.number;
+    let mut key = 0;
     if is_in_place {
         load::send_changes(agent, number, vec![KeylessChange::Clear(table.id)]).await?;
     }

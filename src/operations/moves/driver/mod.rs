@@ -130,7 +130,9 @@ impl Driver {
         let Migration {
             site, manager, lag, ..
         } = &self.migration;
-        let (site, manager, lag) = (site.clone(), manager.clone(), lag.clone());
+        let site = site.clone();
+        let manager = manager.clone();
+        let lag = lag.clone();
         async move {
             let runtime = &site.cluster.runtime;
             loop {
@@ -208,7 +210,8 @@ impl Driver {
     /// Makes native mode follow the kinds of the replicas.
     async fn keep_native_mode(&mut self) -> Result<()> {
         let definition = self.migration.site.cluster.definition()?;
-        let (now, replicas) = (self.migration.now(), definition.replicas.len());
+        let now = self.migration.now();
+        let replicas = definition.replicas.len();
         let mode = &definition.schema.native;
         let is_due = if has_only_postgres(&definition) {
             let is_outdated =
@@ -543,10 +546,8 @@ impl Driver {
     }
 
     async fn reimport(&mut self, names: &[String]) -> Result<()> {
-        let (phase, schema) = (
-            self.migration.site.source()?.phase,
-            self.migration.site.schema()?,
-        );
+        let phase = self.migration.site.source()?.phase;
+        let schema = self.migration.site.schema()?;
         if !matches!(phase, Phase::Importing | Phase::Following) {
             return Err(Failure::refused(format!(
                 "the source is not followed now: the data cluster is {}",

@@ -96,7 +96,8 @@ impl Driver {
             return Ok(None);
         }
         migration.manager.joins.list_replicas_in_source().await?;
-        let (agent, schema) = (migration.agent()?, migration.site.adopted()?);
+        let agent = migration.agent()?;
+        let schema = migration.site.adopted()?;
         let counters = counters::for_source(&migration.site.cluster, &schema);
         let told = self.told_counters.entry(source.database).or_default();
         if agent.0.engine() == EngineKind::Postgres && counters != *told {
@@ -131,7 +132,8 @@ impl Driver {
 
     /// Gives a source back; with `None`, the only source.
     pub(super) async fn remove_source(&mut self, database: Option<Uuid>) -> Result<Vec<String>> {
-        let (sources, first) = (self.sources()?, self.migration.site.source()?.database);
+        let sources = self.sources()?;
+        let first = self.migration.site.source()?.database;
         if database.is_none() && sources.len() > 1 {
             return Err(Failure::refused(
                 "the data cluster has several sources: name one with CALL pyql.remove(endpoint)",
@@ -209,7 +211,8 @@ impl Driver {
             Ok(comparisons) => comparisons,
             Err(failure) => return drop(reply.send(Err(failure.into_error()))),
         };
-        let (manager, running) = (self.migration.manager.clone(), self.verifying.clone());
+        let manager = self.migration.manager.clone();
+        let running = self.verifying.clone();
         self.group.spawn("verify the source", async move {
             let mut results = Vec::new();
             for (database, comparison) in comparisons {

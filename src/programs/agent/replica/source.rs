@@ -90,7 +90,8 @@ impl AgentReplica {
         let Ok(permit) = self.updates.clone().try_acquire_owned() else {
             return;
         };
-        let (source, memory) = (self.source.clone(), self.memory.clone());
+        let source = self.source.clone();
+        let memory = self.memory.clone();
         self.tasks.spawn("remember the source", async move {
             if let Err(error) = source.remember(&memory).await {
                 tracing::debug!(%error, "the source's definitions were not stored");
@@ -107,7 +108,8 @@ impl AgentReplica {
         }
         let copies = super::copies(&self.directory);
         let file = CopyFile::owned(copy_path(&copies, self.runtime.random_u64()));
-        let (position, schema) = (LogPosition::default(), Arc::new(Schema::empty()));
+        let position = LogPosition::default();
+        let schema = Arc::new(Schema::empty());
         CopyBuilder::create(file.path(), &position, &schema)
             .and_then(CopyWriter::finish)
             .map_err(unreachable)?;

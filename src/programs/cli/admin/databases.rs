@@ -130,13 +130,15 @@ impl Action {
             }
             Action::Share(Sharing { database, name }) => {
                 let message = format!("Shared database {database} with {name}.");
-                let (database, name) = (identifier(&database)?, identifier(&name)?);
+                let database = identifier(&database)?;
+                let name = identifier(&name)?;
                 let sql = format!("GRANT SHARE ON DATABASE {database} TO {name}");
                 client.execute(&sql, &message).await
             }
             Action::Unshare(Sharing { database, name }) => {
                 let message = format!("Database {database} is no longer shared with {name}.");
-                let (database, name) = (identifier(&database)?, identifier(&name)?);
+                let database = identifier(&database)?;
+                let name = identifier(&name)?;
                 let sql = format!("REVOKE SHARE ON DATABASE {database} FROM {name}");
                 client.execute(&sql, &message).await
             }

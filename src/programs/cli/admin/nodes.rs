@@ -56,7 +56,8 @@ async fn remove(client: &Client, id: u64, confirmation: &Confirmation) -> Result
         )
         .hint("`pyql nodes list` shows the ids.")
     })?;
-    let (address, state) = (cell(node, "address"), cell(node, "state"));
+    let address = cell(node, "address");
+    let state = cell(node, "state");
     confirmation.ask(&format!(
         "removes node {id} at {address} ({state}) for good"
     ))?;

@@ -20,7 +20,8 @@ pub(super) async fn choose(
     name: Option<&str>,
     at: PointInTime,
 ) -> Result<(Archive, ArchivedCatalog)> {
-    let (mut found, mut failure) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut failure = None;
     for archive in archives {
         match inspect::catalog(archive, at).await {
             Ok(catalog) => found.extend(catalog.map(|catalog| (archive.clone(), catalog))),

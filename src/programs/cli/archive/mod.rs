@@ -109,7 +109,8 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
 }
 
 async fn verify(archives: &[Archive]) -> Result<()> {
-    let (mut files, mut faults) = (0, 0);
+    let mut files = 0;
+    let mut faults = 0;
     for archive in archives {
         let mut report = |error: Error| {
             say(error.message());

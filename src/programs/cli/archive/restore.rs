@@ -100,7 +100,8 @@ impl Restore {
         let archives = self.source.archives(runtime).await?;
         let node = self.node.connect(runtime)?;
         let target = node.directory().await?;
-        let (name, at) = (self.wanted.cluster.as_deref(), self.wanted.point_in_time());
+        let name = self.wanted.cluster.as_deref();
+        let at = self.wanted.point_in_time();
         let (archive, mut old) = match choose(&archives, target.group, name, at).await? {
             // After a disaster recovery, the lost cluster has databases with the same names.
             (archive, _)
@@ -335,7 +336,8 @@ impl Restoring<'_> {
         coverage: &mut Coverage,
         deadline: Instant,
     ) -> Result<RestorePlan> {
-        let (runtime, at) = (&self.node.runtime, self.flags.point_in_time());
+        let runtime = &self.node.runtime;
+        let at = self.flags.point_in_time();
         let is_own = self.archive.group == self.target.group;
         // Without --at, an archive that has stopped would silently set its own cluster back.
         let needed = if is_own && overwrites {
@@ -360,7 +362,8 @@ impl Restoring<'_> {
     }
 
     async fn restore_clusters(&self, plans: Vec<Planned<'_>>) -> Result<()> {
-        let (mut failures, count) = (Vec::new(), plans.len());
+        let mut failures = Vec::new();
+        let count = plans.len();
         for (cluster, plan) in plans {
             let restored = async { self.restore_cluster(cluster, plan?).await };
             // One that is damaged must not keep the others from coming back.
@@ -446,11 +449,9 @@ impl Restoring<'_> {
         let owner = self.old.catalog.principal(cluster.owner);
         snapshot.head.owner = owner.map(|owner| owner.name.clone()).unwrap_or_default();
         snapshot.head.name.clone_from(&cluster.name);
-        let (id, catalog, own) = (
-            runtime.random_uuid(),
-            self.old.with_later_roles.clone(),
-            cluster.clone(),
-        );
+        let id = runtime.random_uuid();
+        let catalog = self.old.with_later_roles.clone();
+        let own = cluster.clone();
         let mut export = runtime
             .blocking(move || Export::open(id, snapshot, &catalog, &own))
             .await?;

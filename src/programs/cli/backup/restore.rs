@@ -141,8 +141,11 @@ async fn restore_replica(
             format!("no temporary directory: {error}"),
         )
     })?;
-    let (runtime, directory) = (&node.runtime, scratch.path().to_owned());
-    let (id, owner, name) = (runtime.random_uuid(), owner.to_owned(), name.to_owned());
+    let runtime = &node.runtime;
+    let directory = scratch.path().to_owned();
+    let id = runtime.random_uuid();
+    let owner = owner.to_owned();
+    let name = name.to_owned();
     let open = move || Export::of_replica(id, &file, &directory, (owner.as_str(), name.as_str()));
     let export = Arc::new(Mutex::new(runtime.blocking(open).await?));
     say(

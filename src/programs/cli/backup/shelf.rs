@@ -165,7 +165,8 @@ pub(super) fn choose(
     let is_named = name.is_some() || chosen.folder.is_empty();
     match chosen.head() {
         Some(head) if restore.replace && !is_named && !chosen.is_of(&restore.cluster) => {
-            let (target, backup) = (&restore.cluster, chosen.name());
+            let target = &restore.cluster;
+            let backup = chosen.name();
             let message = format!(
                 "the store has no backup of {target}, only of {}/{}",
                 head.owner, head.name
@@ -180,7 +181,8 @@ pub(super) fn choose(
 
 /// If there are backups of several data clusters, only those with the target's name count.
 fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Result<StoredBackup> {
-    let (cluster, at) = (restore.cluster.as_str(), restore.at);
+    let cluster = restore.cluster.as_str();
+    let at = restore.at;
     if let Some(name) = name.or(matches!(&all[..], [only] if only.is_complete).then_some("")) {
         let found = all
             .into_iter()

@@ -94,7 +94,8 @@ fn report(
     effective: &ArgMatches,
     file: &ConfigFile,
 ) -> String {
-    let (mut set, mut unset) = (String::new(), String::new());
+    let mut set = String::new();
+    let mut unset = String::new();
     for (key, flag) in settings(command) {
         let id = flag.get_id().as_str();
         let Some(value) = shown_value(flag, effective) else {

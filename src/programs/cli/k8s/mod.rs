@@ -111,7 +111,8 @@ impl Generator {
                     let message = format!("--max must be greater than --min, which is {min}");
                     return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
                 }
-                let (name, voters) = (format!("{NODES}-autoscaling"), min.to_string());
+                let name = format!("{NODES}-autoscaling");
+                let voters = min.to_string();
                 let data = [("PYQL_MAX_VOTERS", voters.as_str())];
                 let mut manifest = with_data("ConfigMap", NODES, &name, &data, str::to_owned);
                 manifest

@@ -32,7 +32,8 @@ pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
 
 /// Fails unless the source belongs to the data directory, or is free and may be taken over.
 pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
-    let (source, runtime) = (setup.source, setup.runtime);
+    let source = setup.source;
+    let runtime = setup.runtime;
     let progress = Progress::read(&setup.config.data)?;
     let role = if progress.has_served {
         // The mirrors serve while the source is down.
@@ -120,7 +121,8 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
 
 /// Names the first mirror that rules out native mode for a PostgreSQL source.
 pub(super) async fn native_obstacle(setup: &Setup<'_>) -> Result<Option<String>> {
-    let (source, runtime) = (setup.source, setup.runtime);
+    let source = setup.source;
+    let runtime = setup.runtime;
     let Some(expected) = source
         .engine
         .profile(runtime)

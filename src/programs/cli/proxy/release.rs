@@ -65,7 +65,8 @@ async fn release(
     force: bool,
     runtime: &Runtime,
 ) -> Result<()> {
-    let (mut risks, mut checked) = (Vec::new(), Vec::new());
+    let mut risks = Vec::new();
+    let mut checked = Vec::new();
     if let Some(missing) = data.filter(|directory| !directory.exists()) {
         risks.push(format!(
             "{} does not exist. If the directory is lost, leave --data out.",
@@ -293,10 +294,8 @@ impl Offline {
         let unusable =
             |error: std::io::Error| -> Error { failed("use", &std::env::temp_dir(), &error) };
         let directory = tempfile::tempdir().map_err(unusable)?;
-        let (engine, path) = (
-            database.location.shard(database.shard)?,
-            directory.path().to_owned(),
-        );
+        let engine = database.location.shard(database.shard)?;
+        let path = directory.path().to_owned();
         let replica =
             AgentReplica::start(runtime, engine, Uuid::nil(), path, AgentOptions::default())
                 .await?;

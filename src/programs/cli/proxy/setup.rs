@@ -229,7 +229,8 @@ impl Setup<'_> {
             return Ok(());
         }
         let system = node.groups.system.following();
-        let (catalog, owner) = (system.catalog(), entry(node, id)?.owner);
+        let catalog = system.catalog();
+        let owner = entry(node, id)?.owner;
         let user = catalog.user_named(&name).filter(|user| user.id == owner);
         let user =
             user.ok_or_else(|| refused(format!("\"{name}\" does not own the pyql database")))?;

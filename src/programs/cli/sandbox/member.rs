@@ -49,7 +49,8 @@ impl Member {
         let joining = if is_founder {
             Bootstrap::Found
         } else {
-            let (user, password) = (ADMIN.0.to_owned(), ADMIN.1.to_owned());
+            let user = ADMIN.0.to_owned();
+            let password = ADMIN.1.to_owned();
             Bootstrap::Join {
                 url: self.others.join(","),
                 login: JoinCredentials::Password { user, password },

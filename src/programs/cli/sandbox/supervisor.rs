@@ -213,7 +213,8 @@ impl Supervisor {
             if status.code().is_some_and(|code| code != 0) {
                 print(&format!("{}\n", process.end_of_log()));
             }
-            let (number, own) = (process.member.number, std::process::id());
+            let number = process.member.number;
+            let own = std::process::id();
             print(&format!(
                 "Node {number} has stopped. Restart it with: kill -USR1 {own}\n"
             ));
@@ -249,7 +250,9 @@ impl Supervisor {
         };
         let url = |member: &Member| format!("{scheme}://{}", reachable(member.http));
         let rows = self.running.iter().map(|Process { member, child, .. }| {
-            let (number, pid, pg) = (member.number, child.id(), reachable(member.pg));
+            let number = member.number;
+            let pid = child.id();
+            let pg = reachable(member.pg);
             format!(
                 "  {number:<4}  {pid:<7}  {pg:<15}  {}/console/\n",
                 url(member)
@@ -261,7 +264,8 @@ impl Supervisor {
                 .map(|member| reachable(member.pg).to_string()),
         );
         let urls = Vec::from_iter(self.members.iter().map(url));
-        let ((user, password), (admin, admin_password)) = (DEMO, ADMIN);
+        let (user, password) = DEMO;
+        let (admin, admin_password) = ADMIN;
         print(&format!(
             "pyql sandbox is ready. {notice}
 

@@ -182,7 +182,8 @@ impl PeerServer {
     /// Raises the alert if the caller is of a cluster that was down or cut off when this one began.
     fn note_failed_handshake(&self, peer: SocketAddr, error: &std::io::Error) {
         tracing::debug!(%peer, %error, "a node was refused");
-        let (parts, caller) = (self.groups.parts(), peer.ip().to_canonical());
+        let parts = self.groups.parts();
+        let caller = peer.ip().to_canonical();
         if self.may_be_second_cluster
             && expects_another_node(error)
             && let Some(peers) = &parts.peers

@@ -33,7 +33,8 @@ async fn write(world: Arc<World>, pause_ms_max: u64) -> Duration {
 
 async fn measure(world: Arc<World>) -> Verdict {
     world.found(3).await?;
-    let (leader, services) = (world.process(1), world.services(1).unwrap());
+    let leader = world.process(1);
+    let services = world.services(1).unwrap();
     let create = "CREATE TABLE far (id bigint PRIMARY KEY)";
     let created = leader.run(async move { sql(&mut session(&services), create).await });
     created.await.unwrap().unwrap();

@@ -96,7 +96,8 @@ fn a_delayed_call_creates_no_file_for_a_former_replica() {
     let run = simulate(0, None, |world| async move {
         world.found_on(4, 3).await?;
         write(&world, 1).await?;
-        let (parts, former) = (world.groups(3).parts().clone(), world.definition(3));
+        let parts = world.groups(3).parts().clone();
+        let former = world.definition(3);
         let replica = parts.host.files_of(world.cluster)[0];
         world.move_replica(1, 3, 4).await;
         world
@@ -144,7 +145,8 @@ fn a_closed_data_cluster_is_repaired_and_moved() {
         world
             .until("the last closing", || is_closed_on(&[1, 2, 3]))
             .await?;
-        let (cluster, to) = (world.cluster, Some(NodeId(1)));
+        let cluster = world.cluster;
+        let to = Some(NodeId(1));
         world
             .change(4, CatalogCommand::MoveLeader { cluster, to })
             .await;

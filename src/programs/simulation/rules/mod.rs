@@ -68,7 +68,8 @@ fn begin_write(world: &Arc<World>, node: u64, way: WriteMethod) -> Task<Effect> 
 
 /// Runs statements in a new session at node 1, up to the first error.
 fn begin_script(world: &World, script: impl Into<String>) -> Task<pyql_base::error::Result<()>> {
-    let (services, script) = (world.services(1).unwrap(), script.into());
+    let services = world.services(1).unwrap();
+    let script = script.into();
     let run = async move {
         let session = &mut session(&services);
         for statement in script.split(';') {
@@ -114,7 +115,8 @@ fn tell_stable(world: &World, node: u64, stable: Index) {
 fn a_transaction_of_an_earlier_term_is_fenced() {
     needs(Rule::Fence, "two holders of a lock", |world| async move {
         world.found(3).await?;
-        let (serving, groups) = (world.serving(1).unwrap(), world.groups(1));
+        let serving = world.serving(1).unwrap();
+        let groups = world.groups(1);
         let process = world.process(1);
         let before = world.definition(1).last_write;
         let committed = process.run(async move {

@@ -94,7 +94,8 @@ impl<'a> WriteExecutor<'a> {
     /// The transaction's rows, unless the statement's query cannot see any of them.
     pub(crate) fn visible_overlay(&mut self) -> Result<Option<Arc<Overlay>>> {
         if let Some(access) = self.key_access() {
-            let (table, write_set) = (access.table.id, self.transaction.write_set());
+            let table = access.table.id;
+            let write_set = self.transaction.write_set();
             let parts = access.key(&self.parameters, &self.context);
             let is_visible = match parts.iter().cloned().collect::<Option<Row>>() {
                 Some(key) => write_set.has_written(table, &key)?,
@@ -171,7 +172,8 @@ impl<'a> WriteExecutor<'a> {
         }
 
         // A row that is sure to match, and about to change, is not worth reading before the wait.
-        let (locks, owner) = (&self.transaction.cluster.locks, self.transaction.owner());
+        let locks = &self.transaction.cluster.locks;
+        let owner = self.transaction.owner();
         let waits = contended == Contended::Wait
             && wanted.query.filter.is_empty()
             && locks.is_being_updated(owner, wanted.lock);

@@ -57,7 +57,8 @@ impl WriteExecutor<'_> {
         let Some(query) = &rules.unique(key).entry_lookup else {
             return Ok(None);
         };
-        let (table, transaction) = (rules.table.id, &mut *self.transaction);
+        let table = rules.table.id;
+        let transaction = &mut *self.transaction;
         if !transaction.draft().changes().is_empty()
             || self.wait_limits.cancel.is_cancelled()
             || transaction
@@ -168,10 +169,8 @@ impl WriteExecutor<'_> {
         if self.wait_limits.cancel.is_cancelled() {
             return Err(cancelled().into());
         }
-        let (cluster, schema) = (
-            &self.transaction.cluster,
-            self.transaction.stored_schema(&self.schema).version,
-        );
+        let cluster = &self.transaction.cluster;
+        let schema = self.transaction.stored_schema(&self.schema).version;
         if self.transaction.draft().conversions().is_empty()
             && let Some(found) = read::look_up_now(cluster, schema, query, values, &self.context)
         {

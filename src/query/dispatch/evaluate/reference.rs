@@ -382,7 +382,8 @@ impl WriteExecutor<'_> {
         let Some(reference) = self.stored_reference(reference, values)? else {
             return Ok(false);
         };
-        let (table, key) = (&reference.parent, reference.ordered(values));
+        let table = &reference.parent;
+        let key = reference.ordered(values);
         let lock = LockKey::of(table.id, reference.unique, &key);
         if let Some(KeptRow::Exists(key)) = self.kept(lock)
             && !self.transaction.write_set().has_written(table.id, key)?

@@ -75,7 +75,8 @@ impl WriteExecutor<'_> {
 
     /// The sources that have to make a part of a statement in place.
     fn sources_concerned(&self, statement: &SchemaStatement) -> Vec<Arc<ReplicaHandle>> {
-        let (schema, replicas) = (&self.schema, &self.transaction.cluster.replicas);
+        let schema = &self.schema;
+        let replicas = &self.transaction.cluster.replicas;
         let concerned = schema.sources().filter_map(|source| {
             let handle = replicas.source_in(source.database)?;
             let has_only_tables =
@@ -100,7 +101,8 @@ impl WriteExecutor<'_> {
         &mut self,
         statement: &SchemaStatement,
     ) -> Result<(), StatementError> {
-        let (before, changes) = (self.schema.clone(), &statement.changes);
+        let before = self.schema.clone();
+        let changes = &statement.changes;
         if !before.is_shared() || self.transaction.user().is_none() || statement.is_temporary() {
             return Ok(());
         }
@@ -170,10 +172,8 @@ impl WriteExecutor<'_> {
     ) -> Result<()> {
         let transaction = &*self.transaction;
         // The source runs what a definition calls with the privileges of its agent's user.
-        let (catalog, entry) = (
-            transaction.cluster.log.node.catalog(),
-            transaction.cluster.entry()?,
-        );
+        let catalog = transaction.cluster.log.node.catalog();
+        let entry = transaction.cluster.entry()?;
         let user = transaction.user().and_then(|id| catalog.users.get(&id));
         // A refresh defines nothing.
         let defines = !statement.changes.is_empty() && statement.emptied.is_none();

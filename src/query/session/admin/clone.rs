@@ -27,7 +27,8 @@ impl Administration<'_> {
                 .create_cluster(name, owner, None, locale.cloned().flatten())
                 .await;
         };
-        let (services, cancel) = (self.env.services.clone(), self.env.control.token());
+        let services = self.env.services.clone();
+        let cancel = self.env.control.token();
         let catalog = services.catalog();
         check_cluster_name(name)?;
         if locale.is_some_and(|locale| *locale != source.locale) {
@@ -76,7 +77,8 @@ impl Administration<'_> {
         {
             return Err(no_template(template));
         }
-        let (catalog, name) = (self.env.services.catalog(), order.temporary_name());
+        let catalog = self.env.services.catalog();
+        let name = order.temporary_name();
         let clone = catalog
             .clusters
             .values()

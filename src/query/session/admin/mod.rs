@@ -225,7 +225,8 @@ impl<'a> Administration<'a> {
     /// Warns about each role that receives something although a stranger has chosen its name; see
     /// [`Catalog::trusts_name`].
     fn warn_of_strangers(&mut self, recipients: &[UserId]) {
-        let (catalog, users) = (self.env.catalog(), self.env.acting_users());
+        let catalog = self.env.catalog();
+        let users = self.env.acting_users();
         for role in recipients {
             if !users.iter().any(|user| catalog.trusts_name(*user, *role)) {
                 let message = catalog.describe_creator(*role);

@@ -217,7 +217,8 @@ impl Session {
                 analyzes,
                 skipped,
             } => {
-                let (env, is_alone) = (&mut self.env, *needs_own_transaction);
+                let env = &mut self.env;
+                let is_alone = *needs_own_transaction;
                 Box::pin(maintain(env, *command, is_alone, *analyzes, skipped)).await
             }
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),

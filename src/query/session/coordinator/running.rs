@@ -109,7 +109,8 @@ impl Session {
             .block
             .transaction()
             .map(|transaction| transaction.owner());
-        let (cluster, limits) = (self.env.database.cluster().clone(), self.env.wait_limits());
+        let cluster = self.env.database.cluster().clone();
+        let limits = self.env.wait_limits();
         SchemaTurn::take(&cluster, transaction, &limits).await
     }
 

@@ -468,7 +468,8 @@ impl Cursor {
         else {
             return Ok(());
         };
-        let (count, schema) = (self.rows.distance(count), env.schema()?);
+        let count = self.rows.distance(count);
+        let schema = env.schema()?;
         let is_changed = |row: &Row| locked.is_changed(row, &self.keys, &schema, open.write_set());
         match &mut self.pending {
             Pending::Rows(pending) => pending.input.skip(count, is_changed),

@@ -203,7 +203,8 @@ impl CursorRows {
 
     /// Drops rows of a forward-only cursor, until `count` rows in memory have failed the test.
     pub(super) fn skip(&mut self, count: u64, test: impl Fn(&Row) -> Result<bool>) -> Result<()> {
-        let (mut kept, mut tested) = (0, 0);
+        let mut kept = 0;
+        let mut tested = 0;
         while (kept as u64) < count && tested < self.buffered.len() {
             if !test(&self.buffered[tested])? {
                 self.buffered.swap(kept, tested);
@@ -237,7 +238,8 @@ impl CursorRows {
         count: u64,
         token: &CancellationToken,
     ) -> Result<Vec<Row>> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while (taken.len() as u64) < count
             && bytes < RECENT_BYTES_MAX
             && let Some(row) = self.next(token).await?

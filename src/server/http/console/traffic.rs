@@ -74,7 +74,8 @@ async fn gather(
     path: &str,
     read: impl Fn(&str) -> Option<Json> + Copy,
 ) -> Response {
-    let (catalog, this) = (http.services.catalog(), http.services.node());
+    let catalog = http.services.catalog();
+    let this = http.services.node();
     let answer_of = |node: NodeId| async move {
         let asking = http
             .services

@@ -28,7 +28,8 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
             let text = format!("node {id} archives nothing, unlike the other nodes");
             return is_archived.then(|| Finding::problem(text, IMPACT, "Give all nodes the same --archive."));
         };
-        let (lag, overdue) = (archive.lag_seconds, archive.backup_overdue_seconds);
+        let lag = archive.lag_seconds;
+        let overdue = archive.backup_overdue_seconds;
         if let Some(failure) = &archive.failure {
             let advice = "Check the store, its credentials and the key. The node keeps trying. See docs/guides/archive.md.";
             Some(Finding::problem(format!("node {id} cannot archive: {failure}"), IMPACT, advice))

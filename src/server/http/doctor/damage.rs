@@ -13,7 +13,8 @@ pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for (id, vitals) in reporting_nodes(checkup) {
         for damage in &vitals.damaged {
-            let (text, way_out) = (damage.text.clone(), &damage.way_out);
+            let text = damage.text.clone();
+            let way_out = &damage.way_out;
             let impact = if damage.is_stopped {
                 "Reads and writes fail in the database."
             } else {

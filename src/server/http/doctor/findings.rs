@@ -181,7 +181,8 @@ pub fn report(findings: &[Finding], url: &str, user: &str) -> String {
 
 /// Wraps a text, but not within a command in backticks. An empty text has no lines.
 fn paragraph(label: &str, text: &str) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), label.to_owned());
+    let mut lines = Vec::new();
+    let mut line = label.to_owned();
     for word in text.split(' ') {
         let is_outside_command = line.matches('`').count().is_multiple_of(2);
         if line.len() + word.len() >= PARAGRAPH_WIDTH && is_outside_command {

@@ -27,10 +27,8 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
         .extend(answering.filter_map(|examined| {
             Some(node(examined, has_leader)?.explaining(&examined.address))
         }));
-    let (count, tolerated) = (
-        checkup.nodes.len(),
-        counted(tolerated_losses(checkup), "node"),
-    );
+    let count = checkup.nodes.len();
+    let tolerated = counted(tolerated_losses(checkup), "node");
     or_ok(
         findings,
         format!("{count} of {count} ready; the cluster survives the loss of {tolerated}"),
@@ -53,10 +51,8 @@ fn unreachable_nodes(checkup: &Checkup) -> Option<Finding> {
     };
     let start = format!("Start {subject}, or check the network to its --peer port.");
     let voters = checkup.nodes.iter().filter(|node| node.is_voter);
-    let (all, answering) = (
-        voters.clone().count(),
-        voters.filter(|voter| voter.answers).count(),
-    );
+    let all = voters.clone().count();
+    let answering = voters.filter(|voter| voter.answers).count();
     let needed = majority_of(all);
     let recover = format!(
         "{start} If the data is lost for good, you need `pyql recover`: see docs/guides/disaster-recovery.md."

@@ -78,7 +78,8 @@ impl ReplicaReport {
 /// Checks that each agent answers and reaches its database.
 pub(super) fn agents(checkup: &Checkup) -> Vec<Finding> {
     let findings = checkup.agents.iter().filter_map(|agent| {
-        let (address, failure) = (&agent.address, agent.failure.as_ref()?);
+        let address = &agent.address;
+        let failure = agent.failure.as_ref()?;
         let (database, id) = &agent.replica;
         let removal =
             argument(database).map(|database| format!("pyql replicas remove {database} {id}"));
@@ -162,7 +163,8 @@ pub(super) fn replicas(
 
 fn quarantined_source(source: &SourceReport) -> Finding {
     let reason = source.error.as_ref().map(|error| format!(": {error}"));
-    let (database, reason) = (&source.cluster, reason.unwrap_or_default());
+    let database = &source.cluster;
+    let reason = reason.unwrap_or_default();
     Finding::problem(
         format!("the source of database {database} is quarantined{reason}"),
         "The source database differs from pyql, and receives no more writes.",
@@ -250,10 +252,8 @@ pub(super) fn transactions(status: &StatusReport) -> Vec<Finding> {
         let seconds = transaction
             .seconds
             .filter(|seconds| *seconds > TRANSACTION_SECONDS_MAX)?;
-        let (database, state) = (
-            transaction.cluster.as_deref().unwrap_or("pyql"),
-            &transaction.state,
-        );
+        let database = transaction.cluster.as_deref().unwrap_or("pyql");
+        let state = &transaction.state;
         let finding = Finding::warning(
             format!(
                 "a transaction in database {database} has been open for {seconds:.0} s ({state})"

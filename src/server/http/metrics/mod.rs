@@ -143,7 +143,8 @@ fn errors(page: &mut MetricsPage, metrics: &Metrics) {
 
 fn node(page: &mut MetricsPage, services: &GroupServices, quorum: &Quorum) {
     let view = services.group.quorum_view();
-    let (log, logs) = (&services.group.log, &services.group.parts.logs);
+    let log = &services.group.log;
+    let logs = &services.group.parts.logs;
     let kept = |log: &Log| (log.position().applied.0 + 1).saturating_sub(log.first_index().0);
     page.gauge(
         "in_quorum",
@@ -204,7 +205,8 @@ fn node(page: &mut MetricsPage, services: &GroupServices, quorum: &Quorum) {
 }
 
 fn replicas(page: &mut MetricsPage, services: &GroupServices) {
-    let (catalog, logs) = (services.catalog(), services.group.parts.logs.all());
+    let catalog = services.catalog();
+    let logs = services.group.parts.logs.all();
     let open = BTreeMap::from_iter(
         logs.iter()
             .filter_map(|log| Some((log.cluster_id()?, log.cluster()))),

@@ -440,8 +440,9 @@ mod tests {
 
     #[test]
     fn a_copy_that_lacks_its_end_has_had_no_effect() {
-        let (copy_in, rows, end): (&[u8], &[u8], &[u8]) =
-            (b"G\0\0\0\x07\0\0\0", b"d\0\0\0\x05x", b"c\0\0\0\x04");
+        let copy_in: &[u8] = b"G\0\0\0\x07\0\0\0";
+        let rows: &[u8] = b"d\0\0\0\x05x";
+        let end: &[u8] = b"c\0\0\0\x04";
         let committed = b"C\0\0\0\x0bCOMMIT\0";
         for (before, answer, after, expected) in [
             (&[QUERY][..], &[copy_in][..], rows, SqlState::ADMIN_SHUTDOWN),
@@ -497,7 +498,8 @@ mod tests {
 
     #[test]
     fn notifications_wait_for_the_end_of_a_block_that_began_here() {
-        let (first, second): (&[u8], &[u8]) = (b"A\0\0\0\x051", b"A\0\0\0\x052");
+        let first: &[u8] = b"A\0\0\0\x051";
+        let second: &[u8] = b"A\0\0\0\x052";
         let in_block = b"Z\0\0\0\x05T";
         let mut conversation = Conversation::default();
         receive(&mut conversation, 99, &[READY]);

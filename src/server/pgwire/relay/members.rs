@@ -165,7 +165,8 @@ impl MemberReads {
 
     /// Returns the existing prepared statements that a request names; `None` if it needs the leader.
     fn statements_of(&self, request: &[u8], conversation: &Conversation) -> Option<Statements> {
-        let (state, journal) = (conversation.state.as_ref()?, &conversation.journal);
+        let state = conversation.state.as_ref()?;
+        let journal = &conversation.journal;
         let bytes: usize = self
             .unshared
             .values()

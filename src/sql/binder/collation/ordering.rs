@@ -115,7 +115,8 @@ impl Binder<'_> {
             }))
         };
         let mut order_by = std::mem::take(&mut query.order_by);
-        let (limit, offset) = (query.limit.take(), query.offset.take());
+        let limit = query.limit.take();
+        let offset = query.offset.take();
         if merges {
             keep_duplicates(&mut query.body);
             self.select_from(query, |select| select.distinct = Distinct::On(keys(select)));

@@ -314,7 +314,8 @@ impl Binder<'_> {
         };
         let operand = bind(self, operand)?;
         let compare = |binder: &mut Self, symbol, bound: &Expression| -> Result<Expression> {
-            let (left, right) = (binder.next_use_of(&operand)?, binder.next_use_of(bound)?);
+            let left = binder.next_use_of(&operand)?;
+            let right = binder.next_use_of(bound)?;
             let comparison = binder.apply(symbol, left, right, location)?;
             let what = if negated { "OR" } else { "AND" };
             binder.refuse_sets([&comparison], format_args!("argument of {what}"), location)?;

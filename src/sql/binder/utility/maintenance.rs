@@ -28,7 +28,8 @@ impl Binder<'_> {
             concurrently,
         } = statement;
         let schema = self.binding.schema;
-        let (mut analyzes, mut skipped) = (false, Vec::new());
+        let mut analyzes = false;
+        let mut skipped = Vec::new();
         // PostgreSQL commits after each of several tables.
         let has_several = match target {
             Maintained::Tables(tables) => {
@@ -82,7 +83,8 @@ impl Binder<'_> {
     /// Returns whether ANALYZE has work to do, and the named tables for which it lacks the privilege.
     fn check_analyzed(&mut self, tables: &[(Path, Vec<Name>)]) -> Result<(bool, Vec<String>)> {
         let is_owner = self.checked.actor.is_database_owner();
-        let (mut named, mut skipped) = (Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut skipped = Vec::new();
         for (path, columns) in tables {
             let table = self.maintained(path)?;
             if is_owner || self.maintains(table.id.0) {
@@ -105,7 +107,8 @@ impl Binder<'_> {
     }
 
     fn maintains(&self, oid: u32) -> bool {
-        let (actor, schema) = (&self.checked.actor, self.binding.schema);
+        let actor = &self.checked.actor;
+        let schema = self.binding.schema;
         actor.owns(schema, oid) || actor.may(schema, oid, Kind::Table, Privileges::MAINTAIN)
     }
 

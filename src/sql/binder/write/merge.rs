@@ -111,7 +111,8 @@ impl Binder<'_> {
         with: &[CommonTable],
         planned: &mut Planned,
     ) -> Result<Vec<Expression>> {
-        let (relation, width) = (planned.relation, planned.table.columns.len());
+        let relation = planned.relation;
+        let width = planned.table.columns.len();
         let action = Expression::column(relation, width, Type::Text);
         self.show_merged(MergeMatch::Both);
         if let Some(scope) = self.scopes.last_mut() {
@@ -128,7 +129,8 @@ impl Binder<'_> {
         if !returning.expressions.iter().all(is_evaluable) {
             runs_twice(with)?;
             let all = [vec![(action, (relation, width))], others.clone()].concat();
-            let (id, row) = (self.new_memory_table(), (relation, &*planned.table));
+            let id = self.new_memory_table();
+            let row = (relation, &*planned.table);
             returning.query = Some(memory_table::beside(
                 id,
                 row,

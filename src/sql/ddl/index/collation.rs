@@ -52,7 +52,8 @@ impl DdlPlanner<'_> {
         name: &Name,
         collation: Option<Collation>,
     ) -> Result<()> {
-        let (table, column) = (of.id, self.column(of, name)?.id);
+        let table = of.id;
+        let column = self.column(of, name)?.id;
         if self.column(of, name)?.collation == collation {
             return Ok(());
         }

@@ -75,7 +75,8 @@ impl DdlPlanner<'_> {
         {
             return Ok(());
         }
-        let (before, after) = (self.binding.schema, Arc::clone(&self.schema));
+        let before = self.binding.schema;
+        let after = Arc::clone(&self.schema);
         let is_changed = |id: &ObjectId| {
             routine_hash(*id, &after).is_some_and(|hash| Some(hash) != routine_hash(*id, before))
         };
@@ -151,7 +152,8 @@ impl DdlPlanner<'_> {
                 ty: ty(input.ty)?,
             })
         });
-        let (arguments, result) = (arguments.collect::<Option<Vec<_>>>()?, ty(routine.result)?);
+        let arguments = arguments.collect::<Option<Vec<_>>>()?;
+        let result = ty(routine.result)?;
         let body = self.binder(None, Clause::Index, |binder| {
             Ok(binder.inlined(routine, &arguments, &result))
         });
@@ -277,7 +279,8 @@ impl DdlPlanner<'_> {
 /// Whether an expression has the form of a pattern, whose parameters stand for anything.
 fn fits(part: &Expression, pattern: &Expression) -> bool {
     use ExpressionKind as K;
-    let (parts, patterns) = (walk::children(part), walk::children(pattern));
+    let parts = walk::children(part);
+    let patterns = walk::children(pattern);
     let is_alike = match (&part.kind, &pattern.kind) {
         (_, K::Parameter(_)) => return true,
         // Casts of constants are folded only in stored expressions.

@@ -86,7 +86,8 @@ impl DdlPlanner<'_> {
         if is_icu(option("provider"))? {
             return Definition::of_icu(required("locale")?, is_deterministic);
         }
-        let (collate, ctype) = (required("lc_collate")?, required("lc_ctype")?);
+        let collate = required("lc_collate")?;
+        let ctype = required("lc_ctype")?;
         if !is_deterministic {
             let message = "nondeterministic collations not supported with this provider";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

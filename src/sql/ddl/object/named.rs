@@ -65,7 +65,8 @@ impl DdlPlanner<'_> {
         if_not_exists: bool,
     ) -> Result<()> {
         let name = self.new_name(path)?.text.clone();
-        let (namespace, word) = (self.namespace, kind.word());
+        let namespace = self.namespace;
+        let word = kind.word();
         if namespace == Namespace::Temporary {
             return Err(Error::unsupported(format!("a temporary {word}")));
         }
@@ -135,7 +136,8 @@ impl DdlPlanner<'_> {
             .find_object(own.kind(), &[namespace], name)
             .is_some()
         {
-            let (word, schema) = (own.kind().word(), namespace.name());
+            let word = own.kind().word();
+            let schema = namespace.name();
             let message = format!("{word} \"{name}\" already exists in schema \"{schema}\"");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }

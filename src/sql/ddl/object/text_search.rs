@@ -57,7 +57,8 @@ impl DdlPlanner<'_> {
                 }
             }
             MappingChange::Replace { old, new } => {
-                let (old, new) = (oid(old)?, oid(new)?);
+                let old = oid(old)?;
+                let new = oid(new)?;
                 let chosen = mapping
                     .iter_mut()
                     .filter(|entry| numbers.is_empty() || numbers.contains(entry.0));
@@ -198,7 +199,9 @@ fn dictionary_of(
     options: Vec<(String, String)>,
 ) -> Result<DictionaryDefinition> {
     let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
-    let (mut stop_words, mut language, mut accepts) = (Configuration::Simple, None, true);
+    let mut stop_words = Configuration::Simple;
+    let mut language = None;
+    let mut accepts = true;
     for (at, (name, value)) in options.iter().enumerate() {
         match (name.to_ascii_lowercase().as_str(), is_snowball) {
             _ if options[..at]

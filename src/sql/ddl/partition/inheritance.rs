@@ -30,7 +30,8 @@ impl DdlPlanner<'_> {
         let parent = self
             .heading(path)?
             .ok_or_else(|| self.unknown_relation(path))?;
-        let (id, name) = (parent.id, &parent.name);
+        let id = parent.id;
+        let name = &parent.name;
         let wrong = |message| Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         if self.schema.views.contains_key(&id) || self.schema.table(id).is_none() {
             return wrong(format!(
@@ -183,7 +184,8 @@ impl DdlPlanner<'_> {
         table: &Table,
         name: &Name,
     ) -> Result<()> {
-        let (model, own) = (self.column(parent, name)?, self.column(table, name)?);
+        let model = self.column(parent, name)?;
+        let own = self.column(table, name)?;
         if self
             .earlier_column(parent.id, &name.text)
             .is_some_and(|column| column.id == model.id)
@@ -191,7 +193,9 @@ impl DdlPlanner<'_> {
         {
             return Ok(());
         }
-        let (child, name, id) = (&table.name, &name.text, own.id);
+        let child = &table.name;
+        let name = &name.text;
+        let id = own.id;
         if own.declared() != model.declared() || own.collation != model.collation {
             let message =
                 format!("child table \"{child}\" has different type for column \"{name}\"");
@@ -245,7 +249,8 @@ impl DdlPlanner<'_> {
         let Some(parent) = self.schema.inherits_from(id) else {
             return Ok(());
         };
-        let (parent, table) = (self.current(parent)?, self.current(id)?);
+        let parent = self.current(parent)?;
+        let table = self.current(id)?;
         if let Some((_, lost)) = parent
             .visible()
             .find(|column| table.column_named(&column.1.name).is_none())

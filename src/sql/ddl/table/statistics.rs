@@ -33,7 +33,8 @@ impl DdlPlanner<'_> {
             let message = format!("cannot have more than {KEYS_MAX} columns in statistics");
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
         }
-        let (mut columns, mut expressions) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut expressions = Vec::new();
         for key in keys {
             let item = SortItem {
                 by: key.clone(),

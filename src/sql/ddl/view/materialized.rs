@@ -55,7 +55,8 @@ impl DdlPlanner<'_> {
         let id = self.view_of_kind(path, "materialized view")?;
         let view = id.and_then(|id| binder.binding.schema.views.get(&id));
         let view = view.ok_or_else(|| self.unknown_relation(path))?;
-        let (actor, before) = (self.actor(), self.binding.schema);
+        let actor = self.actor();
+        let before = self.binding.schema;
         if !actor.owns(before, view.id.0) {
             actor.expect(before, view.id.0, Kind::Table, Privileges::MAINTAIN)?;
         }

@@ -143,7 +143,8 @@ impl Renderer<'_> {
         self.made += 1;
         let relation = self.last_made();
         let mut below = query.clone();
-        let (with, limit) = (std::mem::take(&mut below.with), below.limit.take());
+        let with = std::mem::take(&mut below.with);
+        let limit = below.limit.take();
         let offset = below.offset.replace(no_offset());
         let columns = query.columns.iter().enumerate();
         let columns =
@@ -260,7 +261,8 @@ impl Renderer<'_> {
                 };
             }
         }
-        let (mut limit, mut offset) = (query.limit.clone(), query.offset.clone());
+        let mut limit = query.limit.clone();
+        let mut offset = query.offset.clone();
         // LIMIT counts the rows that set-returning functions return. Otherwise it shortens the sort.
         if !projection.iter().any(has_set_call) {
             (below.limit, below.offset) = (limit.take(), offset.take());

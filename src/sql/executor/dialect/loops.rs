@@ -208,7 +208,8 @@ impl Loops {
     /// Like [`Loops::into_query`], with `inner` as the subquery `relation`. The subquery returns the
     /// columns of its items that the rest of the query uses.
     pub(super) fn around(mut self, inner: InnerLoops, relation: RelationId, query: Query) -> Query {
-        let (moved, beside) = (inner.loops.relations(), self.relations());
+        let moved = inner.loops.relations();
+        let beside = self.relations();
         let is_lateral =
             |loop_item: &LoopItem| !walk::named_relations(&loop_item.from).is_disjoint(&beside);
         // The subquery stays empty until the references to its items have been replaced.

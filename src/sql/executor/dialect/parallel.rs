@@ -126,7 +126,8 @@ impl Renderer<'_> {
                 unfolded(self.collated(by)?, by) + direction(sort.descending, sort.nulls_first),
             );
         }
-        let (order, limit) = (order.join(", "), self.limit(query)?);
+        let order = order.join(", ");
+        let limit = self.limit(query)?;
         let number = self.source(FunctionSource::Groups(HashGrouping {
             keys: 1,
             carried: vec![Type::Int8],

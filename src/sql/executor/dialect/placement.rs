@@ -93,7 +93,9 @@ impl Renderer<'_> {
         if group == required || relations(&filter).is_none() {
             return None;
         }
-        let (mut from, mut keys, mut copied_keys) = (Vec::new(), Vec::new(), Vec::new());
+        let mut from = Vec::new();
+        let mut keys = Vec::new();
+        let mut copied_keys = Vec::new();
         for position in &tables {
             let item = &loops.items[*position];
             let (

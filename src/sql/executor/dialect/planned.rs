@@ -52,13 +52,16 @@ impl<'a> Renderer<'a> {
         plan: &JoinPlan,
         loops: &[Loop<'_, '_>],
     ) -> Result<(String, String)> {
-        let (mut guards, mut from) = (String::new(), String::new());
+        let mut guards = String::new();
+        let mut from = String::new();
         let mut first = String::new();
         let mut terms = Vec::new();
         let mut postponed = Vec::new();
         for (position, current) in loops.iter().enumerate() {
-            let (step, item) = (current.step, &current.item);
-            let (mut matching, mut joining) = (current.own.clone(), current.joining.clone());
+            let step = current.step;
+            let item = &current.item;
+            let mut matching = current.own.clone();
+            let mut joining = current.joining.clone();
             let mut is_outer = item.on.is_some();
             let mut rows = match item.from {
                 From::Table { table, .. }
@@ -84,7 +87,8 @@ impl<'a> Renderer<'a> {
                 );
                 let (function, mut table, probes) =
                     self.hash_table(item.relation, &source, &current.keys)?;
-                let (probes, name) = (probes.join(", "), alias(item.relation));
+                let probes = probes.join(", ");
+                let name = alias(item.relation);
                 // An empty hash table ends the scan before it begins.
                 if !is_outer && plan.tests_first(step) {
                     guards += &format!(
@@ -124,7 +128,8 @@ impl<'a> Renderer<'a> {
         if first.is_empty() && terms.is_empty() && postponed.iter().all(String::is_empty) {
             return Ok((from, String::new()));
         }
-        let (terms, postponed) = (self.conjunction(&terms)?, postponed.concat());
+        let terms = self.conjunction(&terms)?;
+        let postponed = postponed.concat();
         Ok((from, format!(" WHERE {first}{terms}{postponed}")))
     }
 

@@ -263,7 +263,8 @@ impl Renderer<'_> {
             && !visit::any(operand, &mut is_subquery)
             && !visit::any_within(query, &mut is_subquery)
         {
-            let (decided, otherwise) = (u8::from(!all), u8::from(all));
+            let decided = u8::from(!all);
+            let otherwise = u8::from(all);
             let some = format!("EXISTS (SELECT 1 FROM {rows} WHERE ({condition}) IS");
             return Ok(format!(
                 "({with} SELECT CASE WHEN {some} {decided}) THEN {decided} WHEN {some} NULL) THEN NULL ELSE {otherwise} END)"

@@ -115,7 +115,8 @@ pub(super) fn with_commons_in_readers(query: &Query) -> Option<Query> {
         return None;
     }
     let uses = walk::common_uses(query);
-    let (mut changed, mut moved) = (query.clone(), BTreeSet::new());
+    let mut changed = query.clone();
+    let mut moved = BTreeSet::new();
     visit::subqueries_mut(&mut changed, &mut |reader| {
         if limited_common(reader).is_none() || is_correlated(reader) {
             return;

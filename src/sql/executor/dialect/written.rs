@@ -50,7 +50,8 @@ impl Renderer<'_> {
         table: &Arc<Table>,
         hint: &str,
     ) -> Result<(String, String)> {
-        let (relation, name) = (current.step.relation, alias(current.step.relation));
+        let relation = current.step.relation;
+        let name = alias(current.step.relation);
         let terms: Vec<&Expression> = [&current.own[..], &current.joining].concat();
         let stored = self.overlaid_rows(table, Some(TablePart::Unchanged), hint)?;
         let written = written_call(table, self.written_source(table))?;
@@ -86,10 +87,8 @@ impl Renderer<'_> {
 
 /// A column of the current part.
 pub(super) fn either(relation: RelationId, table: &Table, position: usize) -> Option<String> {
-    let (name, stored) = (
-        alias(relation),
-        quoted(&table.columns.get(position)?.storage_name()),
-    );
+    let name = alias(relation);
+    let stored = quoted(&table.columns.get(position)?.storage_name());
     Some(format!(
         "(CASE WHEN {name}p.part THEN {name}w.c{position} ELSE {name}.{stored} END)"
     ))

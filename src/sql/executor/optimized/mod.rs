@@ -58,7 +58,8 @@ impl LongQuery<'_> {
         let Some((optimized, execution)) = self.optimize() else {
             return run(self.written);
         };
-        let (execution, context) = (Arc::new(execution), &self.written.context);
+        let execution = Arc::new(execution);
+        let context = &self.written.context;
         let Some(wanted) = measured(self.query, context) else {
             drop(optimized);
             return run(&execution);

@@ -192,10 +192,8 @@ impl Statistics for Sampler<'_> {
     }
 
     fn count(&self, entries: &Table, bounds: [&Value; 2], limit: usize) -> Option<usize> {
-        let (table, first) = (
-            stored_name(entries),
-            quoted(&entries.columns[0].storage_name()),
-        );
+        let table = stored_name(entries);
+        let first = quoted(&entries.columns[0].storage_name());
         let sql = format!(
             "SELECT count(*) FROM (SELECT 1 FROM {table} WHERE {first} BETWEEN ? AND ? LIMIT +?)"
         );
@@ -307,7 +305,8 @@ impl SampledRows {
         position: usize,
     ) -> rusqlite::Result<Option<ColumnSample>> {
         let column = &self.table.columns[position];
-        let (table, name) = (stored_name(&self.table), quoted(&column.storage_name()));
+        let table = stored_name(&self.table);
+        let name = quoted(&column.storage_name());
         let is_short = format!("ifnull(octet_length(t.{name}), 0) <= {VALUE_BYTES_MAX}");
         let mut select = connection.prepare(&format!(
             "SELECT t.{name} FROM {table} t WHERE {} AND {is_short}",

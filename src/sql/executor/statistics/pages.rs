@@ -36,7 +36,8 @@ pub(crate) fn sample(
         let mut rows = Vec::new();
         for number in level {
             let page = read(number)?;
-            let (kind, cells) = (page.kind()?, page.cells()?);
+            let kind = page.kind()?;
+            let cells = page.cells()?;
             found.bytes += weight * page.size() as f64;
             if kind != TABLE_INTERIOR {
                 found.rows += weight * f64::from(cells);

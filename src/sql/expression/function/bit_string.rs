@@ -28,7 +28,8 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("bitshiftright", fn(bit, int4) -> bit, |bits, count| shifted(bits, -count))
         .operator(">>"),
     scalar!("bitcat", fn(varbit, varbit) -> varbit, |left, right| {
-        let (a, b) = (Bits::of(left), Bits::of(right));
+        let a = Bits::of(left);
+        let b = Bits::of(right);
         Ok(Bits::new(a.length() + b.length(), a.iter().chain(b.iter()))?.pack(Kind::Varbit))
     }).operator("||"),
     scalar!("length", fn(bit) -> int4, length).intrinsic(Intrinsic::CharLength),

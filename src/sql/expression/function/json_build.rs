@@ -177,7 +177,8 @@ fn write_pair(
 
 /// Returns an argument as JSON.
 pub(super) fn json_of(call: &Call<'_>, index: usize, value: &Value) -> String {
-    let (ty, mut out) = (call.argument_type(index), String::new());
+    let ty = call.argument_type(index);
+    let mut out = String::new();
     build::write_value(
         &named(value, ty, Some(call.context)),
         ty,

@@ -140,7 +140,8 @@ fn subpath(path: &Value, offset: i64, length: Option<i64>) -> Result<Value> {
 }
 
 fn index(path: &Value, part: &Value, offset: Option<i64>) -> Result<i64> {
-    let (all, sought) = (labels(path), labels(part));
+    let all = labels(path);
+    let sought = labels(part);
     let start = match offset.unwrap_or(0) {
         back @ ..0 => all.len().saturating_sub(back.unsigned_abs() as usize),
         start => start as usize,

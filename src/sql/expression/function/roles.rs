@@ -53,7 +53,8 @@ pub fn recipient(name: &str, context: &Context) -> Result<Role> {
             let creator = context.catalog.describe_creator(id);
             let message =
                 format!("permission denied to give objects or privileges away: {creator}");
-            let (database, role) = (quote(&context.database), quote(name));
+            let database = quote(&context.database);
+            let role = quote(name);
             Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(format!(
                 "If you mean this role, first run GRANT CONNECT ON DATABASE {database} TO {role}."
             )))

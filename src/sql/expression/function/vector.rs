@@ -135,7 +135,8 @@ fn subvector(value: &Value, start: i64, count: i64) -> Result<Value> {
 }
 
 fn concatenate(left: &Value, right: &Value) -> Result<Value> {
-    let (left, right) = (Vector::of(left), Vector::of(right));
+    let left = Vector::of(left);
+    let right = Vector::of(right);
     pack(left.kind, left.elements().chain(right.elements()).map(Ok))
 }
 
@@ -162,7 +163,8 @@ fn by_elements(
     right: &Value,
     combine: &dyn Fn(f32, f32) -> Result<f32>,
 ) -> Result<Value> {
-    let (left, right) = (Vector::of(left), Vector::of(right));
+    let left = Vector::of(left);
+    let right = Vector::of(right);
     left.expect_same_dimensions(right.dimensions())?;
     let pairs = left.elements().zip(right.elements());
     let results = pairs.map(|(a, b)| match combine(a, b)? {
@@ -179,8 +181,10 @@ fn out_of_range(what: &str) -> Error {
 
 /// The number of positions whose two bits pass a test.
 fn count_bits(left: &Value, right: &Value, test: fn(bool, bool) -> bool) -> Result<f64> {
-    let (left, right) = (Bits::of(left), Bits::of(right));
-    let (one, other) = (left.length(), right.length());
+    let left = Bits::of(left);
+    let right = Bits::of(right);
+    let one = left.length();
+    let other = right.length();
     if one != other {
         let message = format!("different bit lengths {one} and {other}");
         return Err(Error::new(SqlState::DATA_EXCEPTION, message));

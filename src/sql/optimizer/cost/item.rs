@@ -230,17 +230,16 @@ impl JoinAnalysis<'_> {
         let mut both = [one?, other?];
         both.sort_by(|a, b| a.0.total_cmp(&b.0));
         let [(rows, key), (_, reference)] = both;
-        let (keys, used) = (
-            self.estimator.sample(key)?.distinct,
-            self.estimator.sample(reference)?.distinct,
-        );
+        let keys = self.estimator.sample(key)?.distinct;
+        let used = self.estimator.sample(reference)?.distinct;
         (key.0 != reference.0 && keys >= UNUSED_KEYS_FACTOR * used).then(|| {
             // The calendar may also be filtered through another table, such as its weeks.
             let terms = || self.join.filter.iter().copied();
             let partners = terms()
                 .flat_map(Comparison::native)
                 .filter_map(|comparison| {
-                    let (own, other) = (as_column(comparison.left)?, as_column(comparison.right)?);
+                    let own = as_column(comparison.left)?;
+                    let other = as_column(comparison.right)?;
                     let is_smaller = self.estimator.sources.get(&other.0)?.whole.rows <= rows;
                     (comparison.symbol == "=" && own.0 == key.0 && own != key && is_smaller)
                         .then_some(other.0)

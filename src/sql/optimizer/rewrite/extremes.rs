@@ -75,7 +75,8 @@ fn has_indexes(query: &Query) -> Option<bool> {
             .filter(|column| column.0 == *relation)
             .map(|column| column.1)
     };
-    let (mut fixed, mut tested) = (BTreeSet::new(), BTreeSet::new());
+    let mut fixed = BTreeSet::new();
+    let mut tested = BTreeSet::new();
     for term in select.filter.iter().flat_map(conjuncts) {
         let arms = sides(term)
             .into_iter()

@@ -184,7 +184,8 @@ impl JoinRewrite<'_> {
         equalities: &[&Expression],
         leaves: &[JoinLeaf],
     ) -> BTreeSet<RelationId> {
-        let (mut joined, mut by_key) = (BTreeSet::new(), BTreeSet::new());
+        let mut joined = BTreeSet::new();
+        let mut by_key = BTreeSet::new();
         for [side, other] in both_ways(equalities) {
             if let Some((table, position)) = stored_column(side, &select.from)
                 && self

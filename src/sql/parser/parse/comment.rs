@@ -23,11 +23,9 @@ impl Parser<'_> {
             return self.comment_on_trigger();
         }
         if let Some(kind) = self.take_object_kind() {
-            let (object, path, text) = (
-                CommentObject::Named(kind),
-                self.path()?,
-                self.comment_text()?,
-            );
+            let object = CommentObject::Named(kind);
+            let path = self.path()?;
+            let text = self.comment_text()?;
             return Ok(Statement::Comment(Comment { object, path, text }));
         }
         const OBJECTS: &[&str] = &[

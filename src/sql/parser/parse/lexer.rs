@@ -473,7 +473,8 @@ impl Lexer<'_> {
     }
 
     fn escaped_code(&mut self, letter: u8) -> Result<u32> {
-        let (wanted, from) = (if letter == b'u' { 4 } else { 8 }, self.at);
+        let wanted = if letter == b'u' { 4 } else { 8 };
+        let from = self.at;
         let code = self.digits(16, wanted);
         if self.at - from == wanted {
             return Ok(code);

@@ -162,7 +162,8 @@ impl Parser<'_> {
 
     pub(super) fn drop_rule(&mut self) -> Result<Statement> {
         self.advance();
-        let (if_exists, name) = (self.if_exists(), self.name()?);
+        let if_exists = self.if_exists();
+        let name = self.name()?;
         self.expect_keyword("on")?;
         let table = self.path()?;
         self.cascade();

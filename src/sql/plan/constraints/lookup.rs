@@ -101,7 +101,8 @@ pub(super) fn lookup_by(
 /// for those that have only a marker.
 pub(super) fn lookup_in_entries(table: &Arc<Table>, index: &EntryTable) -> Result<Arc<Query>> {
     let arm = |is_computed: bool, rows: RelationId, entries: RelationId| -> Result<Query> {
-        let (row, entry) = (whole_row(table, rows), whole_row(&index.table, entries));
+        let row = whole_row(table, rows);
+        let entry = whole_row(&index.table, entries);
         let mut equal = vec![(
             0,
             Expression::constant(Value::Bool(is_computed), Type::Bool),

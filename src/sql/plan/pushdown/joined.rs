@@ -86,7 +86,8 @@ fn joined(table_use: &TableUse<'_>, known: &[TableUse<'_>]) -> Option<IndexedJoi
 
 /// Selects the values of a column from the rows that satisfy the table's own terms.
 fn keys(table_use: &TableUse<'_>, column: usize, ty: &Type) -> Query {
-    let (relation, table): (RelationId, &Arc<Table>) = (table_use.relation, table_use.table);
+    let relation: RelationId = table_use.relation;
+    let table: &Arc<Table> = table_use.table;
     let is_own = |term: &&&Expression| {
         let mut own = is_evaluable(term) && volatility(term) < Volatility::Volatile;
         visit::columns(term, &mut |of, _| own &= of == relation);

@@ -43,7 +43,8 @@ impl Encodings {
         if row_bytes(parameters) > BYTES_MAX {
             return Err(TOO_LARGE.to_owned());
         }
-        let (address, schema) = (Arc::as_ptr(query).addr(), context.schema.version);
+        let address = Arc::as_ptr(query).addr();
+        let schema = context.schema.version;
         if let Some(known) = self.0.lock().all.get(&address)
             && known.schema == schema
         {

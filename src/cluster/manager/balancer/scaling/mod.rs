@@ -140,7 +140,8 @@ impl Scaler {
     pub(super) fn decide(&mut self, mut facts: Facts<'_>) -> Vec<CatalogCommand> {
         let catalog = facts.catalog;
         let mut earlier = std::mem::take(&mut self.trends);
-        let (mut commands, mut taken) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut taken = Vec::new();
         for cluster in catalog.clusters.values() {
             // A copy slows reads down, so only intervals without any move count.
             if cluster.placement.read_replicas.maximum().is_none() || cluster.group.is_moving() {
@@ -330,6 +331,7 @@ fn read_replicas(cluster: &Cluster) -> u32 {
 }
 
 fn explain(state: &str, lasted: Duration, demand: &Demand) -> String {
-    let (seconds, percent) = (lasted.as_secs(), 100.0 * demand.mean_without(0));
+    let seconds = lasted.as_secs();
+    let percent = 100.0 * demand.mean_without(0);
     format!("the replicas were {state} for {seconds} s: reads took {percent:.0}% of their capacity")
 }

@@ -14,7 +14,8 @@ use super::{CatalogMachine, no_cluster};
 
 impl CatalogMachine {
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<()> {
-        let (grantees, is_revoke) = (&distinct(&change.grantees), change.is_revoke);
+        let grantees = &distinct(&change.grantees);
+        let is_revoke = change.is_revoke;
         self.expect_users(grantees)?;
         match &change.granted {
             Granted::Roles(roles, option) => {

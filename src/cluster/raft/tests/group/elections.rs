@@ -87,7 +87,8 @@ impl Loss {
             leader.add_learner(last).await.expect("it leads");
         }
         make_cluster(&leader).await.expect("it leads");
-        let (runtime, lost) = (group.runtime.clone(), leader.node().0);
+        let runtime = group.runtime.clone();
+        let lost = leader.node().0;
         runtime.sleep(Duration::from_millis(200)).await;
         leader.prove_leadership().await.expect("it leads");
         let followers = Vec::from_iter((1..=count).filter(|node| *node != lost));
@@ -136,7 +137,8 @@ fn members_with_shorter_logs_do_not_hold_up_an_election() {
 #[test]
 #[ignore = "run by ./test"]
 fn an_election_on_slow_disks_is_not_interrupted() {
-    let (work, sync) = (Work::Write, Duration::from_millis(700));
+    let work = Work::Write;
+    let sync = Duration::from_millis(700);
     for voters in [3, 5] {
         Loss { voters, work, sync }.assert_election_within(Duration::from_secs(8));
     }

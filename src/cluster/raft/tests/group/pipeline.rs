@@ -34,7 +34,8 @@ async fn form_with_own_disks(mut group: Group) -> (Group, Log) {
 fn leader_sends_while_it_syncs_and_no_node_applies_before_it() {
     simulate_scheduled(1, async |group| {
         let (group, leader) = form_with_own_disks(group).await;
-        let (before, own) = (leader.position().applied, process(leader.node().0));
+        let before = leader.position().applied;
+        let own = process(leader.node().0);
         own.hold(Some("pyql-log"));
         let pending = leader.submit(write(1)).await.unwrap();
         group.runtime.sleep(MOMENT).await;

@@ -110,7 +110,8 @@ impl AppendedRows {
         let mut unpack = |mut block: &[u8]| {
             while let Some((number, rest)) = block.split_first_chunk() {
                 block = rest;
-                let (number, row) = (u64::from_le_bytes(*number), encode::take_row(&mut block)?);
+                let number = u64::from_le_bytes(*number);
+                let row = encode::take_row(&mut block)?;
                 if number <= upto {
                     layout.bind(&mut insert, &row, number)?;
                     insert.raw_execute().map_err(broken)?;

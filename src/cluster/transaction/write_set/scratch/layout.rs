@@ -174,7 +174,8 @@ impl ScratchLayout {
         let (number, search) = numbered
             .find(|entry| !entry.1.has_index && entry.1.count >= super::SCANS_BEFORE_INDEX)?;
         search.has_index = true;
-        let (latest, older) = (self.latest(), self.older());
+        let latest = self.latest();
+        let older = self.older();
         let [names, key] =
             [&search.positions, &self.key].map(|positions| self.names(positions.iter().copied()));
         Some(format!(

@@ -306,7 +306,9 @@ impl Scratch {
         self.rollbacks += 1;
         let connection = self.file.lock()?;
         for layout in self.tables.values() {
-            let (latest, older, columns) = (layout.latest(), layout.older(), layout.columns());
+            let latest = layout.latest();
+            let older = layout.older();
+            let columns = layout.columns();
             // A loop may roll back once for each row. With `+ 0`, no view can choose these indexes.
             if self.rollbacks > SCANS_BEFORE_INDEX {
                 let sql = format!(
@@ -424,7 +426,8 @@ impl Scratch {
             return Ok(());
         };
         let layout = self.packed_layout(table)?;
-        let (name, bytes) = (self.file.path.to_string_lossy(), rows.stored_bytes);
+        let name = self.file.path.to_string_lossy();
+        let bytes = rows.stored_bytes;
         let unpack = || rows.unpack(&*self.file.lock()?, &layout, upto);
         let unpacked = offload_if_large(&name, bytes, unpack).flatten();
         unpacked.inspect_err(|error| *self.failure.lock() = Some(error.clone()))

@@ -140,7 +140,8 @@ fn appended_rows_are_like_others() {
     let directory = tempfile::tempdir().unwrap();
     let mut table = Table::clone(&table());
     table.columns[0].ty = Type::Int8;
-    let (table, row) = (Arc::new(table), |n: i64| vec![Value::Int(n); 2]);
+    let table = Arc::new(table);
+    let row = |n: i64| vec![Value::Int(n); 2];
     let filled = |name: &str| {
         let mut scratch = Scratch::create(directory.path(), name).unwrap();
         scratch.add_table(&table, &[]).unwrap();

@@ -151,7 +151,8 @@ mod tests {
                     let element = |at: i16| Ok(f32::from(at * step % 101 - 50) / 37.0);
                     pack(kind, (0..count).map(element)).unwrap()
                 });
-                let (one, other) = (Vector::of(&values[0]), Vector::of(&values[1]));
+                let one = Vector::of(&values[0]);
+                let other = Vector::of(&values[1]);
                 let product = |left, right| scalar_sum(left, right, |a, b| a * b);
                 let norms = (product(one, one) * product(other, other)).sqrt();
                 let expected = [

@@ -14,7 +14,8 @@ use super::{create_extension, policies, sequence, table, user_type, view};
 use crate::{named_objects, objects, release_partitions};
 
 pub(in crate::source) fn creation(schema: &Schema) -> Creation {
-    let (empty, schema) = (&Arc::new(Schema::empty()), &Arc::new(schema.clone()));
+    let empty = &Arc::new(Schema::empty());
+    let schema = &Arc::new(schema.clone());
     let context = &constant_context(schema);
     let step = SchemaStep {
         change: &SchemaChange::Source(None),

@@ -212,7 +212,8 @@ fn moved(object: &str, from: Namespace, to: Namespace, name: &str) -> Vec<String
 }
 
 fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
-    let (name, options) = (new.qualified(), release::options(new));
+    let name = new.qualified();
+    let options = release::options(new);
     let is_of_identity = release::is_of_identity(new, step.last);
     match step.before.sequences.get(&new.id) {
         _ if new.hidden => Vec::new(),
@@ -354,7 +355,8 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
         return Err(format!("this change of the type {ty}"));
     }
     let text = |value: &str| quote_literal(label::text(value));
-    let (had, has) = (old.defined.labels(), new.defined.labels());
+    let had = old.defined.labels();
+    let has = new.defined.labels();
     let mut statements = Vec::new();
     for (position, new_label) in has.iter().enumerate() {
         match had

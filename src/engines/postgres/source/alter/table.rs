@@ -49,7 +49,8 @@ pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translati
     let is_view = [step.before, step.last]
         .iter()
         .any(|schema| schema.views.contains_key(&id));
-    let (old, new) = (step.before.table(id), step.after.table(id));
+    let old = step.before.table(id);
+    let new = step.after.table(id);
     if [step.before, step.last]
         .iter()
         .any(|schema| schema.is_progress_table(id.0))
@@ -228,7 +229,10 @@ impl TableChange<'_> {
     }
 
     fn translate(&mut self) -> Translation<()> {
-        let (step, old, new, context) = (self.step, self.old, self.new, self.context);
+        let step = self.step;
+        let old = self.old;
+        let new = self.new;
+        let context = self.context;
         let object = match step.change {
             SchemaChange::AddPrimaryKey { id, .. } => Some(*id),
             SchemaChange::AddIndex { index, .. } => Some(index.id),
@@ -289,7 +293,8 @@ impl TableChange<'_> {
 
     /// Adds an index or its constraint, with the index that was built in advance if there is one.
     fn add_index(&mut self, index: &Index) {
-        let (table, name) = (self.new, &index.name);
+        let table = self.new;
+        let name = &index.name;
         let add = add_index(table, index, self.context);
         let is_own = !is_inherited(self.step, table.id, index.id);
         if !index.constraint {
@@ -358,7 +363,8 @@ impl TableChange<'_> {
     /// Changes the type of a column. Its default is set again if it is to stay, since it may not be of
     /// the new type.
     fn convert(&mut self, column: ColumnId, conversion: &str) {
-        let (old, new) = (self.old.column(column), self.new.column(column));
+        let old = self.old.column(column);
+        let new = self.new.column(column);
         let name = quote(old.map_or("", |old| &old.name));
         let has_default = old.is_some_and(|old| old.default.is_some());
         let dropped = if has_default {
@@ -384,7 +390,8 @@ impl TableChange<'_> {
     }
 
     fn of_table(&mut self) -> Translation<()> {
-        let (step, old) = (self.step, self.old);
+        let step = self.step;
+        let old = self.old;
         let name = |id: &ColumnId| quote(old.column(*id).map_or("", |column| &column.name));
         let has_parent = step.before.partition_parent(old.id).is_some();
         match step.change {
@@ -458,10 +465,8 @@ impl TableChange<'_> {
 
     /// The rows that follow may fill the column, so it is nullable until then.
     fn add_column(&mut self, column: &Column, fill: &Value) {
-        let (definition, name) = (
-            definition(column, self.new, self.context),
-            quote(&column.name),
-        );
+        let definition = definition(column, self.new, self.context);
+        let name = quote(&column.name);
         if fill.is_null() || column.generated.is_some() {
             self.alter(&format!("ADD {definition}"));
         } else {
@@ -507,7 +512,8 @@ impl TableChange<'_> {
     }
 
     fn attach(&mut self) {
-        let (step, id) = (self.step, self.old.id);
+        let step = self.step;
+        let id = self.old.id;
         let parent = |schema: &Schema| schema.partition_parent(id).map(|(parent, _)| parent);
         match (parent(step.before), parent(step.after)) {
             (None, Some(_)) => self

@@ -242,7 +242,8 @@ impl Translator<'_> {
             if !is_collatable(&text.ty) || !is_built_in(&text.ty) {
                 return refuse(format_args!("the order of type {}", text.ty));
             }
-            let (sql, name) = (self.expression(text)?, self.collation(collation)?);
+            let sql = self.expression(text)?;
+            let name = self.collation(collation)?;
             return Ok(Some(format!("({sql} COLLATE {name})")));
         }
         let Some((kind, text)) = as_call(call) else {
@@ -274,7 +275,8 @@ impl Translator<'_> {
             }
             _ => return refuse("a nondeterministic collation"),
         };
-        let (sql, collation) = (self.expression(text)?, self.collation(collation)?);
+        let sql = self.expression(text)?;
+        let collation = self.collation(collation)?;
         Ok(Some(format!(
             "pg_catalog.{name}({sql} COLLATE {collation})"
         )))
@@ -312,7 +314,8 @@ impl Translator<'_> {
         if is_extreme || !aggregate.distinct && !function.is_ordered_set() {
             return Ok(None);
         }
-        let (order, mut sql) = (self.sorted(&aggregate.order_by)?, Vec::new());
+        let order = self.sorted(&aggregate.order_by)?;
+        let mut sql = Vec::new();
         for argument in &aggregate.arguments {
             // The server wants each sort key among the arguments.
             let mut keys = aggregate.order_by.iter().map(|key| &key.0);
@@ -333,7 +336,8 @@ impl Translator<'_> {
             format!("{}) WITHIN GROUP ({}", sql.join(", "), order.trim_start())
         };
         let filter = self.filter(aggregate.filter.as_ref())?;
-        let (name, ty) = (function.name, type_name(ty));
+        let name = function.name;
+        let ty = type_name(ty);
         Ok(Some(format!(
             "CAST(pg_catalog.{name}({inside}){filter} AS {ty})"
         )))

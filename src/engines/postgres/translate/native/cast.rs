@@ -33,7 +33,8 @@ impl Translator<'_> {
         if !is_possible {
             return refused();
         }
-        let (sql, name) = (self.argument(operand)?, type_name(to));
+        let sql = self.argument(operand)?;
+        let name = type_name(to);
         // An assignment fails where CAST would truncate.
         let assigned = |function: &str, length: u32| {
             let modifier = length.saturating_add(4);

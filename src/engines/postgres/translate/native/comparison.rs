@@ -20,7 +20,8 @@ impl Translator<'_> {
     /// Translates an expression if it compares values.
     pub(super) fn comparison(&mut self, test: &Expression) -> Translated<Option<String>> {
         if let Some((symbol, pairs)) = as_ordering(test) {
-            let (mut left, mut right) = (Vec::new(), Vec::new());
+            let mut left = Vec::new();
+            let mut right = Vec::new();
             for pair in pairs {
                 let collation = self.collation_of(&pair)?;
                 left.push(self.ordered(pair[0], &collation)?);
@@ -72,7 +73,8 @@ impl Translator<'_> {
                 right,
                 negated,
             } => {
-                let (left, right) = (self.equality_key(left)?, self.equality_key(right)?);
+                let left = self.equality_key(left)?;
+                let right = self.equality_key(right)?;
                 let not = if *negated { "NOT " } else { "" };
                 format!("({left} IS {not}DISTINCT FROM {right})")
             }
@@ -107,8 +109,8 @@ impl Translator<'_> {
                     ));
                 }
                 Form::Cast if left.ty.kind() == Some(packed::Kind::Ltree) => {
-                    let (own, schema) =
-                        (self.argument(left)?, self.schema_of(left.ty.extension())?);
+                    let own = self.argument(left)?;
+                    let schema = self.schema_of(left.ty.extension())?;
                     let right = format!("CAST({right} AS {schema}.ltree{brackets})");
                     return Ok(format!(
                         "({own} OPERATOR({schema}.{symbol}) {quantifier}({right}))"
@@ -202,13 +204,15 @@ impl Translator<'_> {
         all: bool,
         query: &Query,
     ) -> Translated {
-        let (mut left, mut symbol) = (Vec::new(), String::new());
+        let mut left = Vec::new();
+        let mut symbol = String::new();
         for ((operand, column), operator) in operands.iter().zip(&query.columns).zip(operators) {
             let (sql, own) = self.quantified(operand, operator, &column.ty)?;
             left.push(sql);
             symbol = own;
         }
-        let (left, query) = (left.join(", "), self.query(query)?);
+        let left = left.join(", ");
+        let query = self.query(query)?;
         Ok(match (symbol.as_str(), all) {
             // The server uses a hash table for ANY, but not for ALL.
             ("<>", true) => format!("(NOT (({left}) = ANY ({query})))"),
@@ -263,8 +267,8 @@ fn as_ordering(test: &Expression) -> Option<(&'static str, Vec<Pair<'_>>)> {
     let [equal, rest] = &tie[..] else {
         return None;
     };
-    let ((strict, left, right), (equal, one, other)) =
-        (first.as_binary_call()?, equal.as_binary_call()?);
+    let (strict, left, right) = first.as_binary_call()?;
+    let (equal, one, other) = equal.as_binary_call()?;
     let (symbol, mut pairs) = as_ordering(rest)?;
     let is_row = strict.operator == symbol.get(..1)
         && equal.operator == Some("=")

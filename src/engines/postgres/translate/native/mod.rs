@@ -84,7 +84,8 @@ impl Translator<'_> {
                     .as_deref()
                     .map(|bound| self.expression(bound))
                     .transpose()?;
-                let (lower, upper) = (lower.unwrap_or_default(), upper.unwrap_or_default());
+                let lower = lower.unwrap_or_default();
+                let upper = upper.unwrap_or_default();
                 Ok(format!("(({array})[{lower} : {upper}])"))
             }
             _ => self.by_kind(expression),

@@ -166,7 +166,8 @@ impl Translator<'_> {
             }
             _ => &[],
         };
-        let (mut keys, mut sorts_outside) = (Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut sorts_outside = false;
         for key in &query.order_by {
             let sql = match &key.by {
                 SortBy::Expression(by) => self.native_sort_key(by)?,

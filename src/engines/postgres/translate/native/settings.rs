@@ -23,7 +23,8 @@ pub(in crate::translate) fn formats(settings: &Settings) -> Vec<String> {
     if settings.time_zone != "UTC" {
         all.push(format!("timezone = {}", quote_literal(&settings.time_zone)));
     }
-    let (format, order) = (settings.date_style.format, settings.date_style.order);
+    let format = settings.date_style.format;
+    let order = settings.date_style.order;
     if (format, order) != (DateFormat::Iso, DateOrder::Mdy) {
         let format = match format {
             DateFormat::Iso => "ISO",

@@ -103,7 +103,8 @@ async fn filled(count: usize) -> Pair {
     let mut pair = Pair::new(TABLES).await;
     let table = pair.table("t");
     let rows = (0..count).map(|id| {
-        let (name, at) = (format!("name {id}"), format!("{}-01-01", 1000 + id));
+        let name = format!("name {id}");
+        let at = format!("{}-01-01", 1000 + id);
         row(&table, &[&id.to_string(), &name, &at, "{}"])
     });
     let insert = Write::Insert {

@@ -66,7 +66,8 @@ impl Definition {
 
     /// The clauses of PostgreSQL's ALTER TABLE that give the empty table other columns.
     pub(super) fn alterations(&self, new: &Definition) -> Vec<String> {
-        let (mut first, mut last) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut last = Vec::new();
         for (at, old) in self.columns.iter().enumerate() {
             let name = quote(&old.name);
             let Some(kept) = new.columns.iter().find(|column| column.id == old.id) else {
@@ -106,8 +107,10 @@ pub(super) struct Readable {
 impl Readable {
     pub(super) fn of(syntax: &Syntax, table: &Arc<Table>, schema: &Schema) -> Readable {
         let engine = syntax.engine;
-        let (named, mut key) = (with_names(engine, table), table.key_positions());
-        let (mut columns, mut stored) = (Vec::new(), Vec::new());
+        let named = with_names(engine, table);
+        let mut key = table.key_positions();
+        let mut columns = Vec::new();
+        let mut stored = Vec::new();
         for (at, column) in named.columns.iter().enumerate() {
             let (mut declared, ty) = match syntax.mirror_type {
                 Some(declare) => (declare(&column.ty), column.ty.clone()),

@@ -146,7 +146,8 @@ impl ManagedChange<'_> {
     /// Replaces the stored rows of a table by the user's table from which they were imported.
     async fn adopt(&mut self, table: &Table, name: &str) -> Result<()> {
         let count = |rows: &str| format!("SELECT count(*) FROM {rows}");
-        let (found, stored) = (count(name), count(&self.store.rows_of(table.id)));
+        let found = count(name);
+        let stored = count(&self.store.rows_of(table.id));
         // MySQL's write fence cannot stop TRUNCATE.
         if state::number(self.connection, &found).await?
             != state::number(self.connection, &stored).await?

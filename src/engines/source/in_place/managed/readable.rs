@@ -335,8 +335,10 @@ async fn build(
     readable: &Readable,
     old: Option<&Created>,
 ) -> Result<()> {
-    let (new, namespace) = (&readable.definition, readable.named.namespace);
-    let (name, mut statements) = (&new.table, Vec::new());
+    let new = &readable.definition;
+    let namespace = readable.named.namespace;
+    let name = &new.table;
+    let mut statements = Vec::new();
     let has_rows = old.is_some_and(|old| old.is_current && old.definition == *new);
     if let Some(old) = old {
         let gone = old

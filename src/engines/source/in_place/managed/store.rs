@@ -55,7 +55,8 @@ fn parts(table: &Table) -> Parts {
         .iter()
         .filter_map(|index| index.plain_columns());
     let keys = table.foreign_keys.iter().map(|key| key.columns.clone());
-    let (key, mut parts) = (table.key_positions(), Parts::new());
+    let key = table.key_positions();
+    let mut parts = Parts::new();
     for columns in indexes.chain(keys).chain(table.primary_key()) {
         for length in [1, columns.len()] {
             let ids = columns.iter().take(length);
@@ -131,7 +132,8 @@ impl Store {
     }
 
     pub(crate) async fn create(&self, connection: &mut dyn Connection) -> Result<()> {
-        let (bytes, options) = (self.syntax.bytes_type, self.syntax.table_options);
+        let bytes = self.syntax.bytes_type;
+        let options = self.syntax.table_options;
         let (key, hash) = match self.syntax.engine {
             EngineKind::Mysql => (MYSQL_KEY, "binary(16)"),
             EngineKind::Postgres | EngineKind::Sqlite => (bytes, bytes),
@@ -226,7 +228,8 @@ impl Store {
             });
             Vec::from_iter(BTreeSet::from_iter(each))
         };
-        let (key, rows) = (table.key_positions(), self.rows_of(table.id));
+        let key = table.key_positions();
+        let rows = self.rows_of(table.id);
         if is_known(&key) {
             let query = |keys: &[String]| {
                 format!(
@@ -391,7 +394,8 @@ impl Store {
         old: &Table,
         new: &Table,
     ) -> Result<()> {
-        let (mut dropped, mut added) = (parts(old), parts(new));
+        let mut dropped = parts(old);
+        let mut added = parts(new);
         added.retain(|part, _| dropped.remove(part).is_none());
         if !dropped.is_empty() {
             let list = joined(dropped.keys().map(i64::to_string));

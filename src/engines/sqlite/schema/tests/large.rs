@@ -278,7 +278,8 @@ fn constraints_columns_and_wider_types_leave_the_rows_where_they_are() {
     for (format, key) in LAYOUTS {
         let mut file = File::large_in(format, key, ROWS);
         let root = file.root_of("t");
-        let (table, added) = (TABLE, ColumnId(4));
+        let table = TABLE;
+        let added = ColumnId(4);
         let add_column = |id, name, fill| SchemaChange::AddColumn {
             table,
             column: column(id, name, Type::Varchar(Some(5))),

@@ -67,7 +67,8 @@ impl File {
 }
 
 fn page_reads(connection: &Connection) -> i32 {
-    let (status, mut count) = (ffi::SQLITE_DBSTATUS_CACHE_MISS, 0);
+    let status = ffi::SQLITE_DBSTATUS_CACHE_MISS;
+    let mut count = 0;
     // SAFETY: the connection is open, and both integers outlive the call.
     unsafe { ffi::sqlite3_db_status(connection.handle(), status, &mut count, &mut 0, 0) };
     count

@@ -64,12 +64,14 @@ fn check(old_rows: i64, [ahead, all]: [&[Write]; 2], between: fn(&mut File), is_
         let [built, plain] = [true, false].map(|builds| {
             let mut file = File::large_in(format, key, old_rows);
             file.change(indexes_of_every_kind().iter().map(add).collect());
-            let (id, root) = (file.id(), file.root_of("t"));
+            let id = file.id();
+            let root = file.root_of("t");
             if builds {
                 build(&mut file.writer, id, ahead);
             }
             between(&mut file);
-            let (schema, writes) = (file.writer.schema().version, vec![rows([1000])]);
+            let schema = file.writer.schema().version;
+            let writes = vec![rows([1000])];
             let outcomes = file.deliver(ApplyContent::Transactions {
                 schema,
                 transactions: &[Transaction { id, writes }],

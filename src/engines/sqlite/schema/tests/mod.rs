@@ -223,7 +223,8 @@ impl File {
     /// The rows of the first table, without its dropped columns.
     fn live_rows(&self) -> Vec<String> {
         let table = self.writer.schema().table(TABLE).unwrap();
-        let (columns, name) = (pyql_executor::layout::all_names(table), &table.name);
+        let columns = pyql_executor::layout::all_names(table);
+        let name = &table.name;
         self.query(&format!("SELECT {columns} FROM \"{name}\" ORDER BY id"))
     }
 

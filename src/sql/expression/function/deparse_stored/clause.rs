@@ -238,7 +238,8 @@ impl Printer<'_> {
     }
 
     pub(super) fn json_call(&mut self, call: &Call, json: &JsonClauses) {
-        let (start, kind) = (self.out.len(), json.form.kind);
+        let start = self.out.len();
+        let kind = json.form.kind;
         let mut parts = Vec::new();
         for argument in &call.arguments {
             // A part that begins a line removes the blanks before it.

@@ -57,7 +57,8 @@ impl<'a> Item<'a> {
         other: &Item<'_>,
         session: Option<Io<'_>>,
     ) -> Result<Option<bool>> {
-        let (left, right) = (self.json(), other.json());
+        let left = self.json();
+        let right = other.json();
         Ok(match (self, other) {
             (Item::DateTime(left), Item::DateTime(right)) if operator != "starts with" => {
                 let order = left.compare(right, session)?;

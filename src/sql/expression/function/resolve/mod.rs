@@ -508,7 +508,8 @@ impl Bound {
     fn new(parameters: &[Parameter], arguments: &[Type]) -> Option<Bound> {
         let mut element: Option<Type> = None;
         let mut compatible: Vec<Type> = Vec::new();
-        let (mut ranges, mut compatible_ranges) = (Ranges::default(), Ranges::default());
+        let mut ranges = Ranges::default();
+        let mut compatible_ranges = Ranges::default();
         let mut subtype = None;
         for (parameter, argument) in parameters.iter().zip(arguments) {
             if *argument == Type::Unknown {

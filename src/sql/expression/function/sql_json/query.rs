@@ -190,7 +190,9 @@ impl<'a> PathQuery<'a> {
             items => items?,
         };
         for (item, number) in items.into_iter().zip(1..) {
-            let (item, mut row, before) = (Value::text(item), outer.to_vec(), table.rows.len());
+            let item = Value::text(item);
+            let mut row = outer.to_vec();
+            let before = table.rows.len();
             for column in columns {
                 let Value::Record(fields) = column else {
                     return Err(malformed());

@@ -54,7 +54,8 @@ impl Run {
         command: &CatalogCommand,
     ) -> Answer {
         self.applied += 1;
-        let (checked_at, command) = (checked_at.map(Index), command.clone());
+        let checked_at = checked_at.map(Index);
+        let command = command.clone();
         self.machine.apply(
             Index(self.applied),
             &CatalogChange {
@@ -214,7 +215,8 @@ fn member_gets_a_tombstone_only_after_the_leader_reports_its_removal() {
 #[test]
 fn catalog_change_applies_once_and_not_after_a_revocation() {
     let mut run = Run::ready();
-    let (create, checked_at) = (create_user(2, "other", None), Some(run.applied));
+    let create = create_user(2, "other", None);
+    let checked_at = Some(run.applied);
     assert_eq!(run.change(Some(5), checked_at, &create), Answer::default());
     run.apply(&CatalogCommand::DropUser { id: user(2) });
     assert_eq!(run.change(Some(5), checked_at, &create), Answer::default());
@@ -230,7 +232,8 @@ fn catalog_change_applies_once_and_not_after_a_revocation() {
 fn a_change_that_ignores_revocations_still_obeys_barriers_and_conditions() {
     let mut run = Run::ready();
     run.apply(&create_user(2, "other", None));
-    let (cluster, seen) = (CLUSTER, run.machine.catalog.clone());
+    let cluster = CLUSTER;
+    let seen = run.machine.catalog.clone();
     let send = |run: &mut Run, command: &CatalogCommand, checked_at| {
         let checked = CheckedCommand::new(command.clone(), &seen, &[OWNER]);
         let change = CatalogChange {

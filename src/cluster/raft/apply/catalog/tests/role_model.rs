@@ -22,7 +22,8 @@ fn any_command() -> impl Strategy<Value = CatalogCommand> {
         prop::bool::weighted(0.2),
     );
     parts.prop_map(|(kind, roles, users, number, name, is_revoke)| {
-        let (cluster, one) = (ClusterId(uuid::Uuid::from_u128(number)), users[0]);
+        let cluster = ClusterId(uuid::Uuid::from_u128(number));
+        let one = users[0];
         let grant = |granted| {
             CatalogCommand::Roles(RoleChange {
                 granted,
@@ -110,7 +111,8 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
     let mut clusters = Vec::from_iter(catalog.clusters.values());
     clusters.sort_by_key(|cluster| cluster.created_at);
     for cluster in clusters {
-        let (name, owner) = (cluster.name.clone(), cluster.owner);
+        let name = cluster.name.clone();
+        let owner = cluster.owner;
         let admitted = catalog
             .users
             .keys()
