@@ -224,7 +224,7 @@ fn dependency_graph() -> BTreeMap<String, Vec<String>> {
 
 /// The crates that a crate reaches in one step, in two steps, and so on.
 fn dependency_levels(graph: &BTreeMap<String, Vec<String>>, name: &str) -> Vec<BTreeSet<String>> {
-    let first = BTreeSet::from_iter(graph[name].clone());
+    let first: BTreeSet<_> = graph[name].clone().into_iter().collect();
     let levels = std::iter::successors(Some(first), |level| {
         Some(
             level
@@ -292,10 +292,10 @@ fn groups_import_one_way() {
 #[test]
 fn architecture_page_matches_the_tree() {
     let page = include_str!("../ARCHITECTURE.md");
-    let paths = Vec::from_iter(
-        page.split('`')
-            .filter(|path| path.starts_with("src/") && !path.contains("GROUP")),
-    );
+    let paths: Vec<_> = page
+        .split('`')
+        .filter(|path| path.starts_with("src/") && !path.contains("GROUP"))
+        .collect();
     for path in &paths {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
         assert!(

@@ -47,7 +47,7 @@ fn forge(tool: &Tool, parts: &Parts) -> &'static str {
     };
     std::fs::write(
         tool.path("forged"),
-        Vec::from_iter(parts.iter().flat_map(seal)),
+        parts.iter().flat_map(seal).collect::<Vec<_>>(),
     )
     .expect("it can be written");
     "restore --from - --cluster company --replace <forged"
@@ -217,7 +217,7 @@ async fn random_changes_of_a_backup_do_no_harm_nightly() {
         let content = &mut forged[1].1;
         let is_value =
             |at: &usize| content[*at] < 0x20 || content[*at] >= 0xc2 || content[at - 2] == 0xcd;
-        let offsets = Vec::from_iter((2..content.len()).filter(is_value));
+        let offsets: Vec<_> = (2..content.len()).filter(is_value).collect();
         content[offsets[random.random_range(0..offsets.len())]] ^= 1 << random.random_range(0..3);
         if tool.run(forge(&tool, &forged)).is_ok() {
             for sql in [

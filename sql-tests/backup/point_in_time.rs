@@ -11,12 +11,11 @@ use crate::harness::sandbox::Sandbox;
 const LONG: &str = "INSERT INTO long SELECT repeat('x', 1000000) FROM generate_series(1, 70)";
 
 async fn start(directory: &tempfile::TempDir, flags: &[&str]) -> (Sandbox, Tool) {
-    let flags = Vec::from_iter(
-        ["--replicas=1"]
-            .iter()
-            .chain(flags)
-            .map(|flag| flag.to_string()),
-    );
+    let flags: Vec<_> = ["--replicas=1"]
+        .iter()
+        .chain(flags)
+        .map(|flag| flag.to_string())
+        .collect();
     let sandbox = Sandbox::with(&directory.path().join("data"), &flags);
     let owner = Tool::new(&sandbox, "demo", "demo1234");
     run(&sandbox.client().await, "CREATE TABLE long (t text)").await;

@@ -98,8 +98,10 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
         key.strip_prefix(prefix)
             .map(|rest| rest.split_inclusive('/').next().unwrap_or(rest))
     });
-    let mut names =
-        Vec::from_iter(below.filter(|name| after.is_none_or(|after| *name > after.as_str())));
+    let mut names: Vec<_> = below
+        .filter(|name| after.is_none_or(|after| *name > after.as_str()))
+        .into_iter()
+        .collect();
     names.dedup();
     let mut xml =
         String::from("<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
@@ -404,7 +406,7 @@ async fn scheduled_backups_follow_retention() {
         .spawn()
         .expect("it starts");
     let output = BufReader::new(child.stdout.take().expect("it is piped"));
-    let names = Vec::from_iter(output.lines().map_while(Result::ok).take(4));
+    let names: Vec<_> = output.lines().map_while(Result::ok).take(4).collect();
     send_signal(&child, "-TERM");
     assert!(child.wait().expect("it ends").success() && names.len() == 4);
     let listed = tool.says("backup list --from here", "demo/other");

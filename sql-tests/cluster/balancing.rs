@@ -50,7 +50,7 @@ impl Shop {
         )
         .await;
         let order = answer(&admin, &format!("SELECT node {members}")).await;
-        let mut nodes = Vec::from_iter(('1'..).zip(group.nodes.drain(..)));
+        let mut nodes: Vec<_> = ('1'..).zip(group.nodes.drain(..)).collect();
         nodes.sort_by_key(|(id, _)| order.find(*id).unwrap_or(usize::MAX));
         group.nodes.extend(nodes.into_iter().map(|node| node.1));
         let owner = connect(&group.nodes[0]).await;
@@ -61,11 +61,10 @@ impl Shop {
     async fn replicas(&self, column: &str) -> Vec<u64> {
         let sql = format!("SELECT {column} FROM pyql.replicas WHERE cluster = 'shop' ORDER BY id");
         let found = answer(&self.owner, &sql).await;
-        Vec::from_iter(
-            found
-                .split(' ')
-                .map(|number| number.parse().expect("it is a number")),
-        )
+        found
+            .split(' ')
+            .map(|number| number.parse().expect("it is a number"))
+            .collect()
     }
 
     /// Repeats a load until the reads of the replicas, by id, fit.
@@ -74,7 +73,11 @@ impl Shop {
             let before = self.replicas("reads").await;
             load().await;
             let after = self.replicas("reads").await;
-            let reads = Vec::from_iter(after.iter().zip(before).map(|(now, then)| now - then));
+            let reads: Vec<_> = after
+                .iter()
+                .zip(before)
+                .map(|(now, then)| now - then)
+                .collect();
             if fits(&reads) {
                 Ok(())
             } else {

@@ -70,12 +70,11 @@ impl Nodes {
             "{role} --peer=127.0.0.1:0 --admin-password={PASSWORD} --label=id={id} --replace-after=8s {}",
             self.flags
         );
-        let flags = Vec::from_iter(
-            flags
-                .split_whitespace()
-                .chain(extra.iter().copied())
-                .map(str::to_owned),
-        );
+        let flags: Vec<_> = flags
+            .split_whitespace()
+            .chain(extra.iter().copied())
+            .map(str::to_owned)
+            .collect();
         self.all
             .push(Sandbox::node_after(self.shell, &self.data(id), &flags));
     }

@@ -76,7 +76,7 @@ async fn compact(group: &Group, slot: i64, client: Client, write: impl Fn(usize)
         Connection::open_with_flags_and_vfs(path, OpenFlags::default(), UNCHECKED_VFS)
             .expect("it opens")
     };
-    let logs = Vec::from_iter(group.nodes.iter().map(open));
+    let logs: Vec<_> = group.nodes.iter().map(open).collect();
     let first = "SELECT count(*) FROM entries WHERE idx = ?1 << 44";
     for number in 0..ENTRIES_MAX {
         if logs

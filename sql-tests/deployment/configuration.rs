@@ -22,7 +22,7 @@ fn run(directory: &Path, variables: &str, line: &str) -> Result<String, String> 
         .output()
         .expect("pyql starts");
     let text = String::from_utf8([ran.stdout, ran.stderr].concat()).expect("it is text");
-    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if ran.status.success() {
         Ok(text)
     } else {

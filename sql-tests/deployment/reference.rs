@@ -164,7 +164,9 @@ async fn settings(client: &Client) -> String {
 fn metrics(scrape: &str) -> String {
     let comments = |prefix: &str| {
         let lines = scrape.lines();
-        BTreeMap::from_iter(lines.filter_map(|line| line.strip_prefix(prefix)?.split_once(' ')))
+        lines
+            .filter_map(|line| line.strip_prefix(prefix)?.split_once(' '))
+            .collect::<BTreeMap<_, _>>()
     };
     let types = comments("# TYPE ");
     let mut page = "\n| Metric | Type | Description |\n|---|---|---|\n".to_owned();

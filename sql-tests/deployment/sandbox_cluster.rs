@@ -54,7 +54,7 @@ async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
             .expect(start)
     };
     let hosts = printed("psql").split_once('@').unwrap().1;
-    let hosts = Vec::from_iter(hosts.trim_end_matches("/company").split(','));
+    let hosts: Vec<_> = hosts.trim_end_matches("/company").split(',').collect();
     assert_eq!(hosts.len(), 3);
 
     shell(printed("kill -9")).unwrap();

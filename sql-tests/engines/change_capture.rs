@@ -119,7 +119,7 @@ fn change(line: &str) -> Option<String> {
             None if at < 2 => word.trim_end_matches(':'),
             None => word,
         });
-    Some(Vec::from_iter(shown).join(" "))
+    Some(shown.into_iter().collect::<Vec<_>>().join(" "))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,7 +146,11 @@ async fn postgresql_replica_supports_change_data_capture() {
         let end = answer(&database, "SELECT pg_current_wal_lsn()").await;
         let end = format!("--endpos={end}");
         let printed = receive(&bed, &["--start", "--file=-", "--no-loop", &end]);
-        let found = Vec::from_iter(printed.lines().filter_map(change)).join(", ");
+        let found = printed
+            .lines()
+            .filter_map(change)
+            .collect::<Vec<_>>()
+            .join(", ");
         wrong.extend((found != expected).then(|| format!("{sql}: {found}")));
     }
     // The replica takes only the converted column from such a statement.

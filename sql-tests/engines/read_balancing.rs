@@ -30,7 +30,7 @@ pub(crate) async fn reads_spread() -> Vec<String> {
         .expect("it joins");
     let join = async |name| testbed.join_new(Engine::Postgres, name, "shop", &[]).await;
     let agents = [join("third").await, join("fourth").await].map(|agent| agent.expect("it joins"));
-    let mut wrong = Vec::from_iter(testbed.is_in_sync("shop").await.err());
+    let mut wrong: Vec<_> = testbed.is_in_sync("shop").await.err().into_iter().collect();
     let client = testbed.client("shop").await;
     let ids = answer(&client, "SELECT id FROM pyql.replicas ORDER BY id").await;
     let ids: Vec<&str> = ids.split(' ').collect();

@@ -51,7 +51,7 @@ impl Proxied {
         let mut databases = vec![format!("--db={database}")];
         databases.extend(mirrors.iter().map(|mirror| format!("--mirror={mirror}")));
         let directory = crate::directory();
-        let mut flags = Vec::from_iter(flags.iter().map(|flag| flag.to_string()));
+        let mut flags: Vec<_> = flags.iter().map(|flag| flag.to_string()).collect();
         flags.push(format!("--data={}/data", directory.path().display()));
         let (child, log) = spawn(program, &databases, &flags);
         let mut proxy = Proxied {
@@ -163,7 +163,7 @@ impl Proxied {
     /// Kills the proxy, and releases the databases without its directory. Returns what is printed.
     pub(crate) fn release(&mut self, flags: &[&str]) -> Result<String, String> {
         self.kill();
-        let databases = Vec::from_iter(self.databases.iter().map(String::as_str));
+        let databases: Vec<_> = self.databases.iter().map(String::as_str).collect();
         proxy_command(&[&["--release"], &databases[..], flags].concat())
     }
 }

@@ -63,7 +63,11 @@ impl Testbed {
         let directory = crate::directory();
         let password = format!("--admin-password={PASSWORD}");
         let flags = ["--peer", "127.0.0.1:0", "--init", &password];
-        let flags = Vec::from_iter(flags.iter().chain(extra).map(|flag| (*flag).to_owned()));
+        let flags: Vec<_> = flags
+            .iter()
+            .chain(extra)
+            .map(|flag| (*flag).to_owned())
+            .collect();
         let node = Sandbox::node(&directory.path().join("node"), &flags);
         Testbed {
             token: join_token(&node).await,

@@ -87,7 +87,9 @@ pub(crate) async fn bank(kind: Kind, nodes: usize, seed: u64, rounds: usize) -> 
         ..Bank::default()
     }));
     let tellers = [0, 1].map(|side| tokio::spawn(teller(bank.clone(), side)));
-    let mut others = Vec::from_iter((1..nodes).map(|number| further_node(&moved, number)));
+    let mut others: Vec<_> = (1..nodes)
+        .map(|number| further_node(&moved, number))
+        .collect();
     moved.join(flags).await;
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' AND endpoint <> (SELECT endpoint FROM pyql.source)";
     becomes(&moved.client().await, in_sync, &nodes.to_string()).await;
@@ -122,11 +124,10 @@ pub(crate) async fn bank(kind: Kind, nodes: usize, seed: u64, rounds: usize) -> 
     let mut source = moved.direct().await;
     assert_eq!(source.run(BOOKS).await, "400 0 0 0", "seed {seed}");
     let tokens = source.run("SELECT token FROM transfers").await;
-    let tokens = BTreeSet::from_iter(
-        tokens
-            .split(' ')
-            .filter_map(|token| token.parse::<u32>().ok()),
-    );
+    let tokens: BTreeSet<_> = tokens
+        .split(' ')
+        .filter_map(|token| token.parse::<u32>().ok())
+        .collect();
     let bank = bank.lock();
     bank.acknowledged
         .iter()
@@ -183,7 +184,7 @@ async fn kill(moved: &mut Move, others: &mut [Sandbox], victim: u32, flags: &[&s
     match (victim, moved.kind) {
         (0, _) => drop(moved.join(flags).await),
         (1, _) => {
-            let mut nodes = Vec::from_iter(others.iter_mut().chain([&mut moved.bed.node]));
+            let mut nodes: Vec<_> = others.iter_mut().chain([&mut moved.bed.node]).collect();
             let killed = nodes.remove(leader(&nodes).await);
             killed.kill();
             if !nodes.is_empty() {

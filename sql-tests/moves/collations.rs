@@ -35,7 +35,10 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
     let mut source = moved.direct().await;
     source.run(POSTGRES).await;
     let report = moved.doctor().expect("nothing is refused");
-    let lost = Vec::from_iter(report.lines().filter(|line| line.contains("not carried")));
+    let lost: Vec<_> = report
+        .lines()
+        .filter(|line| line.contains("not carried"))
+        .collect();
     assert!(lost.len() == 1 && lost[0].contains("code"), "{report}");
     moved.join(FOLLOW).await;
     source

@@ -273,19 +273,21 @@ pub(crate) async fn recovered_transaction() {
 pub(crate) async fn names_and_values() -> Vec<String> {
     // Unlike MariaDB, MySQL takes this setting only when its directory is initialised.
     let ignores_case = std::env::var_os("MYSQL_BIN").is_none();
-    let options = Vec::from_iter(ignores_case.then_some("--lower-case-table-names=1"));
+    let options: Vec<_> = ignores_case
+        .then_some("--lower-case-table-names=1")
+        .into_iter()
+        .collect();
     let spelled = if ignores_case { "Spelled" } else { "spelled" };
     let mut moved = Move::with_options(Kind::Mysql, "spelled", TABLE, &options).await;
     let mut source = moved.direct().await;
     let all = "SELECT character_set_name FROM information_schema.character_sets WHERE character_set_name NOT IN ('binary', 'gb18030')";
     let charsets = source.run(all).await;
     let each = |pattern: &str| {
-        Vec::from_iter(
-            charsets
-                .split(' ')
-                .map(|charset| pattern.replace('%', charset)),
-        )
-        .join(", ")
+        charsets
+            .split(' ')
+            .map(|charset| pattern.replace('%', charset))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     let columns = each("in_% text CHARSET % COLLATE %_bin");
     source
@@ -307,7 +309,7 @@ pub(crate) async fn names_and_values() -> Vec<String> {
         '\u{4e00}'..'\u{4eff}',
         '\u{ff00}'..'\u{ffef}',
     ];
-    let text = String::from_iter(blocks.into_iter().flatten());
+    let text: String = blocks.into_iter().flatten().collect();
     let document =
         "json_object('price', 19.99, 'whole', 100e0, 'large', 1e15, 'day', DATE '2020-01-02')";
     let values = each("CONVERT(@text USING %)");

@@ -92,12 +92,11 @@ impl Move {
                     "--binlog-format=ROW",
                     "--log-bin-trust-function-creators=1",
                 ];
-                let options = Vec::from_iter(
-                    options
-                        .iter()
-                        .chain(more)
-                        .map(|option| (*option).to_owned()),
-                );
+                let options: Vec<_> = options
+                    .iter()
+                    .chain(more)
+                    .map(|option| (*option).to_owned())
+                    .collect();
                 let server = bed.mysql.get_or_init(|| Mysql::with(&options));
                 server.run("mysql", "CREATE USER app@'127.0.0.1'; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO app@'127.0.0.1'");
             }
@@ -219,13 +218,12 @@ impl Move {
             .filter(|line| !line.starts_with('\\'))
             .map(|line| line.trim_end_matches([';', ' ']));
         let words = lines.map(|line| {
-            Vec::from_iter(
-                line.split(' ')
-                    .filter(|word| !word.starts_with("AUTO_INCREMENT=")),
-            )
-            .join(" ")
+            line.split(' ')
+                .filter(|word| !word.starts_with("AUTO_INCREMENT="))
+                .collect::<Vec<_>>()
+                .join(" ")
         });
-        Vec::from_iter(words).join("\n")
+        words.into_iter().collect::<Vec<_>>().join("\n")
     }
 
     /// Waits until the data cluster has the source's writes, and returns the answer to a query.

@@ -365,7 +365,9 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
 
 /// A table with more keys than InnoDB allows.
 fn wide_table() -> String {
-    let columns = String::from_iter((0..70).map(|number| format!(", c{number} int UNIQUE")));
+    let columns: String = (0..70)
+        .map(|number| format!(", c{number} int UNIQUE"))
+        .collect();
     format!("CREATE TABLE wide (id int PRIMARY KEY{columns})")
 }
 

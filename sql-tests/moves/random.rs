@@ -65,7 +65,9 @@ const SCHEMA_CHANGES: &[&str] = &[
 
 fn drawn(random: &mut StdRng, from: &[&str]) -> String {
     let parts = from.choose(random).expect("there are some").split('#');
-    Vec::from_iter(parts)
+    parts
+        .into_iter()
+        .collect::<Vec<_>>()
         .into_iter()
         .map(str::to_owned)
         .reduce(|sql, part| format!("{sql}{}{part}", random.random_range(0..14)))

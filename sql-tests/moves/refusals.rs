@@ -143,7 +143,7 @@ async fn failover() {
         AS 'SELECT pg_advisory_xact_lock_shared(7); SELECT n > 0';
         ALTER TABLE t ADD CHECK (slow(n)); SELECT pg_advisory_lock(7)";
     run(&owner, slow_check).await;
-    let mut nodes = Vec::from_iter(others.iter_mut().chain([&mut moved.bed.node]));
+    let mut nodes: Vec<_> = others.iter_mut().chain([&mut moved.bed.node]).collect();
     let killed = nodes.remove(leader(&nodes).await);
     let client = nodes[0]
         .client_as("admin", PASSWORD, "strict")
@@ -179,7 +179,7 @@ async fn failover() {
 async fn recovery() {
     let directory = archive::directory();
     let flags = archive::flags(directory.path(), &["--keep-log=1h"]);
-    let bed = Testbed::start_with(&Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let bed = Testbed::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let mut moved = Move {
         bed,
         kind: Kind::File,

@@ -72,7 +72,7 @@ pub(crate) async fn rest_contract(kind: Kind) -> Vec<String> {
         .map(|(at, ty)| format!("c{at} {ty}"));
     let table = format!(
         "{types}CREATE TABLE t (id int PRIMARY KEY, {})",
-        Vec::from_iter(columns).join(", ")
+        columns.into_iter().collect::<Vec<_>>().join(", ")
     );
     moved.create("texts", &table).await;
     moved.join(&["--action=init"]).await;

@@ -136,9 +136,11 @@ async fn second_shard_keeps_to_itself(moved: &Move, events: &Client) {
         "--cluster-svc {} --user eve --password eve-12345 --action init --cluster of_eve --tables unlisted",
         moved.bed.node.url()
     );
-    let mut agent = moved
-        .bed
-        .serve(&moved.url(), "of_eve", &Vec::from_iter(flags.split(' ')));
+    let mut agent = moved.bed.serve(
+        &moved.url(),
+        "of_eve",
+        &flags.split(' ').collect::<Vec<_>>(),
+    );
     let joined = agent.says("It joined").await;
     refused(joined.map(|()| String::new()), "shard of another owner");
 }

@@ -100,7 +100,7 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             run(client, &sql.replace('#', &id.to_string())).await;
             let all = requests.lock();
             let writers = all.values().filter(|trips| has(trips, "marked"));
-            let found = Vec::from_iter(writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))));
+            let found: Vec<_> = writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))).into_iter().collect();
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
         .await;
@@ -120,7 +120,12 @@ pub(super) async fn expect_one_trip(client: &Client, requests: &Requests) {
         eventually("one round trip", async || {
             requests.lock().clear();
             assert_eq!(answer(client, sql).await, "0");
-            let found = Vec::from_iter(requests.lock().values().filter(is_marked).map(Vec::len));
+            let found: Vec<_> = requests
+                .lock()
+                .values()
+                .filter(is_marked)
+                .map(Vec::len)
+                .collect();
             if found == [1] {
                 Ok(())
             } else {

@@ -53,10 +53,10 @@ fn every_row_of_the_page_has_its_test() {
         .output()
         .expect("it starts");
     let listed = String::from_utf8_lossy(&listed.stdout);
-    let rows = Vec::from_iter(
-        page.lines()
-            .filter(|line| line.starts_with("| ") && !line.ends_with("| Test |")),
-    );
+    let rows: Vec<_> = page
+        .lines()
+        .filter(|line| line.starts_with("| ") && !line.ends_with("| Test |"))
+        .collect();
     assert!(!rows.is_empty());
     for row in rows {
         let name = row.rsplit('`').nth(1).unwrap_or_default();

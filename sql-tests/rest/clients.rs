@@ -66,7 +66,7 @@ async fn clients_page_run_sql_and_share_through_a_follower() {
     run(&group.nodes[0].client().await, TABLE).await;
     let mut wrong = Vec::new();
     for line in CASES.trim().lines() {
-        let fields = Vec::from_iter(line.split('|').map(str::trim));
+        let fields: Vec<_> = line.split('|').map(str::trim).collect();
         let [user, request, body, status, expected] = fields[..] else {
             panic!("{line} lacks a field");
         };
@@ -170,7 +170,10 @@ async fn every_described_operation_has_a_route() {
 #[test]
 #[ignore = "run by ./test all"]
 fn random_requests_get_the_described_answers_nightly() {
-    crate::report(&Vec::from_iter(
-        crate::clients::drivers::run_schemathesis(&Sandbox::start()).err(),
-    ));
+    crate::report(
+        &crate::clients::drivers::run_schemathesis(&Sandbox::start())
+            .err()
+            .into_iter()
+            .collect::<Vec<_>>(),
+    );
 }

@@ -90,10 +90,15 @@ async fn small_inputs_cannot_make_one_step_use_all_memory() {
     let (_data, sandbox) = sandbox_with_memory(128);
     let client = sandbox.client().await;
     run(&client, "SET work_mem = '16MB'").await;
-    let wide = Vec::from_iter((0..30).map(|number| format!("'a'::char(10000000) c{number}")));
+    let wide: Vec<_> = (0..30)
+        .map(|number| format!("'a'::char(10000000) c{number}"))
+        .collect();
     let padded = format!("SELECT {}", wide.join(", "));
     let copy = format!("COPY ({padded}) TO STDOUT");
-    let columns = Vec::from_iter((0..1000).map(|number| format!("c{number} int"))).join(", ");
+    let columns = (0..1000)
+        .map(|number| format!("c{number} int"))
+        .collect::<Vec<_>>()
+        .join(", ");
     let records = format!(
         "SELECT FROM json_to_recordset(('[' || repeat('{{}},', 20000) || '1]')::json) t({columns})"
     );

@@ -159,14 +159,19 @@ pub(crate) async fn slow_passwords_keep_nobody_out() -> Vec<String> {
         "GET /auth/token/user HTTP/1.1\r\nHost: node\r\nAuthorization: {}\r\n\r\n",
         basic("demo", "a guess")
     );
-    let _guesses = Vec::from_iter((0..100).map(|_| {
-        let mut stream = TcpStream::connect(("127.0.0.1", sandbox.http)).expect("it listens");
-        stream.write_all(guess.as_bytes()).expect("it reads");
-        stream
-    }));
+    let _guesses: Vec<_> = (0..100)
+        .map(|_| {
+            let mut stream = TcpStream::connect(("127.0.0.1", sandbox.http)).expect("it listens");
+            stream.write_all(guess.as_bytes()).expect("it reads");
+            stream
+        })
+        .collect();
     // The password of an unknown user is hashed like any other.
     let other = http().get(format!("{}/auth/token/user", sandbox.url()));
     let other = other.header("Authorization", basic("ann", "secret1234"));
     let status = other.send().await.expect("it answers").status();
-    Vec::from_iter((status != 401).then(|| format!("another password was not checked: {status}")))
+    (status != 401)
+        .then(|| format!("another password was not checked: {status}"))
+        .into_iter()
+        .collect()
 }

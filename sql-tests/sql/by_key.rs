@@ -112,7 +112,7 @@ const KEPT_ROWS: &str = "\
 async fn kept_rows_stay_current() {
     let (_sandbox, clients) = start().await;
     for line in KEPT_ROWS.replace('#', "WHERE w = 1 AND id").lines() {
-        let parts = Vec::from_iter(line.split('|').map(str::trim));
+        let parts: Vec<_> = line.split('|').map(str::trim).collect();
         let client = &clients[usize::from(parts[0] == "1")];
         assert_eq!(answer(client, parts[1]).await, parts[2], "{line}");
     }
@@ -204,10 +204,13 @@ async fn both_ways_agree(seed: u64) {
             let form = pick(random, STATEMENTS)
                 .replace('#', pick(random, KEYS))
                 .replace('~', pick(random, TERMS));
-            let sql = String::from_iter(form.chars().map(|character| match character {
-                '?' => random.random_range('0'..='2'),
-                other => other,
-            }));
+            let sql: String = form
+                .chars()
+                .map(|character| match character {
+                    '?' => random.random_range('0'..='2'),
+                    other => other,
+                })
+                .collect();
             both(&format!("SAVEPOINT s; {sql}")).await;
             if random.random_range(0..8) == 0 || !both("RELEASE s").await.is_empty() {
                 both("ROLLBACK TO s").await;
@@ -219,7 +222,7 @@ async fn both_ways_agree(seed: u64) {
 }
 
 fn pick<'a>(random: &mut StdRng, lines: &'a str) -> &'a str {
-    let all = Vec::from_iter(lines.lines());
+    let all: Vec<_> = lines.lines().collect();
     all[random.random_range(0..all.len())]
 }
 

@@ -173,11 +173,10 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     } else {
         1
     };
-    let loads = Vec::from_iter(
-        shards::DATABASES[..count]
-            .iter()
-            .map(|database| Load::new(database, count as u32)),
-    );
+    let loads: Vec<_> = shards::DATABASES[..count]
+        .iter()
+        .map(|database| Load::new(database, count as u32))
+        .collect();
     let mut nemesis = Nemesis::prepare(fault, &stage, &loads)
         .await
         .expect("the group starts");
@@ -189,7 +188,11 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
         clients::start(load, &mut clients);
         rest_reads::start(load, &mut clients);
     }
-    let mut wrong = Vec::from_iter(strike(&mut nemesis, &stage, members, rounds).await.err());
+    let mut wrong: Vec<_> = strike(&mut nemesis, &stage, members, rounds)
+        .await
+        .err()
+        .into_iter()
+        .collect();
     loads.iter().for_each(|load| load.stop());
     clients.join_all().await;
     for load in &loads {

@@ -111,7 +111,10 @@ async fn flip_bits(node: usize) -> Result<(), String> {
     };
     let text = "ab".repeat(9);
     let inode = |path: &std::path::Path| path.metadata().map(|metadata| metadata.ino()).ok();
-    let mut damaged = Vec::from_iter(files().map(|path| (inode(&path), path)));
+    let mut damaged: Vec<_> = files()
+        .map(|path| (inode(&path), path))
+        .into_iter()
+        .collect();
     damaged.retain(|file| crate::harness::replicas::flip_bits(&file.1, text.as_bytes()) > 0);
     until("the damaged replica is replaced", async || {
         let read = ask(node, DATABASE, "TABLE flipped").await?;

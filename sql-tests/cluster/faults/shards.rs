@@ -90,7 +90,7 @@ pub(super) async fn keep_revoking(is_over: &Cell<bool>) -> Result<usize, String>
     };
     let readers = async || {
         let all = join_all(stage::ALL_NODES.map(&log_in)).await;
-        Vec::from_iter(all.into_iter().flatten())
+        all.into_iter().flatten().collect::<Vec<_>>()
     };
     let mut nodes = NODES.into_iter().cycle();
     let mut next = || nodes.next().expect("it has no end");

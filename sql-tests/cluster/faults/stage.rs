@@ -334,11 +334,10 @@ impl Stage {
         )?;
         self.kill(&ALL_NODES);
         clusters.iter().try_for_each(|files| {
-            let all = Vec::from_iter(
-                files
-                    .split(' ')
-                    .map(|file| replicas::content(file.as_ref())),
-            );
+            let all: Vec<_> = files
+                .split(' ')
+                .map(|file| replicas::content(file.as_ref()))
+                .collect();
             require(
                 all.iter().all(|content| *content == all[0]),
                 ("they differ", files),
@@ -349,7 +348,7 @@ impl Stage {
 
 impl Drop for Stage {
     fn drop(&mut self) {
-        self.kill(&Vec::from_iter(0..HOSTS));
+        self.kill(&(0..HOSTS).collect::<Vec<_>>());
     }
 }
 

@@ -30,7 +30,7 @@ async fn table_that_outgrows_its_layout_is_converted_unnoticed() {
     run(&client, WIDEN).await;
     // The reader waits for three conversions, whose threads get little time on a busy machine.
     run(&reader, "SET idle_in_transaction_session_timeout = 0").await;
-    let before = Vec::from_iter(group.nodes.iter().map(|node| inode(node.data())));
+    let before: Vec<_> = group.nodes.iter().map(|node| inode(node.data())).collect();
     under_load(group.nodes[1].client().await, async {
         run(&reader, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
         assert_eq!(answer(&reader, TOTAL).await, "7000 NULL");

@@ -82,22 +82,20 @@ async fn views(kind: Kind) -> Vec<String> {
     let values = section(kind, "values")
         .into_iter()
         .map(|value| format!("SELECT id, {value} FROM t"));
-    let queries = Vec::from_iter(
-        section(kind, "queries")
-            .into_iter()
-            .map(str::to_owned)
-            .chain(values),
-    );
+    let queries: Vec<_> = section(kind, "queries")
+        .into_iter()
+        .map(str::to_owned)
+        .chain(values)
+        .collect();
     for (number, query) in queries.iter().enumerate() {
         direct
             .run(&format!("CREATE VIEW v{number} AS {query}"))
             .await;
     }
-    let refusals = Vec::from_iter(
-        section(kind, "refused views")
-            .into_iter()
-            .filter_map(|line| line.split_once(" => ")),
-    );
+    let refusals: Vec<_> = section(kind, "refused views")
+        .into_iter()
+        .filter_map(|line| line.split_once(" => "))
+        .collect();
     for (number, (query, _)) in refusals.iter().enumerate() {
         direct
             .run(&format!("CREATE VIEW r{number} AS {query}"))
@@ -144,12 +142,11 @@ async fn triggers(kind: Kind) -> Vec<String> {
     }
     let report = moved.doctor().expect("no table is refused");
     let expected = section(kind, "report");
-    let mut wrong = Vec::from_iter(
-        expected
-            .iter()
-            .filter(|text| !report.contains(**text))
-            .map(|text| format!("not reported: {text}")),
-    );
+    let mut wrong: Vec<_> = expected
+        .iter()
+        .filter(|text| !report.contains(**text))
+        .map(|text| format!("not reported: {text}"))
+        .collect();
     let is_unexpected = |line: &&str| {
         line.contains("trigger")
             && line.contains("not carried")

@@ -23,12 +23,11 @@ fn drawn(random: &mut StdRng, kind: Kind, symbol: &str, depth: u32) -> String {
     let is_leaf = depth == 0 || depth < DEPTH && random.random_bool(0.3);
     let start = format!("{symbol}: ");
     let lines = section(kind, if is_leaf { "leaves" } else { "operations" });
-    let choices = Vec::from_iter(
-        lines
-            .iter()
-            .filter_map(|line| line.strip_prefix(&start))
-            .flat_map(|line| line.split("; ")),
-    );
+    let choices: Vec<_> = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix(&start))
+        .flat_map(|line| line.split("; "))
+        .collect();
     let mut parts = choices
         .choose(random)
         .expect("each symbol has rules")
@@ -131,7 +130,7 @@ pub(super) async fn expressions(kind: Kind, seed: u64) -> Vec<String> {
     let unplanned = report.lines().filter(|line| {
         line.contains("Its text:") && !line.contains("may differ") && !line.contains("its syntax")
     });
-    let mut wrong = Vec::from_iter(unplanned.map(str::to_owned));
+    let mut wrong: Vec<_> = unplanned.map(str::to_owned).into_iter().collect();
     for case in cases {
         let fault = match failure(&client, case.write.as_deref().unwrap_or_default()).await {
             Ok(_) => difference(kind, &client, &case.query, &case.expected).await,

@@ -104,8 +104,12 @@ impl Checks<'_> {
     /// Replicas compute the new row of an UPDATE by key, and must not run out of memory there.
     async fn point_writes(&mut self) {
         let eve = self.client("eve", "d3").await;
-        let columns =
-            |form: &str| Vec::from_iter((0..1000).map(|n| format!("c{n} {form}"))).join(", ");
+        let columns = |form: &str| {
+            (0..1000)
+                .map(|n| format!("c{n} {form}"))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         let create = format!(
             "CREATE TABLE wide (id int PRIMARY KEY, c text, {});
              INSERT INTO wide (id, c) VALUES (1, repeat('\"', 1000000)), (2, repeat('x', 5000000));

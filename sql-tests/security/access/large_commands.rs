@@ -30,7 +30,11 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
 }
 
 fn roles(numbers: Range<usize>) -> String {
-    Vec::from_iter(numbers.map(|number| format!("r{number}"))).join(",")
+    numbers
+        .map(|number| format!("r{number}"))
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 impl Checks<'_> {

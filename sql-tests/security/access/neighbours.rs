@@ -46,9 +46,9 @@ impl Checks<'_> {
         let crowd = self.client("crowd", "pyql").await;
         self.admin("CALL pyql.set_limit('catalog_bytes_per_user', 1500, 'host')")
             .await;
-        let members = String::from_iter(
-            (0..16).map(|number| format!("CREATE ROLE fan{number} IN ROLE fans;")),
-        );
+        let members: String = (0..16)
+            .map(|number| format!("CREATE ROLE fan{number} IN ROLE fans;"))
+            .collect();
         for (client, sql, state) in [
             (&host, "CREATE DATABASE hosted", ""),
             (&crowd, "CREATE ROLE fans", ""),

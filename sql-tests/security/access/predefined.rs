@@ -46,7 +46,11 @@ impl Checks<'_> {
                 ),
                 format!("ROLLBACK; SELECT pg_cancel_backend({process})"),
             ];
-            let cases = Vec::from_iter(statements.iter().map(String::as_str).zip(expected));
+            let cases: Vec<_> = statements
+                .iter()
+                .map(String::as_str)
+                .zip(expected)
+                .collect();
             check(&watcher, &cases, &mut self.wrong).await;
         }
     }

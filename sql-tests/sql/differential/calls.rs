@@ -63,9 +63,16 @@ async fn observe(session: &mut Session, statement: &str) -> Result<Result<String
             .await?;
         return Ok(Err(format!("{code} {message}")));
     }
-    let mut rows = Vec::from_iter(answer.rows.iter().map(|row| {
-        Vec::from_iter(row.iter().map(|value| value.as_deref().unwrap_or("NULL"))).join("|")
-    }));
+    let mut rows: Vec<_> = answer
+        .rows
+        .iter()
+        .map(|row| {
+            row.iter()
+                .map(|value| value.as_deref().unwrap_or("NULL"))
+                .collect::<Vec<_>>()
+                .join("|")
+        })
+        .collect();
     let calls = rows.pop().unwrap_or_default();
     rows.sort();
     Ok(Ok(format!("calls {calls}, rows {}", rows.join(" "))))
@@ -77,11 +84,10 @@ fn statements(file: &str) -> Vec<String> {
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (definitions, templates): (Vec<_>, Vec<_>) = lines.partition(|line| line.contains(" ::= "));
-    let choices = Vec::from_iter(
-        definitions
-            .iter()
-            .filter_map(|definition| definition.split_once(" ::= ")),
-    );
+    let choices: Vec<_> = definitions
+        .iter()
+        .filter_map(|definition| definition.split_once(" ::= "))
+        .collect();
     templates
         .into_iter()
         .flat_map(|template| expand(template, &choices))

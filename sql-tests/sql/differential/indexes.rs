@@ -79,7 +79,7 @@ pub(super) fn statements(group: u64) -> String {
 
 /// Chooses one of the texts between the bars.
 fn pick<'a>(choices: &'a str, random: &mut StdRng) -> &'a str {
-    let choices = Vec::from_iter(choices.split('|'));
+    let choices: Vec<_> = choices.split('|').collect();
     choices
         .choose(random)
         .expect("a text has one part at least")

@@ -37,7 +37,7 @@ fn applied_by_each(directory: &Path) -> Vec<(ClusterId, Option<Index>)> {
         let one = |&(cluster, replica): &_| {
             (cluster, applied_in_file(&path(directory, cluster, replica)))
         };
-        Vec::from_iter(part.iter().map(one))
+        part.iter().map(one).collect::<Vec<_>>()
     };
     let replicas = replicas(directory);
     let parts = replicas.chunks(replicas.len().div_ceil(READERS_MAX).max(READERS_MAX));
@@ -46,7 +46,7 @@ fn applied_by_each(directory: &Path) -> Vec<(ClusterId, Option<Index>)> {
     }
     std::thread::scope(|scope| {
         let start = |part| std::thread::Builder::new().spawn_scoped(scope, move || read(part));
-        let readers = Vec::from_iter(parts.map(|part| (part, start(part))));
+        let readers: Vec<_> = parts.map(|part| (part, start(part))).into_iter().collect();
         let found = readers.into_iter().map(|(part, reader)| match reader {
             Ok(reader) => reader.join().expect("reading does not panic"),
             Err(_) => read(part),

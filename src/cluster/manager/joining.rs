@@ -127,9 +127,15 @@ impl JoinManager {
     pub async fn list_replicas_in_source(&self) -> Result<()> {
         let mut listed = self.listed.lock().await;
         let cluster = self.open.get()?.definition()?;
-        let ids = Vec::from_iter(cluster.replicas.keys().copied());
+        let ids: Vec<_> = cluster.replicas.keys().copied().collect();
         listed.retain(|source, _| cluster.schema.is_source(*source));
-        for source in Vec::from_iter(cluster.schema.sources().map(|source| source.database)) {
+        for source in cluster
+            .schema
+            .sources()
+            .map(|source| source.database)
+            .into_iter()
+            .collect::<Vec<_>>()
+        {
             let is_away = cluster.schema.is_shared()
                 && cluster.in_sync().all(|replica| replica.endpoint != source);
             if !is_away
@@ -264,7 +270,7 @@ impl JoinManager {
             .clusters
             .values()
             .filter(|cluster| Some(cluster.owner) != owner);
-        let of_others = BTreeSet::from_iter(others.flat_map(|cluster| &cluster.joined));
+        let of_others: BTreeSet<_> = others.flat_map(|cluster| &cluster.joined).collect();
         if found.shards.iter().any(|shard| of_others.contains(shard)) {
             let message = "the database has a table shard of another owner: only an admin can let them share it";
             return Err(Error::new(

@@ -217,7 +217,7 @@ mod tests {
                     not_valid: false,
                 },
             });
-            check_schema_work(&Schema::empty(), &Vec::from_iter(changes))
+            check_schema_work(&Schema::empty(), &changes.into_iter().collect::<Vec<_>>())
                 .map_err(|error| error.state())
         };
         assert_eq!(check_on(100), Ok(()));

@@ -80,11 +80,10 @@ fn check_payers(
     let new = Footprint::of(after);
     let old = std::cell::LazyCell::new(|| Footprint::of(before));
     let per_user = Limit::CatalogBytesPerUser;
-    let holders = BTreeSet::from_iter(
-        payers
-            .iter()
-            .map(|payer| after.quota_holder(per_user, *payer)),
-    );
+    let holders: BTreeSet<_> = payers
+        .iter()
+        .map(|payer| after.quota_holder(per_user, *payer))
+        .collect();
     let quotas = holders.into_iter().map(|holder| (per_user, holder));
     for (limit, holder) in quotas.chain([(Limit::CatalogBytes, UserId(uuid::Uuid::nil()))]) {
         let used = new.used(limit, holder);
@@ -122,7 +121,13 @@ fn is_by_admin(conditions: &[Condition]) -> bool {
 /// could block a role by granting something to it.
 fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
     use CatalogCommand as C;
-    let owner = |id: &ClusterId| Vec::from_iter(catalog.cluster(*id).map(|cluster| cluster.owner));
+    let owner = |id: &ClusterId| {
+        catalog
+            .cluster(*id)
+            .map(|cluster| cluster.owner)
+            .into_iter()
+            .collect::<Vec<_>>()
+    };
     Some(match command {
         // Users who are over a limit need these to get below it.
         C::Roles(change) if change.is_revoke => return None,

@@ -117,7 +117,9 @@ fn privileges(command: &CatalogCommand, user: &User) -> Vec<Condition> {
 fn values_read(command: &CatalogCommand, seen: &Catalog) -> Vec<Condition> {
     use CatalogCommand as C;
     let of = |ids: &[ClusterId], read: fn(&Cluster) -> Condition| {
-        Vec::from_iter(ids.iter().filter_map(|id| Some(read(seen.cluster(*id)?))))
+        ids.iter()
+            .filter_map(|id| Some(read(seen.cluster(*id)?)))
+            .collect::<Vec<_>>()
     };
     match command {
         C::SetAccess { cluster, access } => {
@@ -138,9 +140,13 @@ fn values_read(command: &CatalogCommand, seen: &Catalog) -> Vec<Condition> {
         }),
         C::DropUser { id } | C::RenameUser { id, .. } => {
             let user = seen.users.get(id);
-            Vec::from_iter(user.map(|user| Condition::RoleName(user.id, user.name.clone())))
+            user.map(|user| Condition::RoleName(user.id, user.name.clone()))
+                .into_iter()
+                .collect()
         }
-        C::SetLimit { user, .. } => vec![Condition::RolesExist(Vec::from_iter(*user))],
+        C::SetLimit { user, .. } => vec![Condition::RolesExist(
+            (*user).into_iter().collect::<Vec<_>>(),
+        )],
         C::Joins(JoinChange::SetUsers(Some(users))) => {
             vec![Condition::RolesExist(users.iter().copied().collect())]
         }

@@ -265,7 +265,7 @@ impl Agreement {
                 reading.low.midpoint(reading.high)
             }
         };
-        let mut offsets = Vec::from_iter(self.readings.values().map(estimate).chain([own]));
+        let mut offsets: Vec<_> = self.readings.values().map(estimate).chain([own]).collect();
         offsets.sort_unstable();
         let low = offsets[(offsets.len() - 1) / 2];
         let high = offsets[offsets.len() / 2];

@@ -96,7 +96,10 @@ impl LocalNode {
                 quote(&name)
             )
         };
-        let nodes = Vec::from_iter(damaged.iter().map(|member| format!("node {}", member.node)));
+        let nodes: Vec<_> = damaged
+            .iter()
+            .map(|member| format!("node {}", member.node))
+            .collect();
         Some(DamageSummary {
             text: format!(
                 "the log of database \"{name}\" is damaged on {}",

@@ -139,7 +139,7 @@ impl Logs {
             self.get(cluster.id)
                 .map_or(cluster.group.report.leader, |log| log.leader())
         });
-        let leaders = BTreeSet::from_iter(leaders.chain(self.system.leader()));
+        let leaders: BTreeSet<_> = leaders.chain(self.system.leader()).collect();
         health.lock().misses_leaders(&leaders)
     }
 
@@ -168,7 +168,10 @@ impl Logs {
             loop {
                 runtime.tick(PROBE_EVERY).await;
                 let others = node.neighbours.health().into_values();
-                let others = Vec::from_iter(others.map(|health| health.disk_latency));
+                let others: Vec<_> = others
+                    .map(|health| health.disk_latency)
+                    .into_iter()
+                    .collect();
                 let is_due = probe
                     .lock()
                     .is_due(runtime.now(), node.file.write_time(), &others);
@@ -184,7 +187,7 @@ impl Logs {
     }
 
     fn trim_records(&self) {
-        let mut machines = Vec::from_iter(self.node.clusters.read().values().cloned());
+        let mut machines: Vec<_> = self.node.clusters.read().values().cloned().collect();
         machines.push(self.node.system.clone());
         let bytes = |machine: &StateMachine| machine.with_idempotency_table(|table| table.bytes());
         machines.sort_by_cached_key(bytes);

@@ -138,7 +138,11 @@ impl Log {
     /// Whether a majority of the voters that `stays` selects has answered this node's last call. A
     /// change of the voters cannot be taken back, so it must not rely on a node that was just lost.
     pub fn has_majority_among(&self, stays: impl Fn(NodeId) -> bool) -> bool {
-        let rest = Vec::from_iter(self.voters().into_iter().filter(|voter| stays(*voter)));
+        let rest: Vec<_> = self
+            .voters()
+            .into_iter()
+            .filter(|voter| stays(*voter))
+            .collect();
         has_majority(&rest, |voter| {
             voter == self.node() || self.node.neighbours.answers(voter)
         })

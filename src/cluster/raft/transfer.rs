@@ -118,7 +118,7 @@ impl Log {
         if self.node.weakness_of(self.node()).is_none() {
             return Vec::new();
         }
-        let mut voters = Vec::from_iter(self.voters());
+        let mut voters: Vec<_> = self.voters().into_iter().collect();
         // The groups of this node spread over equally good voters.
         voters.sort_by_cached_key(|_| self.runtime.random_u64());
         let health = self.node.condition.health.lock();

@@ -74,12 +74,17 @@ impl PointReads {
     pub(super) async fn read(&self, read: &Read) -> Option<(QueryRows, Index)> {
         let query = self.recognise(read)?;
         let answer = |row: Option<&Row>, index| {
-            let row = row
-                .map(|row| Row::from_iter(query.columns.iter().map(|column| row[*column].clone())));
+            let row = row.map(|row| {
+                query
+                    .columns
+                    .iter()
+                    .map(|column| row[*column].clone())
+                    .collect::<Row>()
+            });
             QueryRows {
                 is_fetched: false,
                 index,
-                stream: RowStream::Ready(Vec::from_iter(row)),
+                stream: RowStream::Ready(row.into_iter().collect::<Vec<_>>()),
             }
         };
         let written = read

@@ -90,7 +90,7 @@ impl Build {
         cancel: &CancellationToken,
     ) -> Result<Option<Build>> {
         let logged = written.logged_chunks().await?;
-        let tables = Vec::from_iter(written.tables());
+        let tables: Vec<_> = written.tables().into_iter().collect();
         let definition = cluster.definition()?;
         let chunks_min = match logged.chunks.first() {
             Some(first) if definition.last_write > first.index => CONTENDED_LOAD_CHUNKS,
@@ -147,11 +147,10 @@ impl Build {
         Some(Build {
             calls,
             _end: end.drop_guard(),
-            _declined: Vec::from_iter(
-                declined
-                    .into_iter()
-                    .map(|entry| DeclinedBuild::new(entry.0)),
-            ),
+            _declined: declined
+                .into_iter()
+                .map(|entry| DeclinedBuild::new(entry.0))
+                .collect(),
         })
     }
 
@@ -234,7 +233,10 @@ impl BuildCalls {
         let calls = asked.iter();
         let states =
             join_all(calls.map(|handle| handle.endpoint.build_ahead(request.clone()))).await;
-        let mut all = Vec::from_iter(asked.into_iter().zip(states.into_iter().map(Result::ok)));
+        let mut all: Vec<_> = asked
+            .into_iter()
+            .zip(states.into_iter().map(Result::ok))
+            .collect();
         all.extend(
             others
                 .into_iter()
@@ -249,7 +251,7 @@ impl BuildCalls {
         let mut failures = 0;
         loop {
             let polled = self.poll().await;
-            let states = Vec::from_iter(polled.iter().map(|entry| entry.1));
+            let states: Vec<_> = polled.iter().map(|entry| entry.1).collect();
             // Without this index, the change would stop all writes while it is applied.
             let source = self.adopter();
             if polled

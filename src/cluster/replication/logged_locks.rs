@@ -59,7 +59,11 @@ pub fn release(cluster: &Arc<DataCluster>, session: u64, owner: Owner) {
 
 /// Reacquires the logged advisory locks before a new leader serves any session.
 pub fn restore(cluster: &Arc<DataCluster>) {
-    let mut all = Vec::from_iter(cluster.log.with_signals(|signals| signals.locks.clone()));
+    let mut all: Vec<_> = cluster
+        .log
+        .with_signals(|signals| signals.locks.clone())
+        .into_iter()
+        .collect();
     // If two have the same lock, the earlier one was releasing it.
     all.sort_by_key(|(_, locks)| Reverse(locks.index));
     for (session, locks) in all {

@@ -176,7 +176,7 @@ impl TableReads {
         };
         let bytes = conditions.iter().map(bytes).sum();
         self.ranges.push(ReadRange {
-            of_key: Vec::from_iter(conditions.iter().filter_map(in_key)),
+            of_key: conditions.iter().filter_map(in_key).collect(),
             conditions,
             members: None,
         });
@@ -220,7 +220,12 @@ impl TableReads {
 
     /// Whether a new version of a row would have been read.
     fn would_have(&self, row: &Row) -> bool {
-        let key = || Vec::from_iter(self.key.iter().map(|at| row[*at].clone()));
+        let key = || {
+            self.key
+                .iter()
+                .map(|at| row[*at].clone())
+                .collect::<Vec<_>>()
+        };
         let has = |range: &ReadRange| {
             range
                 .conditions
@@ -335,12 +340,11 @@ mod tests {
         let of = |at| {
             [Comparison::Equal, Comparison::Greater].map(|comparison| condition(at, comparison))
         };
-        let mut ranges = Vec::from_iter(
-            of(0)
-                .into_iter()
-                .chain(of(1))
-                .map(|condition| vec![condition]),
-        );
+        let mut ranges: Vec<_> = of(0)
+            .into_iter()
+            .chain(of(1))
+            .map(|condition| vec![condition])
+            .collect();
         ranges.extend(of(1).map(|second| vec![condition(0, Comparison::Greater), second]));
         let versions = || rows().map(Some).chain([None]);
         let pairs = versions().flat_map(|old| versions().map(move |new| (old.clone(), new)));
@@ -358,7 +362,10 @@ mod tests {
             let all = writes(old.as_ref(), new.as_ref());
             assert!(!conflicts || all.iter().all(|write| reads.is_changed_by(write)));
             let members = old.iter().filter(is_in);
-            let members = HashSet::from_iter(members.map(|row| LockKey::primary(TABLE, &row[..1])));
+            let members: HashSet<_> = members
+                .map(|row| LockKey::primary(TABLE, &row[..1]))
+                .into_iter()
+                .collect();
             let known = reads
                 .tables
                 .values_mut()

@@ -253,8 +253,10 @@ impl Schema {
     /// The oid and the name of each object that a source can adopt, the tables first.
     pub fn adoptable(&self) -> Vec<(u32, String)> {
         let tables = self.tables.values().chain(self.view_headings());
-        let mut all =
-            Vec::from_iter(tables.map(|table| (table.id.0, table.flat_name().into_owned())));
+        let mut all: Vec<_> = tables
+            .map(|table| (table.id.0, table.flat_name().into_owned()))
+            .into_iter()
+            .collect();
         all.extend(
             self.sequences
                 .values()
@@ -291,7 +293,11 @@ impl Schema {
     /// The change that adds or replaces the source in a database, or with `None` removes it. A source
     /// that is left with all objects gets the future ones, too.
     pub fn source_change(&self, database: Uuid, new: Option<&Source>) -> SchemaChange {
-        let mut all = Vec::from_iter(self.sources().map(|source| Source::clone(source)));
+        let mut all: Vec<_> = self
+            .sources()
+            .map(|source| Source::clone(source))
+            .into_iter()
+            .collect();
         match (
             all.iter().position(|source| source.database == database),
             new,
@@ -305,7 +311,11 @@ impl Schema {
             .iter()
             .any(|source| source.share.adopted.is_some())
             .then(|| self.adoptable());
-        let oids = BTreeSet::from_iter(objects.into_iter().flatten().map(|object| object.0));
+        let oids: BTreeSet<_> = objects
+            .into_iter()
+            .flatten()
+            .map(|object| object.0)
+            .collect();
         for share in all.iter_mut().map(|source| &mut source.share) {
             share.later.clear();
             match &mut share.adopted {

@@ -357,7 +357,11 @@ impl Schema {
         let dropped = self
             .sequences_of(table)
             .filter(|sequence| is_dropped(sequence));
-        for id in Vec::from_iter(dropped.map(|sequence| sequence.id)) {
+        for id in dropped
+            .map(|sequence| sequence.id)
+            .into_iter()
+            .collect::<Vec<_>>()
+        {
             self.sequences.remove(&id);
         }
     }

@@ -94,7 +94,7 @@ impl Schema {
             return Authors::default();
         }
         let recorded = self.authors.get(&oid).cloned();
-        recorded.unwrap_or_else(|| Authors::from_iter([Authors::UNKNOWN]))
+        recorded.unwrap_or_else(|| [Authors::UNKNOWN].into_iter().collect::<Authors>())
     }
 
     /// The users whose privileges limit the code of an object. Its owner is one of them, so that an

@@ -69,7 +69,7 @@ impl<'a> Footprint<'a> {
         let is_own = |user| catalog.quota_holder(Limit::CatalogBytesPerUser, user) == holder;
         let users = catalog.users.values();
         let related = users.filter(|user| user.kind == UserKind::Admin || is_own(user.id));
-        let related = BTreeSet::from_iter(related.map(|user| user.id));
+        let related: BTreeSet<_> = related.map(|user| user.id).into_iter().collect();
         let guests = catalog
             .clusters
             .values()
@@ -125,11 +125,10 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
         let entries = cluster.access.len() + cluster.granted.len() + cluster.guests.len();
         charge(Some(cluster.owner), entries * ENTRY_BYTES);
     }
-    let live = BTreeSet::from_iter(
-        clusters
-            .values()
-            .map(|cluster| (cluster.owner, &cluster.name)),
-    );
+    let live: BTreeSet<_> = clusters
+        .values()
+        .map(|cluster| (cluster.owner, &cluster.name))
+        .collect();
     for binding in names.iter() {
         charge(Some(binding.owner), binding.users.len() * ENTRY_BYTES);
         if !live.contains(&(binding.owner, &binding.name)) {

@@ -251,7 +251,11 @@ impl Schema {
         };
         let all = self.objects.values();
         let orphans = all.filter(|object| !object.statistics().is_none_or(is_whole));
-        for id in Vec::from_iter(orphans.map(|object| object.id)) {
+        for id in orphans
+            .map(|object| object.id)
+            .into_iter()
+            .collect::<Vec<_>>()
+        {
             self.objects.remove(&id);
         }
     }

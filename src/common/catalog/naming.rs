@@ -121,7 +121,7 @@ impl Catalog {
         let Some(cluster) = self.cluster(cluster).cloned() else {
             return;
         };
-        let users = BTreeSet::from_iter(users.iter().copied());
+        let users: BTreeSet<_> = users.iter().copied().collect();
         let names = Arc::make_mut(&mut self.names);
         for binding in names.iter_mut().filter(|name| name.name == cluster.name) {
             binding.users.retain(|user| !users.contains(user));
@@ -255,7 +255,10 @@ impl<'a> BindingIndex<'a> {
     /// Binds the name of a data cluster for those of these users who have no binding for it.
     fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
         let name = self.by_name.entry(cluster.name.clone()).or_default();
-        let users = BTreeSet::from_iter(users.filter(|user| name.bound.insert(*user)));
+        let users: BTreeSet<_> = users
+            .filter(|user| name.bound.insert(*user))
+            .into_iter()
+            .collect();
         if let Some(position) = name.by_owner.get(&cluster.owner) {
             self.bindings[*position].users.extend(users);
         } else if !users.is_empty() {

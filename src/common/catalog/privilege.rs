@@ -224,9 +224,12 @@ impl Kind {
     pub fn usual_grants(self) -> Grants {
         let public = (self == Kind::Routine).then_some(Role::Public);
         let holders = public.into_iter().chain([Role::Owner]);
-        Grants(Vec::from_iter(
-            holders.map(|holder| Grant::by_owner(holder, self.privileges())),
-        ))
+        Grants(
+            holders
+                .map(|holder| Grant::by_owner(holder, self.privileges()))
+                .into_iter()
+                .collect::<Vec<_>>(),
+        )
     }
 }
 

@@ -28,7 +28,7 @@ impl RoleGraph {
             let roles = user.options.member_of.keys();
             roles.map(|role| [*role, user.id])
         });
-        let ids = Vec::from_iter(users.keys().copied());
+        let ids: Vec<_> = users.keys().copied().collect();
         let mut members = vec![Vec::new(); ids.len()];
         for pair in memberships {
             if let [Ok(role), Ok(member)] = pair.map(|id| ids.binary_search(&id)) {
@@ -46,7 +46,7 @@ impl RoleGraph {
     /// Returns the direct and indirect members of any of these roles.
     pub fn members(&mut self, roles: impl IntoIterator<Item = UserId>) -> BTreeSet<UserId> {
         self.begin_search();
-        BTreeSet::from_iter(self.more_members(roles))
+        self.more_members(roles).into_iter().collect()
     }
 
     pub(super) fn begin_search(&mut self) {
@@ -56,7 +56,7 @@ impl RoleGraph {
     /// Returns the members of these roles that the current search has not found yet.
     pub(super) fn more_members(&mut self, roles: impl IntoIterator<Item = UserId>) -> Vec<UserId> {
         let position = |id| self.ids.binary_search(&id).ok();
-        let mut pending = Vec::from_iter(roles.into_iter().filter_map(position));
+        let mut pending: Vec<_> = roles.into_iter().filter_map(position).collect();
         let mut found = Vec::new();
         while let Some(role) = pending.pop() {
             for &member in &self.members[role] {

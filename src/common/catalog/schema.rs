@@ -580,10 +580,14 @@ impl Table {
                 == Some(position)
         };
         let columns = |index: &Index| {
-            Vec::from_iter(index.columns.iter().map_while(|column| match column.key {
-                IndexKey::Column(id) => self.position(id),
-                IndexKey::Expression(..) => None,
-            }))
+            index
+                .columns
+                .iter()
+                .map_while(|column| match column.key {
+                    IndexKey::Column(id) => self.position(id),
+                    IndexKey::Expression(..) => None,
+                })
+                .collect::<Vec<_>>()
         };
         let whole = self
             .built_indexes()

@@ -45,10 +45,13 @@ impl PendingRows {
                 _ => return Err(TOO_MANY),
             };
             // A query without ORDER BY gets the rows in the same order each time.
-            let mut sorted = Vec::from_iter(written.rows());
+            let mut sorted: Vec<_> = written.rows().into_iter().collect();
             sorted.sort_unstable_by_key(|entry| entry.0);
-            let keys = Vec::from_iter(sorted.iter().map(|entry| entry.1.key.clone()));
-            let rows = Vec::from_iter(sorted.iter().filter_map(|entry| entry.1.row.clone()));
+            let keys: Vec<_> = sorted.iter().map(|entry| entry.1.key.clone()).collect();
+            let rows: Vec<_> = sorted
+                .iter()
+                .filter_map(|entry| entry.1.row.clone())
+                .collect();
             bytes += keys
                 .iter()
                 .chain(&rows)

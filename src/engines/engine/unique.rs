@@ -132,7 +132,11 @@ impl SideEntries {
     }
 
     fn encoded(&self, values: &[Value], row: &[Value]) -> (Vec<u8>, Vec<u8>) {
-        let owner = Vec::from_iter(self.key.iter().map(|position| row[*position].clone()));
+        let owner: Vec<_> = self
+            .key
+            .iter()
+            .map(|position| row[*position].clone())
+            .collect();
         (encode_key(values), encode_key(&owner))
     }
 

@@ -46,7 +46,7 @@ fn named<'a>(tables: &'a [(String, bool)], name: &str) -> Vec<&'a (String, bool)
             .iter()
             .any(|spelling| spelling.eq_ignore_ascii_case(name))
     };
-    let mut found = Vec::from_iter(tables.iter().filter(|table| is_meant(&table.0)));
+    let mut found: Vec<_> = tables.iter().filter(|table| is_meant(&table.0)).collect();
     found.sort_by_key(|table| table.0 != name);
     found
 }
@@ -140,7 +140,9 @@ mod tests {
         let body = "-- update a\n RAISE 'cannot delete from b'; SELECT 1 FROM c FOR UPDATE; \
             EXECUTE 'TRUNCATE d'; PERFORM public.note(); INSERT OR REPLACE INTO `e` VALUES (1)";
         assert_eq!(
-            Vec::from_iter(written_tables(body, &routines)),
+            written_tables(body, &routines)
+                .into_iter()
+                .collect::<Vec<_>>(),
             ["d", "e", "s.log"]
         );
     }
@@ -149,7 +151,7 @@ mod tests {
     fn stray_quote_does_not_hide_a_write() {
         for start in [r"SET @a = 'can\'t';", r"SET @a = 'C:\';", "# can't\n"] {
             let written = written_tables(&format!("{start} DELETE FROM t"), &[]);
-            assert_eq!(Vec::from_iter(written), ["t"], "{start}");
+            assert_eq!(written.into_iter().collect::<Vec<_>>(), ["t"], "{start}");
         }
     }
 }

@@ -18,8 +18,9 @@ impl Existing {
             .any(|column| column.ignores_case)
             .then(Definition::citext);
         let columns = self.tables.iter().flat_map(|table| &table.columns);
-        let collations =
-            BTreeSet::from_iter(columns.filter_map(|column| column.collation.as_ref()));
+        let collations: BTreeSet<_> = columns
+            .filter_map(|column| column.collation.as_ref())
+            .collect();
         let collations = collations.into_iter().map(Collation::definition);
         let types = self.types.iter().map(|ty| {
             let drop = format!("DROP TYPE {} CASCADE", ty.declared);

@@ -158,12 +158,20 @@ impl Switch {
             .moves
             .iter()
             .filter(|table_move| !table_move.from.starts_with(SPARE));
-        let altered = Vec::from_iter(altered.map(|table_move| ObjectName::flat(&table_move.from)));
-        let needed = Vec::from_iter(
-            self.renamed()
-                .map(|table_move| ObjectName::flat(&table_move.to)),
-        );
-        let dropped = Vec::from_iter(self.dropped.iter().map(|name| ObjectName::flat(name)));
+        let altered: Vec<_> = altered
+            .map(|table_move| ObjectName::flat(&table_move.from))
+            .into_iter()
+            .collect();
+        let needed: Vec<_> = self
+            .renamed()
+            .map(|table_move| ObjectName::flat(&table_move.to))
+            .into_iter()
+            .collect();
+        let dropped: Vec<_> = self
+            .dropped
+            .iter()
+            .map(|name| ObjectName::flat(name))
+            .collect();
         let found =
             ownership::inventory(session, &[&altered[..], &needed, &dropped].concat()).await?;
         altered
@@ -212,12 +220,12 @@ impl Switch {
         // A table that is to be dropped first gets a spare name, so that one statement frees and
         // takes all names.
         let mut taken = name_conflicts::tables(session).await?;
-        let dropped = Vec::from_iter(
-            self.dropped
-                .iter()
-                .filter(|name| found.owns(&ObjectName::flat(name)))
-                .cloned(),
-        );
+        let dropped: Vec<_> = self
+            .dropped
+            .iter()
+            .filter(|name| found.owns(&ObjectName::flat(name)))
+            .cloned()
+            .collect();
         let mut pairs: Vec<(String, String)> = dropped
             .iter()
             .map(|name| (name.clone(), spare_name(session)))

@@ -35,7 +35,7 @@ pub(super) async fn evict_broken(session: &mut Session) -> Result<()> {
     };
     let mut suspects = session.fetch(TRIGGERS).await?;
     suspects.retain(|row| may_concern(&message, &row.string(0)));
-    let mut tables = Vec::from_iter(suspects.iter().map(|row| quote(&row.string(1))));
+    let mut tables: Vec<_> = suspects.iter().map(|row| quote(&row.string(1))).collect();
     tables.dedup();
     if tables.is_empty() {
         return Ok(());

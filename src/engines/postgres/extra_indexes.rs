@@ -72,7 +72,10 @@ pub(super) fn drop_all(table: &Table) -> String {
         .iter()
         .map(|index| index.id)
         .chain(key_id(table));
-    Vec::from_iter(ids.map(|id| drop_one(table, id))).join("; ")
+    ids.map(|id| drop_one(table, id))
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 pub(super) fn key_id(table: &Table) -> Option<ObjectId> {

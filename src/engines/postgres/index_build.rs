@@ -190,7 +190,12 @@ impl IndexBuilder for ConcurrentBuilder {
             .as_ref()
             .and_then(|sql| concurrently(sql, index, &name_for(sql)));
         let found = ProvisionalIndex {
-            name: Vec::from_iter(create.iter().chain(&extra).map(name_for)).join(" "),
+            name: create
+                .iter()
+                .chain(&extra)
+                .map(name_for)
+                .collect::<Vec<_>>()
+                .join(" "),
             proves_rows: statement.is_some() && (self.is_source || create.iter().any(is_whole)),
             statement,
             extra: extra.map(|sql| format!("CREATE INDEX CONCURRENTLY {} {sql}", name_for(&sql))),

@@ -21,7 +21,7 @@ pub(super) async fn rows(
     all: &[LookUp<'_>],
     applied: Index,
 ) -> Result<Option<Vec<Vec<Row>>>> {
-    let tables = Vec::from_iter(all.iter().map(|look_up| &**look_up.table));
+    let tables: Vec<_> = all.iter().map(|look_up| &**look_up.table).collect();
     layout::load(session, tables).await?;
     let statements: Option<Vec<_>> = all
         .iter()

@@ -21,9 +21,9 @@ pub(crate) fn create(object: &NamedObject, context: &Context) -> Vec<String> {
     let oid = object.id.0.into();
     match &object.definition {
         ObjectDefinition::Collation(definition) => vec![create(&collation_options(definition))],
-        ObjectDefinition::Statistics(_) => {
-            Vec::from_iter(statistics_object::statement(oid, context))
-        }
+        ObjectDefinition::Statistics(_) => statistics_object::statement(oid, context)
+            .into_iter()
+            .collect(),
         ObjectDefinition::SearchDictionary(definition) => {
             let template =
                 Dictionary::with_oid(oid, &context.schema).map(|dictionary| dictionary.template());

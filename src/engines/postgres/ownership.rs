@@ -122,7 +122,7 @@ fn parameters(names: &[ObjectName]) -> Vec<Parameter> {
         ];
         Row::from(parts.map(Value::text))
     };
-    let rows = Vec::from_iter(names.iter().map(row));
+    let rows: Vec<_> = names.iter().map(row).collect();
     (0..4)
         .map(|position| Parameter::column(&rows, position, &Type::Text))
         .collect()

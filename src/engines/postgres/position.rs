@@ -212,7 +212,7 @@ fn outcome_lists(outcomes: Outcomes) -> [Parameter; 2] {
     let row = |(index, bytes): (Index, Vec<u8>)| {
         vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
     };
-    let rows = Vec::from_iter(outcomes.into_iter().map(row));
+    let rows: Vec<_> = outcomes.into_iter().map(row).collect();
     [
         Parameter::column(&rows, 0, &Type::Int8),
         Parameter::column(&rows, 1, &Type::Bytea),

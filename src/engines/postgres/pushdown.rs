@@ -175,7 +175,10 @@ impl Session {
 impl Pushdown for Session {
     async fn translate(&mut self, call: QueryCall<'_>) -> Result<PushdownQuery, QueryFailure> {
         let ids = dialect::tables(call.query);
-        let tables = Vec::from_iter(ids.iter().filter_map(|id| Some(&**call.schema.table(*id)?)));
+        let tables: Vec<_> = ids
+            .iter()
+            .filter_map(|id| Some(&**call.schema.table(*id)?))
+            .collect();
         layout::load(self, tables).await?;
         let pending = self.without_new_hidden_keys(call).await?;
         let call = QueryCall {

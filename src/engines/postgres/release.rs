@@ -115,12 +115,11 @@ fn completion(
     }
     // Stored texts name the objects of extensions without their schema.
     statements.push(objects::settings(schema));
-    let sequences = Vec::from_iter(
-        schema
-            .sequences
-            .values()
-            .filter(|sequence| !sequence.hidden),
-    );
+    let sequences: Vec<_> = schema
+        .sequences
+        .values()
+        .filter(|sequence| !sequence.hidden)
+        .collect();
     for sequence in &sequences {
         let is_used =
             sequence_values.contains_key(&sequence.id) || !columns_of(sequence, schema).is_empty();
@@ -138,13 +137,12 @@ fn completion(
     statements.extend(release_types::statements(&context, own, found));
     statements.extend(release_collations::statements(schema, locale));
     // Defaults, checks and indexes may call routines, and routines may need views.
-    let routines = Vec::from_iter(
-        schema
-            .routines
-            .values()
-            .filter(|routine| !routine.is_constructor())
-            .map(|routine| objects::create_routine(routine, None, &context)),
-    );
+    let routines: Vec<_> = schema
+        .routines
+        .values()
+        .filter(|routine| !routine.is_constructor())
+        .map(|routine| objects::create_routine(routine, None, &context))
+        .collect();
     let materialized = release_views::tables(schema);
     statements.extend(materialized.iter().copied().map(release_views::hide));
     statements.extend(routines.iter().cloned());

@@ -21,11 +21,11 @@ pub(super) async fn avoid_clashes(
     session: &mut Session,
     schema: &Schema,
 ) -> Result<(Schema, Inventory)> {
-    let mut names = Vec::from_iter(
-        schema
-            .relations()
-            .map(|relation| ObjectName::relation(*relation.namespace, relation.name)),
-    );
+    let mut names: Vec<_> = schema
+        .relations()
+        .map(|relation| ObjectName::relation(*relation.namespace, relation.name))
+        .into_iter()
+        .collect();
     names.extend(
         schema
             .routines

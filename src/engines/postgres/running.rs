@@ -113,7 +113,7 @@ impl<'a> Execution<'a> {
             let rows = if let Some(statement) = &statement {
                 client.query_raw(statement, parameters).await
             } else {
-                let typed = Vec::from_iter(parameters.into_iter().zip(types));
+                let typed: Vec<_> = parameters.into_iter().zip(types).collect();
                 client.query_typed_raw(text, typed).await
             };
             rows.map_err(failure)

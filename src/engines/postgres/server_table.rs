@@ -55,7 +55,7 @@ impl ServerColumn {
         let texts = rows
             .iter()
             .map(|row| vec![stored::printed(&row[position], &self.ty)]);
-        Parameter::column(&Vec::from_iter(texts), 0, &Type::Text)
+        Parameter::column(&texts.into_iter().collect::<Vec<_>>(), 0, &Type::Text)
     }
 
     /// The value from the array with this number.
@@ -182,9 +182,9 @@ impl ServerTable {
     pub(crate) async fn insert(&self, session: &mut Session, rows: &[Row]) -> Result<usize> {
         queue(session, rows, |rows| {
             let name = &self.name;
-            let set = Vec::from_iter(
-                (0..self.columns.len()).filter(|position| !self.columns[*position].is_generated),
-            );
+            let set: Vec<_> = (0..self.columns.len())
+                .filter(|position| !self.columns[*position].is_generated)
+                .collect();
             let filter = format!(" WHERE {}", self.proof());
             if set.is_empty() {
                 let sql = format!(

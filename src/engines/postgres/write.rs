@@ -77,8 +77,9 @@ pub(super) async fn write(
     if let Some(staged) = StagedColumn::converted(table) {
         staged.add_own(session, &changes.updated).await?;
     } else {
-        let set =
-            Vec::from_iter((0..table.columns.len()).filter(|position| !key.contains(position)));
+        let set: Vec<_> = (0..table.columns.len())
+            .filter(|position| !key.contains(position))
+            .collect();
         stored.update(session, &key, &set, &changes.updated).await?;
     }
     if changes.added.len() < BULK_ROWS {

@@ -30,7 +30,10 @@ fn identity(table: &Table) -> Vec<usize> {
 }
 
 fn bucket(identity: &[usize], row: &Row) -> u32 {
-    let key = Row::from_iter(identity.iter().map(|position| row[*position].clone()));
+    let key: Row = identity
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect();
     row_hash(&key).0 as u32 % BUCKETS
 }
 
@@ -113,7 +116,9 @@ mod tests {
     #[test]
     fn each_kind_of_difference_is_named() {
         let list = |rows: &[(&str, u128)]| {
-            Vec::from_iter(rows.iter().map(|(key, hash)| ((*key).to_owned(), *hash)))
+            rows.iter()
+                .map(|(key, hash)| ((*key).to_owned(), *hash))
+                .collect::<Vec<_>>()
         };
         let found = differences(
             list(&[("a", 1), ("b", 2), ("c", 3), ("c", 3), ("e", 5)]),

@@ -65,7 +65,7 @@ pub(crate) fn redefined(before: &Schema, change: &SchemaChange) -> Vec<u32> {
     match change {
         SchemaChange::Privileges(_) | SchemaChange::Comment { .. } => Vec::new(),
         SchemaChange::PutTypes(types) => types.iter().map(|user_type| user_type.id().0).collect(),
-        other => Vec::from_iter(before.subject_of(other)),
+        other => before.subject_of(other).into_iter().collect(),
     }
 }
 

@@ -285,12 +285,14 @@ impl ForeignKey {
     pub fn from_rows(rows: &[[String; 8]]) -> Vec<ForeignKey> {
         let pair = |row: &[String; 8], at: usize| [row[at].clone(), row[at + 1].clone()];
         let keys = rows.chunk_by(|one, other| one[..4] == other[..4]);
-        Vec::from_iter(keys.map(|rows| ForeignKey {
+        keys.map(|rows| ForeignKey {
             child: pair(&rows[0], 1),
             readable_as: Some(rows[0][3].clone()).filter(|text| !text.is_empty()),
             parent: pair(&rows[0], 4),
             columns: rows.iter().map(|row| pair(row, 6)).collect(),
-        }))
+        })
+        .into_iter()
+        .collect()
     }
 }
 

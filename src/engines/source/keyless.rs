@@ -76,7 +76,7 @@ async fn among(
     numbers: BTreeSet<i64>,
 ) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for part in Vec::from_iter(numbers).chunks(LIST_MAX) {
+    for part in numbers.into_iter().collect::<Vec<_>>().chunks(LIST_MAX) {
         let list = joined(part.iter().map(i64::to_string));
         open(connection, table, &format!("AND {column} IN ({list})")).await?;
         while let page = next(connection).await?
@@ -171,7 +171,7 @@ pub(crate) async fn add(
         *next += 1;
         KeylessChange::Put(table, row)
     });
-    change(connection, &Vec::from_iter(numbered)).await
+    change(connection, &numbered.into_iter().collect::<Vec<_>>()).await
 }
 
 /// Changes the columns of all rows of a table.

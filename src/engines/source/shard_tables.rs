@@ -41,7 +41,7 @@ impl Holding {
         let Some(held) = &self.tables else {
             return tables.first();
         };
-        let held = BTreeSet::from_iter(held.lines());
+        let held: BTreeSet<_> = held.lines().collect();
         tables
             .iter()
             .find(|name| held.contains(line(name).as_str()))
@@ -64,7 +64,11 @@ fn line(name: &str) -> String {
 }
 
 fn lines(names: &[String]) -> String {
-    Vec::from_iter(names.iter().map(|name| line(name))).join("\n")
+    names
+        .iter()
+        .map(|name| line(name))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn table(connection: &dyn Queries) -> String {
@@ -296,8 +300,13 @@ pub(crate) async fn hold(
         None => reserve(connection, shard, "", &wanted).await?,
         Some(earlier) => {
             let more = lines(&wanted);
-            let all = BTreeSet::from_iter(earlier.lines().chain(more.lines()));
-            update(connection, "table_names", &Vec::from_iter(all).join("\n")).await?;
+            let all: BTreeSet<_> = earlier.lines().chain(more.lines()).collect();
+            update(
+                connection,
+                "table_names",
+                &all.into_iter().collect::<Vec<_>>().join("\n"),
+            )
+            .await?;
         }
     }
     if let Some(reason) = conflict(connection, &wanted).await? {

@@ -94,7 +94,11 @@ pub fn texts(syntax: &Syntax, statement: &Statement) -> Result<Vec<Text>> {
         Action::Insert => table.insert(syntax, rows),
         Action::Update(_) | Action::Delete => {
             let each = rows.iter().map(|row| {
-                let key = Row::from_iter(table.key.iter().map(|position| row[*position].clone()));
+                let key: Row = table
+                    .key
+                    .iter()
+                    .map(|position| row[*position].clone())
+                    .collect();
                 let condition = table.equal(syntax, &table.key, &key)?;
                 table.change(syntax, action, row, &condition)
             });
@@ -180,15 +184,17 @@ impl Target {
             let each = conditions.iter().map(|condition| {
                 format!("SELECT * FROM ({select} {condition} LIMIT {limit}) AS s")
             });
-            Vec::from_iter(each).join(" UNION ALL ")
+            each.into_iter().collect::<Vec<_>>().join(" UNION ALL ")
         };
         Ok(Text::Query(sql, self.columns.clone()))
     }
 
     fn insert(&self, syntax: &Syntax, rows: &[Row]) -> Result<Vec<Text>> {
         let columns = self.columns.iter().enumerate();
-        let columns =
-            Vec::from_iter(columns.filter(|(_, column)| column.assignment != Assignment::Never));
+        let columns: Vec<_> = columns
+            .filter(|(_, column)| column.assignment != Assignment::Never)
+            .into_iter()
+            .collect();
         if columns.is_empty() {
             let sql = format!("INSERT INTO {} DEFAULT VALUES", self.name);
             return combined("", "; ", rows.iter().map(|_| Ok(sql.clone())));

@@ -295,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_stops_the_stream_after_the_last_complete_transaction() {
-        let mut events = Vec::from_iter([10, 20].into_iter().flat_map(transaction));
+        let mut events: Vec<_> = [10, 20].into_iter().flat_map(transaction).collect();
         events.pop();
         let mut stream = stream(events);
         assert_eq!(page(&mut stream, None).await, Ok((vec![10], Some(15))));

@@ -324,7 +324,7 @@ impl Switch<'_> {
                 .source
                 .as_ref()
                 .is_none_or(|source| source.chosen.is_empty());
-        let counters = Vec::from_iter(wanted.iter().map(|(counter, _)| counter.clone()));
+        let counters: Vec<_> = wanted.iter().map(|(counter, _)| counter.clone()).collect();
         let found = self.connection.counters(&counters).await?;
         let changed = wanted
             .iter()
@@ -336,9 +336,10 @@ impl Switch<'_> {
                     })
             });
         let syntax = self.connection.syntax();
-        let statements = Vec::from_iter(
-            changed.map(|((counter, value), _)| (syntax.set_counter)(counter, *value)),
-        );
+        let statements: Vec<_> = changed
+            .map(|((counter, value), _)| (syntax.set_counter)(counter, *value))
+            .into_iter()
+            .collect();
         Ok(run_each(self.connection, &statements, self.runtime).await?)
     }
 
@@ -405,7 +406,8 @@ impl Switch<'_> {
             let schema = ownership::stored_schema(self.connection).await?;
             let known =
                 Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
-            self.set_counters(&Vec::from_iter(known)).await?;
+            self.set_counters(&known.into_iter().collect::<Vec<_>>())
+                .await?;
             if values.is_empty() {
                 self.advance_counters(&schema).await?;
             }

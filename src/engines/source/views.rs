@@ -20,8 +20,10 @@ const ROW_CHARACTERS_MAX: usize = 200;
 pub fn summarize(view: &ComparedView, rows: &[Row], summary: &mut ViewSummary) {
     for row in rows {
         let typed = || row.iter().zip(&view.heading.columns);
-        let compared =
-            Row::from_iter(typed().map(|(value, column)| comparable(view, value, &column.ty)));
+        let compared: Row = typed()
+            .map(|(value, column)| comparable(view, value, &column.ty))
+            .into_iter()
+            .collect();
         summary.digest.add(std::slice::from_ref(&compared));
         let hash = row_hash(&compared).0 as u64;
         if hash > last_sampled(summary) {
@@ -62,7 +64,7 @@ fn comparable(view: &ComparedView, value: &Value, ty: &Type) -> Value {
                 text = text.trim_end_matches(' ').to_lowercase();
             }
             if view.concatenates && is_text {
-                let mut characters = Vec::from_iter(text.chars());
+                let mut characters: Vec<_> = text.chars().collect();
                 characters.sort_unstable();
                 text = characters.into_iter().collect();
             }

@@ -119,11 +119,11 @@ fn check_closure(connection: &Connection, found: &Existing, report: &mut Report)
     for (table, _) in crossing {
         report.add_crossing_key(&format!("a foreign key of table {}", table.name), true);
     }
-    let tables = Vec::from_iter(
-        all.tables
-            .iter()
-            .map(|table| (table.name.clone(), has(found, &table.name))),
-    );
+    let tables: Vec<_> = all
+        .tables
+        .iter()
+        .map(|table| (table.name.clone(), has(found, &table.name)))
+        .collect();
     report
         .refusals
         .extend(crossing_triggers(&tables, &all.triggers, &[]));
@@ -321,13 +321,12 @@ impl Catalog for FileConnection {
     }
 
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts> {
-        let tables = Vec::from_iter(
-            schema
-                .tables
-                .values()
-                .filter(|table| stores_rows(schema, table.id))
-                .cloned(),
-        );
+        let tables: Vec<_> = schema
+            .tables
+            .values()
+            .filter(|table| stores_rows(schema, table.id))
+            .cloned()
+            .collect();
         self.with(move |connection| {
             let layouts = tables
                 .iter()
@@ -345,10 +344,14 @@ impl Catalog for FileConnection {
 
     async fn open_view(&mut self, heading: &Table) -> Result<()> {
         self.limit_time(VIEW_TIME_MAX).await?;
-        let columns = Vec::from_iter(heading.columns.iter().map(|column| StoredColumn {
-            form: values::DIGITS.to_owned(),
-            ..StoredColumn::plain(&column.name, column.ty.clone())
-        }));
+        let columns: Vec<_> = heading
+            .columns
+            .iter()
+            .map(|column| StoredColumn {
+                form: values::DIGITS.to_owned(),
+                ..StoredColumn::plain(&column.name, column.ty.clone())
+            })
+            .collect();
         let sql = format!("SELECT * FROM {}", quote(&heading.name));
         Queries::open(self, &sql, &columns.into()).await
     }
@@ -408,12 +411,11 @@ impl Catalog for FileConnection {
         let ids = schema.tables.keys().chain(schema.views.keys());
         let each = ids.filter_map(|id| {
             let name = schema.heading(*id)?.name.to_ascii_lowercase();
-            let statements = Vec::from_iter(
-                found
-                    .iter()
-                    .filter(|row| row[0] == name)
-                    .map(|row| row[1].clone()),
-            );
+            let statements: Vec<_> = found
+                .iter()
+                .filter(|row| row[0] == name)
+                .map(|row| row[1].clone())
+                .collect();
             (!statements.is_empty()).then_some((*id, statements))
         });
         Ok(each.collect())

@@ -45,11 +45,10 @@ pub(super) fn choose(
     columns: &mut [Column],
     key: &[String],
 ) -> Result<Option<String>> {
-    let mut all = Vec::from_iter(
-        columns
-            .iter()
-            .map(|column| Candidates::of(column, key.contains(&column.name))),
-    );
+    let mut all: Vec<_> = columns
+        .iter()
+        .map(|column| Candidates::of(column, key.contains(&column.name)))
+        .collect();
     let sql = format!(
         "SELECT {} FROM {}",
         joined(columns.iter().map(|column| quote(&column.name))),

@@ -32,7 +32,10 @@ impl Projection {
             Some(stored.position(id).map_or(fill, |at| &row[at]).clone())
         };
         let columns = self.table.columns.iter();
-        Vec::from_iter(columns.map(|column| value(column.id).unwrap_or(Value::Null)))
+        columns
+            .map(|column| value(column.id).unwrap_or(Value::Null))
+            .into_iter()
+            .collect()
     }
 
     /// The number of a row that is in `stored`; 0 unless that is a heap.
@@ -61,7 +64,10 @@ impl Projection {
     /// The part of CREATE TABLE after the name of a row log.
     pub(crate) fn log_columns(&self) -> String {
         let columns = (0..self.table.columns.len()).map(|at| format!("c{at}, "));
-        format!("({}number, is_added)", String::from_iter(columns))
+        format!(
+            "({}number, is_added)",
+            columns.into_iter().collect::<String>()
+        )
     }
 }
 

@@ -100,7 +100,7 @@ impl Archive {
             .store
             .files(&self.path(folder), beginning)
             .await?;
-        let mut files = Vec::from_iter(names.iter().filter_map(|name| File::parse(name)));
+        let mut files: Vec<_> = names.iter().filter_map(|name| File::parse(name)).collect();
         files.sort();
         Ok(files)
     }
@@ -168,13 +168,16 @@ impl Archive {
 
     /// Deletes files in this order, and then their folder if it is empty.
     pub(crate) async fn delete(&self, folder: &str, files: &[File]) -> Result<()> {
-        let names = Vec::from_iter(files.iter().map(File::to_string));
+        let names: Vec<_> = files.iter().map(File::to_string).collect();
         self.within.store.delete(&self.path(folder), &names).await
     }
 }
 
 fn ids(names: Vec<String>) -> Vec<Uuid> {
-    let mut ids = Vec::from_iter(names.iter().filter_map(|name| Uuid::parse_str(name).ok()));
+    let mut ids: Vec<_> = names
+        .iter()
+        .filter_map(|name| Uuid::parse_str(name).ok())
+        .collect();
     ids.sort();
     ids
 }

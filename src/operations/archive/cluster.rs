@@ -391,7 +391,7 @@ impl ClusterArchiver {
         let folder = generation.folder();
         let page = history::page(&self.log, after, end).await?;
         let upto = segment_end(after, page.iter().map(|entry| entry.index))?;
-        let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
+        let entries: Vec<_> = page.into_iter().filter_map(Entry::of).collect();
         if let Some(entry) = entries.iter().rfind(|entry| entry.has_unlogged_rows()) {
             self.note_unlogged(entry.index);
         }
@@ -399,7 +399,11 @@ impl ClusterArchiver {
             .iter()
             .filter_map(Entry::chunks)
             .flat_map(|list| &list.chunks);
-        for index in Vec::from_iter(chunks.map(|chunk| chunk.index)) {
+        for index in chunks
+            .map(|chunk| chunk.index)
+            .into_iter()
+            .collect::<Vec<_>>()
+        {
             let command = self
                 .log
                 .entries(index, 1)

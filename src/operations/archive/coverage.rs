@@ -86,7 +86,7 @@ impl Coverage {
         archive: &Archive,
         cluster: ClusterId,
     ) -> Result<Vec<Complete>> {
-        let mut claims = Vec::from_iter(self.databases.get(&cluster).copied());
+        let mut claims: Vec<_> = self.databases.get(&cluster).copied().into_iter().collect();
         for file in archive.files(&cluster_folder(cluster)).await? {
             if let File::Complete { time, last_write } = file {
                 // Anybody with access to the store can make up a name, but not the encrypted content.

@@ -47,9 +47,9 @@ pub fn without_clusters(catalog: &Catalog) -> Catalog {
 /// Some roles with their settings, and those of which they are members.
 pub fn of_roles(catalog: &Catalog, roles: impl IntoIterator<Item = UserId>) -> Catalog {
     let principals = roles.into_iter().filter_map(|role| catalog.principal(role));
-    let ids = BTreeSet::from_iter(
-        principals.flat_map(|principal| memberships(&catalog.users, principal.id, false)),
-    );
+    let ids: BTreeSet<_> = principals
+        .flat_map(|principal| memberships(&catalog.users, principal.id, false))
+        .collect();
     let users = catalog
         .users
         .iter()

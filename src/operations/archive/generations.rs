@@ -45,11 +45,10 @@ impl Listing {
 /// The generations of a data cluster, the oldest first.
 pub(crate) async fn list(archive: &Archive, cluster: ClusterId) -> Result<Vec<Generation>> {
     let names = archive.folders(&cluster_folder(cluster)).await?;
-    let mut all = Vec::from_iter(
-        names
-            .iter()
-            .filter_map(|name| Generation::parse(cluster, name)),
-    );
+    let mut all: Vec<_> = names
+        .iter()
+        .filter_map(|name| Generation::parse(cluster, name))
+        .collect();
     all.sort();
     Ok(all)
 }

@@ -137,11 +137,11 @@ async fn complete_databases(services: Arc<GroupServices>) -> Vec<(ClusterId, Ind
                 .is_some_and(|archive| archive.has_writes(*last))
         };
         let last_write = group.log.with_cluster(|cluster| cluster.last_write);
-        return Vec::from_iter(
-            last_write
-                .filter(is_archived)
-                .map(|last_write| (id, last_write)),
-        );
+        return last_write
+            .filter(is_archived)
+            .map(|last_write| (id, last_write))
+            .into_iter()
+            .collect::<Vec<_>>();
     }
     // While the cluster expects a store, a database hibernates only after it is archived there.
     let catalog = group.catalog();

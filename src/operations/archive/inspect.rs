@@ -219,7 +219,7 @@ pub async fn verify(
         .files_beginning("", &File::StoreId.to_string())
         .await?;
     count += verify_folder(archive, "", &store_id, report).await?;
-    let mut clusters = BTreeSet::from_iter(archive.clusters().await?);
+    let mut clusters: BTreeSet<_> = archive.clusters().await?.into_iter().collect();
     clusters.extend(
         last.iter()
             .flat_map(|catalog| catalog.clusters.values())
@@ -306,7 +306,10 @@ async fn verify_cluster(
 /// Returns the time of the first backup after the last recovery, if recoveries explain all gaps and
 /// a backup has followed each recovery.
 async fn resumed_after_recovery(archive: &Archive, listings: &[Listing]) -> Result<Option<i64>> {
-    let epochs = Vec::from_iter(listings.chunk_by(|a, b| a.generation.epoch == b.generation.epoch));
+    let epochs: Vec<_> = listings
+        .chunk_by(|a, b| a.generation.epoch == b.generation.epoch)
+        .into_iter()
+        .collect();
     let mut resumed = None;
     for epoch in epochs {
         let extent = unless_damaged(extent_of(archive, epoch).await)?.unwrap_or_default();
@@ -359,13 +362,18 @@ async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]
             let record: CatalogRecord = archive.get(folder, file).await?;
             let previous = record.previous.map(|time| File::Catalog { time });
             // Those before the first have expired.
-            Vec::from_iter(previous.filter(|file| files.first() < Some(file)))
+            previous
+                .filter(|file| files.first() < Some(file))
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         File::Backup { .. } => {
             let Backup {
                 copy: id, pieces, ..
             } = archive.get(folder, file).await?;
-            Vec::from_iter((0..pieces).map(|number| File::Copy { id, number }))
+            (0..pieces)
+                .map(|number| File::Copy { id, number })
+                .collect::<Vec<_>>()
         }
         File::Segment { .. } => {
             let segment: Segment = archive.get(folder, file).await?;

@@ -22,9 +22,9 @@ impl SegmentChain {
         let same = listings
             .iter()
             .filter(|listing| Some(listing.generation.epoch) == epoch);
-        let all = BTreeMap::from_iter(
-            same.flat_map(|listing| listing.segments().map(|range| (range, listing.generation))),
-        );
+        let all: BTreeMap<_, _> = same
+            .flat_map(|listing| listing.segments().map(|range| (range, listing.generation)))
+            .collect();
         let mut segments = Vec::new();
         let mut has_gap = false;
         for ((after, upto), generation) in all {

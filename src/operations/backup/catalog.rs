@@ -107,7 +107,7 @@ impl GroupDirectory {
     /// over the name of a dropped or renamed one must not get that one's data, and neither must a role
     /// whose name a user with CREATEROLE has chosen.
     pub fn rename_roles(&self, group: Uuid, old: &mut Catalog) {
-        let by_name = BTreeMap::from_iter(self.roles.iter().map(|(id, name)| (name, id)));
+        let by_name: BTreeMap<_, _> = self.roles.iter().map(|(id, name)| (name, id)).collect();
         let before = old.users.clone();
         let is_stranger = |id: &&UserId| {
             group == self.group || before.contains_key(id) || self.created_by_users.contains(id)
@@ -239,12 +239,14 @@ impl Run<'_> {
     /// Creates the missing roles, each after those of which it is a member.
     async fn create_roles(&mut self) -> Result<()> {
         let users = self.old.users.values();
-        let accounts = BTreeMap::from_iter(
-            users
-                .clone()
-                .filter_map(|user| Some((user.parent?, user.id))),
-        );
-        let mut waiting = Vec::from_iter(users.filter(|user| user.kind != UserKind::Service));
+        let accounts: BTreeMap<_, _> = users
+            .clone()
+            .filter_map(|user| Some((user.parent?, user.id)))
+            .collect();
+        let mut waiting: Vec<_> = users
+            .filter(|user| user.kind != UserKind::Service)
+            .into_iter()
+            .collect();
         let mut done = BTreeSet::new();
         while !waiting.is_empty() {
             let (ready, rest): (Vec<_>, _) = waiting.into_iter().partition(|user| {
@@ -352,7 +354,7 @@ impl Run<'_> {
         let placement = old.placement.clone();
         let access = self.roles(&old.access)?;
         if self.is_own_group {
-            let roles = BTreeSet::from_iter(old.access.iter().chain(old.granted.keys()));
+            let roles: BTreeSet<_> = old.access.iter().chain(old.granted.keys()).collect();
             let roles = roles
                 .into_iter()
                 .filter_map(|role| self.old.principal(*role));

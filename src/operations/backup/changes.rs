@@ -110,11 +110,10 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         source: _,
         native: _,
     } = schema;
-    let mut changes = Vec::from_iter(
-        created_namespaces
-            .iter()
-            .map(|namespace| SchemaChange::CreateNamespace(*namespace)),
-    );
+    let mut changes: Vec<_> = created_namespaces
+        .iter()
+        .map(|namespace| SchemaChange::CreateNamespace(*namespace))
+        .collect();
     changes.extend(is_public_dropped.then_some(SchemaChange::DropNamespace(Namespace::Public)));
     changes.extend(
         extensions

@@ -131,7 +131,7 @@ fn check_has_no_routines(schema: &Schema) -> Result<()> {
 
 /// Keeps stored code within the privileges of the template's owner, whose objects change hands.
 fn add_author(schema: &mut Schema, former_owner: UserId) {
-    for oid in Vec::from_iter(schema.stored_objects()) {
+    for oid in schema.stored_objects().into_iter().collect::<Vec<_>>() {
         let mut authors = schema.recorded_authors(oid);
         if !authors.is_empty() && schema.owner_of(oid).is_none() {
             authors.extend([former_owner]);

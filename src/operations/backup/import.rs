@@ -196,7 +196,7 @@ async fn replay(
         let deliveries = entries
             .into_iter()
             .filter_map(|entry| history.delivery(log, entry));
-        let deliveries = Vec::from_iter(deliveries);
+        let deliveries: Vec<_> = deliveries.into_iter().collect();
         let stage = stage.clone();
         job.work(move || stage.lock().apply(&deliveries, last))
             .await?;

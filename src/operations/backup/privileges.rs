@@ -174,12 +174,13 @@ pub(super) fn with_own_roles(
             ),
             _ => None,
         });
-    let missing = Vec::from_iter(
-        BTreeSet::from_iter(missing)
-            .into_iter()
-            .take(NAMED_ROLES_MAX),
-    )
-    .join(", ");
+    let missing = missing
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .take(NAMED_ROLES_MAX)
+        .collect::<Vec<_>>()
+        .join(", ");
     if !missing.is_empty() && !restore.no_owner {
         let message = format!("the backup names roles that do not exist: {missing}");
         return Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
@@ -219,7 +220,10 @@ pub(super) fn with_own_roles(
         format!("the privileges and policies of these missing roles are left out: {missing}");
     Ok((
         schema,
-        Vec::from_iter((!missing.is_empty()).then_some(note)),
+        (!missing.is_empty())
+            .then_some(note)
+            .into_iter()
+            .collect::<Vec<_>>(),
     ))
 }
 
@@ -248,7 +252,7 @@ fn match_roles(
             _ => None,
         });
     let mut own_ids = BTreeMap::new();
-    for id in BTreeSet::from_iter(named) {
+    for id in named.into_iter().collect::<BTreeSet<_>>() {
         let by_name = || catalog.user_named(definitions.roles.get(&id)?);
         let by_id = catalog.users.get(&id);
         let by_id = by_id.filter(|user| user.kind != UserKind::Service);
@@ -338,7 +342,12 @@ pub(super) fn access_notes(definitions: &Definitions, name: &str) -> Vec<String>
     let granted = definitions.granted.iter().map(|(role, privileges)| {
         (
             role,
-            Vec::from_iter(privileges.each().map(|privilege| privilege.2)).join(", "),
+            privileges
+                .each()
+                .map(|privilege| privilege.2)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(", "),
         )
     });
     let note = |(role, what): (&String, String)| {

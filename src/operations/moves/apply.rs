@@ -36,12 +36,11 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn all(schema: &Schema, cascades: &[Cascade]) -> Vec<Link> {
-        let tables = BTreeMap::from_iter(
-            schema
-                .tables
-                .values()
-                .map(|table| (table.flat_name(), table)),
-        );
+        let tables: BTreeMap<_, _> = schema
+            .tables
+            .values()
+            .map(|table| (table.flat_name(), table))
+            .collect();
         let side = |name: &str, columns: &[String]| {
             let table = tables.get(name)?;
             let positions = columns
@@ -223,10 +222,13 @@ impl Applier<'_> {
     async fn old_row(&mut self, rules: &Rules, old: &PartialRow) -> Result<Row> {
         let table = &rules.table;
         let found = if lacks_key(table, old) {
-            let known = Vec::from_iter(
-                (0..old.values.len()).filter(|position| !old.unknown.contains(position)),
-            );
-            let values = Row::from_iter(known.iter().map(|position| old.values[*position].clone()));
+            let known: Vec<_> = (0..old.values.len())
+                .filter(|position| !old.unknown.contains(position))
+                .collect();
+            let values: Row = known
+                .iter()
+                .map(|position| old.values[*position].clone())
+                .collect();
             let mut rows = self.executor.rows_equal(table, &known, &values).await?;
             if rows.len() == 1 { rows.pop() } else { None }
         } else if is_keyless(table) {
@@ -323,11 +325,10 @@ impl Applier<'_> {
         let links = self.links;
         for link in links.iter().filter(|link| link.parent == id) {
             let key = |row: &Row| {
-                Row::from_iter(
-                    link.parent_positions
-                        .iter()
-                        .map(|position| row[*position].clone()),
-                )
+                link.parent_positions
+                    .iter()
+                    .map(|position| row[*position].clone())
+                    .collect::<Row>()
             };
             let before = key(old);
             let after = new.as_ref().map(key);
@@ -407,8 +408,11 @@ fn content(table: &Table, row: &Row) -> u128 {
     let stored = table
         .visible()
         .filter(|(_, column)| column.generated.is_none());
-    row_hash(&Row::from_iter(
-        stored.map(|(position, _)| row[position].clone()),
-    ))
+    row_hash(
+        &stored
+            .map(|(position, _)| row[position].clone())
+            .into_iter()
+            .collect::<Row>(),
+    )
     .0
 }

@@ -323,6 +323,6 @@ impl Migration {
             )
             .into());
         }
-        Ok(Vec::from_iter(self.give_back(source.database).await?))
+        Ok(self.give_back(source.database).await?.into_iter().collect())
     }
 }

@@ -50,7 +50,10 @@ pub(crate) async fn pass_direct_writes(
     next_key: u64,
 ) -> Result<()> {
     let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
-    let found = BTreeMap::from_iter(ids.into_iter().zip(agent.counters(counters).await?));
+    let found: BTreeMap<_, _> = ids
+        .into_iter()
+        .zip(agent.counters(counters).await?)
+        .collect();
     let of_hidden = Some(SequenceValue {
         last_value: next_key.cast_signed(),
         is_called: true,

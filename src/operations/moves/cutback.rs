@@ -66,17 +66,19 @@ impl Migration {
     /// source has missed do not count.
     async fn tables_to_follow(&self, schema: &Schema, discards: bool) -> Result<Vec<String>> {
         let chosen = self.site.source()?.chosen.clone();
-        let tables = Vec::from_iter(
-            schema
-                .tables
-                .values()
-                .filter(|table| !schema.views.contains_key(&table.id)),
-        );
+        let tables: Vec<_> = schema
+            .tables
+            .values()
+            .filter(|table| !schema.views.contains_key(&table.id))
+            .collect();
         // An empty list means all tables of the source, so a list must not become empty.
         if chosen.is_empty() || tables.is_empty() {
             return Ok(chosen);
         }
-        let mut names = Vec::from_iter(tables.iter().map(|table| table.flat_name().into_owned()));
+        let mut names: Vec<_> = tables
+            .iter()
+            .map(|table| table.flat_name().into_owned())
+            .collect();
         let mut added = Vec::new();
         let mut removed = Vec::new();
         for (table, name) in tables.iter().zip(&names) {
@@ -102,7 +104,11 @@ impl Migration {
                 }
             }
         }
-        let asked = Vec::from_iter(added.iter().chain(&removed).map(|entry| entry.1.clone()));
+        let asked: Vec<_> = added
+            .iter()
+            .chain(&removed)
+            .map(|entry| entry.1.clone())
+            .collect();
         let Some(found) = handle.endpoint.inventory(asked).await else {
             return Ok(names);
         };

@@ -212,7 +212,7 @@ impl Migration {
                 .await?;
             work.statements
                 .executor()
-                .truncate(&Vec::from_iter(again.clone()))
+                .truncate(&again.clone().into_iter().collect::<Vec<_>>())
                 .await?;
             work.progress.unloaded.clone_from(&again);
             work = load::load(work, &snapshot, &known, &self.manager.source).await?;

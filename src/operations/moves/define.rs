@@ -97,11 +97,11 @@ pub(crate) async fn drop_outdated(
     mut stale: BTreeSet<TableId>,
 ) -> Result<()> {
     let before = work.schema();
-    let present = BTreeMap::from_iter(
-        definitions
-            .all()
-            .map(|definition| (&definition.object, definition)),
-    );
+    let present: BTreeMap<_, _> = definitions
+        .all()
+        .map(|definition| (&definition.object, definition))
+        .into_iter()
+        .collect();
     for (object, old) in &work.source.clone().imported {
         if present
             .get(object)
@@ -118,12 +118,16 @@ pub(crate) async fn drop_outdated(
     };
     stale.extend(row_tables(&before).into_iter().filter(is_altered));
     // The changes of a parent that is new were not followed either.
-    let names = BTreeSet::from_iter(before.tables.values().map(|table| table.flat_name()));
+    let names: BTreeSet<_> = before
+        .tables
+        .values()
+        .map(|table| table.flat_name())
+        .collect();
     let orphans = definitions
         .cascades
         .iter()
         .filter(|cascade| !names.contains(&*cascade.parent));
-    let orphans = BTreeSet::from_iter(orphans.map(|cascade| &*cascade.child));
+    let orphans: BTreeSet<_> = orphans.map(|cascade| &*cascade.child).into_iter().collect();
     stale.extend(
         before
             .tables

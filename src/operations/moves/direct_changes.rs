@@ -145,19 +145,21 @@ impl Migration {
             suspension.altered.contains(&table.id)
                 || names.iter().any(|name| table.flat_name() == name.as_str())
         };
-        let stale = BTreeSet::from_iter(
-            tables(&schema)
-                .filter(is_stale)
-                .map(|table| root(&schema, table.id)),
-        );
+        let stale: BTreeSet<_> = tables(&schema)
+            .filter(is_stale)
+            .map(|table| root(&schema, table.id))
+            .into_iter()
+            .collect();
         let mut definitions = None;
         if !stale.is_empty() || named.is_some() {
             let mut known = Schema::clone(&schema);
             known
                 .tables
                 .retain(|id| !stale.contains(&root(&schema, *id)));
-            let chosen =
-                Vec::from_iter(&root_names(&schema) | &BTreeSet::from_iter(names.iter().cloned()));
+            let chosen: Vec<_> = (&root_names(&schema)
+                | &names.iter().cloned().collect::<BTreeSet<_>>())
+                .into_iter()
+                .collect();
             // An empty list would also choose the managed tables.
             if !chosen.is_empty() || !self.site.schema()?.is_shared() {
                 let database = self.site.source()?.database;
@@ -400,7 +402,9 @@ fn former_privileges(before: &Schema, after: &Schema) -> Vec<SchemaChange> {
         .keys()
         .chain(before.views.keys())
         .map(|id| id.0);
-    let oids = BTreeSet::from_iter(tables.chain(before.sequences.keys().map(|id| id.0)));
+    let oids: BTreeSet<_> = tables
+        .chain(before.sequences.keys().map(|id| id.0))
+        .collect();
     let change = |oid: u32| {
         let relation = before.relation_with(oid)?;
         let new = after

@@ -17,7 +17,13 @@ pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 /// Fails with 55000 if there are any reasons.
 pub(crate) fn refuse_any<'a>(title: &str, reasons: impl Iterator<Item = &'a String>) -> Result<()> {
-    match Vec::from_iter(reasons.take(NAMED_MAX).map(String::as_str)).join("\n") {
+    match reasons
+        .take(NAMED_MAX)
+        .map(String::as_str)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join("\n")
+    {
         reasons if reasons.is_empty() => Ok(()),
         reasons => Err(Failure::refused(format!("{title}:\n{reasons}"))),
     }

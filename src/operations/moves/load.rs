@@ -28,17 +28,16 @@ pub(crate) async fn load(
     link: &SourceLink,
 ) -> Result<ImportTransaction> {
     let schema = work.schema();
-    let tables = Vec::from_iter(
-        work.progress
-            .unloaded
-            .iter()
-            .filter_map(|id| schema.table(*id)),
-    );
-    let names = BTreeSet::from_iter(
-        tables
-            .iter()
-            .map(|table| (table.namespace.name(), &*table.name)),
-    );
+    let tables: Vec<_> = work
+        .progress
+        .unloaded
+        .iter()
+        .filter_map(|id| schema.table(*id))
+        .collect();
+    let names: BTreeSet<_> = tables
+        .iter()
+        .map(|table| (table.namespace.name(), &*table.name))
+        .collect();
     let wanted = definitions
         .tables
         .iter()

@@ -35,7 +35,11 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         .filter(|table| schema.is_partitioned(table.id));
     refuse_any(
         "only PostgreSQL can take partitioned tables. Move their rows to plain tables first",
-        Vec::from_iter(partitioned.map(|table| table.flat_name().into_owned())).iter(),
+        partitioned
+            .map(|table| table.flat_name().into_owned())
+            .into_iter()
+            .collect::<Vec<_>>()
+            .iter(),
     )?;
     let views = schema
         .views
@@ -53,13 +57,12 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     let objects = objects
         .iter()
         .map(|object| format!("{} {}", object.kind().word(), object.name));
-    let lost = Vec::from_iter(
-        views
-            .chain(routines)
-            .chain(objects)
-            .chain(collated(schema))
-            .chain(parts),
-    );
+    let lost: Vec<_> = views
+        .chain(routines)
+        .chain(objects)
+        .chain(collated(schema))
+        .chain(parts)
+        .collect();
     let consent = "a hand-over needs --set-aside, or set_aside => true, since that database cannot have these";
     if !sets_aside {
         refuse_any(consent, lost.iter())?;
@@ -104,12 +107,15 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
             .iter()
             .any(|column| column.generated.is_some())
     });
-    let mut notices = Vec::from_iter(generating.map(|table| {
-        format!(
-            "a trigger computes the generated columns of table {}",
-            table.flat_name()
-        )
-    }));
+    let mut notices: Vec<_> = generating
+        .map(|table| {
+            format!(
+                "a trigger computes the generated columns of table {}",
+                table.flat_name()
+            )
+        })
+        .into_iter()
+        .collect();
     if schema
         .locale
         .as_ref()
@@ -140,7 +146,10 @@ fn collated(schema: &Schema) -> Vec<String> {
     let has_order =
         |definition: &Definition| definition.collator.is_some() && !definition.is_of_mysql();
     let of_cluster = schema.locale.as_deref().filter(|locale| has_order(locale));
-    let mut found = Vec::from_iter(of_cluster.map(|_| "the locale of the data cluster".to_owned()));
+    let mut found: Vec<_> = of_cluster
+        .map(|_| "the locale of the data cluster".to_owned())
+        .into_iter()
+        .collect();
     for table in schema.visible_tables() {
         let of_columns = table.columns.iter().map(|column| &column.collation);
         let all = of_columns.chain(
@@ -160,7 +169,10 @@ fn collated(schema: &Schema) -> Vec<String> {
 
 fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {
     let triggers = schema.triggers.get(&table.id).into_iter().flatten();
-    let mut lost = Vec::from_iter(triggers.map(|trigger| format!("trigger {}", trigger.name)));
+    let mut lost: Vec<_> = triggers
+        .map(|trigger| format!("trigger {}", trigger.name))
+        .into_iter()
+        .collect();
     let policies = schema
         .privileges
         .get(&table.id.0)

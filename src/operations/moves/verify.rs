@@ -75,18 +75,21 @@ impl Compared {
 
 /// The tables whose changes the stream does not have.
 pub(crate) fn unstreamed(schema: &Schema, definitions: &Definitions) -> BTreeSet<TableId> {
-    let names = BTreeSet::from_iter(
-        definitions
-            .tables
-            .iter()
-            .filter(|table| !table.is_streamed)
-            .map(|table| (&*table.namespace, &*table.name)),
-    );
+    let names: BTreeSet<_> = definitions
+        .tables
+        .iter()
+        .filter(|table| !table.is_streamed)
+        .map(|table| (&*table.namespace, &*table.name))
+        .collect();
     let tables = schema
         .tables
         .values()
         .filter(|table| names.contains(&(table.namespace.name(), &*table.name)));
-    &BTreeSet::from_iter(tables.map(|table| table.id)) & &row_tables(schema)
+    &tables
+        .map(|table| table.id)
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+        & &row_tables(schema)
 }
 
 impl Migration {
@@ -263,7 +266,11 @@ fn total(buckets: &BTreeMap<u32, Digest>) -> Digest {
 
 /// Describes the result in a sentence, as an error if tables differ.
 fn verdict(verification: &Verification) -> Result<String> {
-    let unequal = Vec::from_iter(verification.unequal().map(|table| &*table.name));
+    let unequal: Vec<_> = verification
+        .unequal()
+        .map(|table| &*table.name)
+        .into_iter()
+        .collect();
     if unequal.is_empty() {
         let rows = verification.tables.iter().fold(0, |sum: u64, table| {
             sum.saturating_add(table.in_cluster.rows)

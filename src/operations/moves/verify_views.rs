@@ -66,7 +66,11 @@ impl ViewResults {
             .compared
             .iter()
             .filter(|view| view.in_source != view.in_cluster);
-        let unequal = Vec::from_iter(unequal.map(|view| &*view.name)).join(", ");
+        let unequal = unequal
+            .map(|view| &*view.name)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         let differ = format!(
             "the tables are equal, but these views return other rows than in the source: {unequal}"
         );

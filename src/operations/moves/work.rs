@@ -323,7 +323,7 @@ impl Progress {
             Value::Int(position.map_or(0, |position| position.offset.cast_signed())),
             Value::Int(self.last_key),
             Value::Bool(self.has_followed),
-            Value::text(Vec::from_iter(unloaded.chain(landmark)).join(" ")),
+            Value::text(unloaded.chain(landmark).collect::<Vec<_>>().join(" ")),
         ]
     }
 

@@ -45,7 +45,7 @@ impl Directory {
     pub(crate) fn write(&self, folder: &Path, file: &str, bytes: &[u8]) -> Result<()> {
         let disk = self.runtime.disk();
         let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !disk.exists(folder);
-        let missing = Vec::from_iter(folder.ancestors().take_while(is_missing));
+        let missing: Vec<_> = folder.ancestors().take_while(is_missing).collect();
         for folder in missing.into_iter().rev() {
             let made = disk.create_directory(folder);
             let made = made.and_then(|()| disk.sync_parent(folder));

@@ -50,11 +50,10 @@ impl Identities {
         let stored: Vec<Identity> = serde_json::from_slice(&stored).unwrap_or_default();
         let find = |wanted: &DatabaseConfig| {
             let location = wanted.location.path();
-            let here = Vec::from_iter(
-                stored
-                    .iter()
-                    .filter(|identity| identity.location == location),
-            );
+            let here: Vec<_> = stored
+                .iter()
+                .filter(|identity| identity.location == location)
+                .collect();
             let served = config
                 .databases
                 .iter()
@@ -153,7 +152,7 @@ impl Identities {
     ) -> Result<()> {
         let mut joined = self.joined.lock();
         joined[position] = Some(identity.clone());
-        let content = serde_json::to_vec(&Vec::from_iter(joined.iter().flatten()));
+        let content = serde_json::to_vec(&joined.iter().flatten().collect::<Vec<_>>());
         let content = content.map_err(|error| Error::internal(error.to_string()))?;
         keep(runtime, &self.data.join(ENDPOINTS_FILE), &content)
     }
@@ -229,7 +228,7 @@ fn unread(error: StorageError) -> Error {
 
 /// Returns the first shard, unless the agent would then act for the wrong data cluster.
 fn without_list(wanted: &DatabaseConfig, held: &[Holding]) -> Result<Shard> {
-    let claimed = Vec::from_iter(held.iter().filter(|holding| holding.is_claimed));
+    let claimed: Vec<_> = held.iter().filter(|holding| holding.is_claimed).collect();
     let is_shared = claimed.iter().any(|holding| holding.shard != Shard::FIRST);
     let names_another = wanted.cluster.is_some()
         && claimed
@@ -242,7 +241,11 @@ fn without_list(wanted: &DatabaseConfig, held: &[Holding]) -> Result<Shard> {
     } else {
         return Ok(Shard::FIRST);
     };
-    let holders = Vec::from_iter(claimed.iter().map(|holding| holding.holder())).join(" and ");
+    let holders = claimed
+        .iter()
+        .map(|holding| holding.holder())
+        .collect::<Vec<_>>()
+        .join(" and ");
     let message = format!("the database gives tables to {holders}");
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
 }

@@ -229,7 +229,11 @@ impl RunningAgent {
     pub async fn stop(&self) {
         self.tasks.shutdown(DRAIN_MAX).await;
         // A call may wait for a database that does not respond.
-        let closing = Vec::from_iter(self.served.iter().map(|database| database.replica.close()));
+        let closing: Vec<_> = self
+            .served
+            .iter()
+            .map(|database| database.replica.close())
+            .collect();
         let _ = tokio::time::timeout(DRAIN_MAX, join_all(closing)).await;
     }
 }

@@ -46,12 +46,11 @@ pub fn review(examined: &mut Examination) {
     let removed = bodies.remove_triggers(definitions);
     let before = examined.schema.clone();
     for (table, triggers) in before.triggers.iter() {
-        let kept = Vec::from_iter(
-            triggers
-                .iter()
-                .filter(|trigger| !removed.contains(&trigger.id))
-                .cloned(),
-        );
+        let kept: Vec<_> = triggers
+            .iter()
+            .filter(|trigger| !removed.contains(&trigger.id))
+            .cloned()
+            .collect();
         Arc::make_mut(&mut examined.schema)
             .triggers
             .insert(*table, kept);
@@ -102,8 +101,10 @@ impl Bodies<'_> {
         let before = (verdict.failure.is_some(), verdict.doubt.is_some());
         for overloads in &verdict.calls {
             let known = overloads.iter().filter_map(|id| self.routines.get(id));
-            let failures =
-                Vec::from_iter(known.clone().filter_map(|verdict| verdict.failure.as_ref()));
+            let failures: Vec<_> = known
+                .clone()
+                .filter_map(|verdict| verdict.failure.as_ref())
+                .collect();
             let first = failures.first().copied();
             if failures.len() == overloads.len() {
                 verdict.failure = verdict.failure.take().or(first.cloned());

@@ -394,7 +394,7 @@ async fn join(
             .map(|note| format!("Note: {}\n", note.replace(char::is_control, " ")));
         print(&format!(
             "{}It joined data cluster {cluster} at {service}.\n",
-            String::from_iter(notes)
+            notes.into_iter().collect::<String>()
         ));
     }
     Ok(())

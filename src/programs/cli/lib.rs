@@ -300,7 +300,7 @@ mod tests {
                     || below.is_some()
                     || word.starts_with("--") && command.get_name() != "pyql"
             });
-            found.push(Vec::from_iter(["pyql"].into_iter().chain(words)));
+            found.push(["pyql"].into_iter().chain(words).collect::<Vec<_>>());
         }
         found.retain(|words| words.len() > 1);
         found

@@ -197,7 +197,13 @@ impl Move {
                 notes,
                 format!("Next: {}\n", next(&state)),
             ];
-            print(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n"));
+            print(
+                &parts
+                    .into_iter()
+                    .filter(|part| !part.is_empty())
+                    .collect::<Vec<_>>()
+                    .join("\n"),
+            );
         }
         taken
     }
@@ -264,7 +270,7 @@ fn standing(cluster: &str, state: &Json) -> String {
     format!(
         "{cluster} is {}.\n{}",
         cell(source, "phase").replace("standby", "on standby"),
-        String::from_iter(facts)
+        facts.into_iter().collect::<String>()
     )
 }
 
@@ -319,7 +325,7 @@ fn notes(source: &Json) -> String {
             note[1].as_str().unwrap_or_default()
         ))
     });
-    lines("  ", &Json::from_iter(notes))
+    lines("  ", &notes.into_iter().collect::<Json>())
 }
 
 fn next(state: &Json) -> &'static str {

@@ -293,7 +293,7 @@ impl Node {
                 let next_replica = parts.logs.node.catalog().next_replica;
                 let states = parts.logs.all().into_iter().filter_map(|log| log.cluster());
                 let existing: BTreeSet<u64> = states
-                    .flat_map(|state| Vec::from_iter(state.replicas.keys().map(|id| id.0)))
+                    .flat_map(|state| state.replicas.keys().map(|id| id.0).collect::<Vec<_>>())
                     .collect();
                 // A replica may have been created since the catalog was read.
                 let exists = |id: u64| id >= next_replica || existing.contains(&id);

@@ -159,7 +159,11 @@ async fn change(groups: &Groups, request: &Request) -> Result<()> {
             .users
             .values()
             .filter(|user| account::is_admin(user));
-        let names = Vec::from_iter(admins.map(|admin| admin.name.as_str())).join(", ");
+        let names = admins
+            .map(|admin| admin.name.as_str())
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ");
         return Err(refused(format!(
             "\"{}\" is not an admin; the admins are: {names}",
             request.user

@@ -140,11 +140,10 @@ impl World {
             if self.runtime.now() > deadline {
                 return Err(format!(
                     "waited in vain for {what}: {:?}",
-                    Vec::from_iter(
-                        self.leaders()
-                            .into_iter()
-                            .map(|leader| (leader, self.definition(leader).replicas.clone()))
-                    )
+                    self.leaders()
+                        .into_iter()
+                        .map(|leader| (leader, self.definition(leader).replicas.clone()))
+                        .collect::<Vec<_>>()
                 ));
             }
             self.sleep(5).await;
@@ -356,7 +355,7 @@ impl World {
             .unwrap();
         self.until("all voters", || system.log.voters().len() as u64 == nodes)
             .await?;
-        let founders = Vec::from_iter((1..=voters).map(|node| (node, 1)));
+        let founders: Vec<_> = (1..=voters).map(|node| (node, 1)).collect();
         let placement = Placement {
             voters: voters as u32,
             ..Placement::default()

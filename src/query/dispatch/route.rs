@@ -102,7 +102,7 @@ impl Routing<'_> {
                 return Err(chosen.unusable("damaged"));
             }
             return Ok(Route::new(
-                Vec::from_iter(attempt),
+                attempt.into_iter().collect::<Vec<_>>(),
                 "the session has chosen it",
             ));
         }

@@ -417,7 +417,7 @@ fn write_and_commit<'a>(
             let (rows, returning) = ran.write_result();
             let mut record = IdempotencyRecord::of_statement(relayed, Some(rows), returning);
             if !is_answerable_from_record(call.plan) {
-                record.results = Vec::from_iter(schema_change_result(call.plan, rows));
+                record.results = schema_change_result(call.plan, rows).into_iter().collect();
             }
             // After a failover the record could not answer a retry. So the session sends the result
             // to the client's node first, and commits then.

@@ -40,7 +40,7 @@ fn xml(first: &str, lines: &[String]) -> String {
         "<explain xmlns=\"http://www.postgresql.org/2009/explain\">\n  <Query>\n    <Plan>\n      \
          <Node-Type>{}</Node-Type>\n      <Route>\n{}      </Route>\n    </Plan>\n  </Query>\n</explain>",
         escaped(first),
-        String::from_iter(items)
+        items.into_iter().collect::<String>()
     )
 }
 
@@ -52,7 +52,7 @@ fn yaml(first: &str, lines: &[String]) -> String {
     format!(
         "- Plan: \n    Node Type: {}\n    Route: {}",
         json!(first),
-        String::from_iter(items)
+        items.into_iter().collect::<String>()
     )
 }
 

@@ -52,7 +52,11 @@ pub(crate) fn protect_arrival(schema: &Schema, statement: &Statement) -> Result<
         return Ok(());
     };
     let hidden = schema.with_relations(&|oid| source.share.is_arriving(oid));
-    let needed = Vec::from_iter(hidden.tables.keys().flat_map(|id| hidden.needs_of(*id)));
+    let needed: Vec<_> = hidden
+        .tables
+        .keys()
+        .flat_map(|id| hidden.needs_of(*id))
+        .collect();
     let may_clash = changes.iter().any(|change| match change {
         Change::PutTypes(_)
         | Change::DropType(_)

@@ -45,7 +45,7 @@ fn listed(http: &Http, cluster: &Cluster) -> Response {
             .principal(id)
             .map(|principal| principal.name.as_str())
     };
-    let mut users = Vec::from_iter(cluster.access.iter().copied().filter_map(name));
+    let mut users: Vec<_> = cluster.access.iter().copied().filter_map(name).collect();
     users.sort_unstable();
     ok(&json!({"owner": name(cluster.owner), "users": users}))
 }

@@ -31,26 +31,41 @@ struct Samples {
 impl DatabaseLoad {
     pub(crate) fn sample(&self, time: i64, parts: &NodeParts) {
         let reads = parts.metrics.reads.of_this_node().into_iter();
-        let reads = BTreeMap::from_iter(reads.map(|(id, reads)| (id, reads.whole + reads.fetched)));
-        let rows = BTreeMap::from_iter(parts.all_led().iter().map(|cluster| {
-            let tables = cluster.statistics.counts(|_| true).tables;
-            let rows = tables
-                .values()
-                .map(|table| table.inserted + table.updated + table.deleted);
-            (cluster.id, rows.sum::<u64>())
-        }));
-        let open = Vec::from_iter(parts.logs.all().iter().filter_map(|log| log.cluster()));
+        let reads: BTreeMap<_, _> = reads
+            .map(|(id, reads)| (id, reads.whole + reads.fetched))
+            .into_iter()
+            .collect();
+        let rows: BTreeMap<_, _> = parts
+            .all_led()
+            .iter()
+            .map(|cluster| {
+                let tables = cluster.statistics.counts(|_| true).tables;
+                let rows = tables
+                    .values()
+                    .map(|table| table.inserted + table.updated + table.deleted);
+                (cluster.id, rows.sum::<u64>())
+            })
+            .collect();
+        let open: Vec<_> = parts
+            .logs
+            .all()
+            .iter()
+            .filter_map(|log| log.cluster())
+            .collect();
         let mut samples = self.0.lock();
-        let mut loads = Vec::from_iter(open.iter().map(|state| {
-            let read = state
-                .replicas
-                .keys()
-                .map(|id| growth(&samples.reads, &reads, id.0));
-            (
-                state.id,
-                [read.sum::<u64>(), growth(&samples.rows, &rows, state.id)],
-            )
-        }));
+        let mut loads: Vec<_> = open
+            .iter()
+            .map(|state| {
+                let read = state
+                    .replicas
+                    .keys()
+                    .map(|id| growth(&samples.reads, &reads, id.0));
+                (
+                    state.id,
+                    [read.sum::<u64>(), growth(&samples.rows, &rows, state.id)],
+                )
+            })
+            .collect();
         loads.retain(|(_, load)| *load != [0, 0]);
         loads.sort_by_key(|(_, [reads, rows])| std::cmp::Reverse(reads + rows));
         loads.truncate(DATABASES_MAX);

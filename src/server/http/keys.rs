@@ -100,7 +100,7 @@ fn new_key(http: &Http, body: &Body, member: &str) -> Result<[u8; 32], Failure> 
         )));
     };
     if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&key.len())
-        || BTreeSet::from_iter(key.as_bytes().windows(3)).len() < KEY_TRIGRAMS_MIN
+        || key.as_bytes().windows(3).collect::<BTreeSet<_>>().len() < KEY_TRIGRAMS_MIN
     {
         return Err(wrong(format!(
             "{member} is too weak or too long: send {KEY_BYTES_MIN} to {KEY_BYTES_MAX} random characters, or no body for a random key"

@@ -89,12 +89,12 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
         "voters": placement.voters,
         "read_replicas": placement.read_replicas.number(),
         "max_read_replicas": placement.read_replicas.maximum(),
-        "labels": Vec::from_iter(label_texts(&placement.labels)),
-        "members": Vec::from_iter(members),
+        "labels": label_texts(&placement.labels).into_iter().collect::<Vec<_>>(),
+        "members": members.into_iter().collect::<Vec<_>>(),
         "leader": group.report.leader.filter(|leader| is_led && answers(*leader)),
         "is_moving": group.is_moving(),
         "reason": group.reason,
-        "scaling": Vec::from_iter(decisions),
+        "scaling": decisions.into_iter().collect::<Vec<_>>(),
     })))
 }
 

@@ -16,7 +16,7 @@ pub(super) fn key_is_secret() -> Failure {
 /// Explains a request for which a node or an agent has no route; `None` if the original had no
 /// such route either.
 pub(super) fn explain(method: &Method, path: &str) -> Option<Failure> {
-    let segments = Vec::from_iter(path.split('/').skip(1));
+    let segments: Vec<_> = path.split('/').skip(1).collect();
     let reason = match (method.as_str(), &segments[..]) {
         ("GET", ["auth", "key", "cluster" | "local"]) => return Some(key_is_secret()),
         ("POST", ["auth", "key", "cluster" | "local"]) => {

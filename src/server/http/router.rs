@@ -78,7 +78,7 @@ mod tests {
         let described =
             described.map(|path| route(path.replace("/db/{database}", "/cluster/{cluster}")));
         assert_eq!(
-            BTreeSet::from_iter(described),
+            described.into_iter().collect::<BTreeSet<_>>(),
             public.map(str::to_owned).collect()
         );
     }

@@ -94,8 +94,8 @@ async fn show(
     Ok(ok(&json!({
         "source": manager.source_view(),
         "is_shared": cluster.state.schema.is_shared(),
-        "databases": Vec::from_iter(joined),
-        "verification": Vec::from_iter(verified.flat_map(|verification| &verification.tables).map(table)),
+        "databases": joined.into_iter().collect::<Vec<_>>(),
+        "verification": verified.flat_map(|verification| &verification.tables).map(table).collect::<Vec<_>>(),
     })))
 }
 

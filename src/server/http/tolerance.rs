@@ -68,7 +68,13 @@ impl Tolerance {
             // During a move, only the leader knows who votes.
             let members = match gathered.clusters.get(&cluster.id) {
                 Some(report) => report.summary.members.clone(),
-                None => Vec::from_iter(cluster.group.assignment.members.clone()),
+                None => cluster
+                    .group
+                    .assignment
+                    .members
+                    .clone()
+                    .into_iter()
+                    .collect::<Vec<_>>(),
             };
             let mut database = by_voters(node, &catalog, cluster, &members);
             database.copies = match (cluster.group.closure(), states.get(&cluster.id)) {

@@ -25,7 +25,9 @@ impl Connection {
             oids::function(oid.into()).filter(|function| function.is(Intrinsic::LargeObject));
         let function =
             function.ok_or_else(|| Error::unsupported("function call over the fast path"))?;
-        let places = Vec::from_iter((1..=bind.parameters.len()).map(|number| format!("${number}")));
+        let places: Vec<_> = (1..=bind.parameters.len())
+            .map(|number| format!("${number}"))
+            .collect();
         let sql = format!("SELECT pg_catalog.{}({})", function.name, places.join(", "));
         let plan = self.session.plan(&sql, &[])?;
         refuse_if_failed(&self.session, &plan)?;

@@ -83,8 +83,10 @@ impl Layout {
         filled: Option<&Table>,
     ) -> String {
         let columns = table.columns.iter();
-        let mut columns =
-            Vec::from_iter(columns.map(|column| column_definition(table, column, filled)));
+        let mut columns: Vec<_> = columns
+            .map(|column| column_definition(table, column, filled))
+            .into_iter()
+            .collect();
         columns.extend((self == Layout::Heap).then(row_number_definition));
         create_table_with(table, schema, name, &columns)
     }
@@ -145,7 +147,9 @@ pub fn storage_type(ty: &Type) -> &'static str {
 /// names that SQLite reserves for itself, and foreign keys between types that are stored
 /// differently. Only the `changed` tables are checked.
 pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -> Result<()> {
-    for table in BTreeSet::from_iter(changed)
+    for table in changed
+        .into_iter()
+        .collect::<BTreeSet<_>>()
         .iter()
         .flat_map(|id| schema.table(*id))
     {

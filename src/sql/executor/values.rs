@@ -279,11 +279,10 @@ pub(super) fn from_hex(text: &str) -> Option<Value> {
         return None;
     }
     let digit = |byte: u8| (byte & 15) + 9 * (byte >> 6);
-    let bytes = Vec::from_iter(
-        pairs
-            .iter()
-            .map(|[high, low]| (digit(*high) << 4) | digit(*low)),
-    );
+    let bytes: Vec<_> = pairs
+        .iter()
+        .map(|[high, low]| (digit(*high) << 4) | digit(*low))
+        .collect();
     let mut input = bytes.as_slice();
     let value = encode::decode_value(&mut input).ok()?;
     input.is_empty().then_some(value)

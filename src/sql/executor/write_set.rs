@@ -85,7 +85,13 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
         for ((position, _), argument) in used().zip(2..) {
             info.constraint_usage(*position).set_argv_index(argument);
         }
-        info.set_idx_str(&Vec::from_iter(used().map(|entry| &*entry.1)).join(","));
+        info.set_idx_str(
+            &used()
+                .map(|entry| &*entry.1)
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(","),
+        );
         let rows = if equal.is_empty() {
             ESTIMATED_ROWS >> bounds.len().min(2)
         } else {
@@ -278,7 +284,12 @@ fn in_memory(
     Ok(match whole.filter(|key| !key.is_empty()) {
         Some(key) => {
             let found = written.rows().get(&encode::encode_key(&key));
-            Selection::all(Vec::from_iter(found.and_then(|row| row.row.clone())))
+            Selection::all(
+                found
+                    .and_then(|row| row.row.clone())
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+            )
         }
         None => execution::with_written(table, |written_rows| {
             written_rows.find(equal, written.rows().len(), |equal| {

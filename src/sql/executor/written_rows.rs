@@ -53,7 +53,7 @@ impl WrittenRows {
         count: usize,
         list: impl FnOnce(&[(usize, Value)]) -> Result<(usize, Vec<Row>)>,
     ) -> Result<Selection> {
-        let columns = Vec::from_iter(equal.iter().map(|condition| condition.0));
+        let columns: Vec<_> = equal.iter().map(|condition| condition.0).collect();
         let (wanted, key_of) = keys(equal);
         let rows = match &self.rows {
             Some(rows) => rows.clone(),
@@ -100,7 +100,7 @@ impl Selection {
             let is_below = |row: &Row, end| matches!(row[position], Value::Int(integer) if i128::from(integer) < end);
             let [start, end] = [least.into(), i128::from(most) + 1]
                 .map(|end| self.rows.partition_point(|row| is_below(row, end)));
-            self.numbers = Some(Rc::new(Vec::from_iter(start..end)));
+            self.numbers = Some(Rc::new((start..end).collect::<Vec<_>>()));
         }
         self
     }
@@ -168,7 +168,9 @@ mod tests {
                     Ok((8, (0..8).map(row).filter(matcher(equal)).collect()))
                 })
                 .unwrap();
-            Vec::from_iter((0..).map_while(|position| Some(found.get(position)?.0)))
+            (0..)
+                .map_while(|position| Some(found.get(position)?.0))
+                .collect::<Vec<_>>()
         };
         assert_eq!(find(&[(0, Value::Int(2))]).len(), 2);
         assert_eq!(find(&[]).len(), 8);

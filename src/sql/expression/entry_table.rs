@@ -96,8 +96,13 @@ impl EntryTable {
         {
             return Ok(None);
         }
-        let classes = is_inverted
-            .then(|| Vec::from_iter(index.classes(table).map(|class| TokenClass::of(class?))));
+        let classes = is_inverted.then(|| {
+            index
+                .classes(table)
+                .map(|class| TokenClass::of(class?))
+                .into_iter()
+                .collect::<Vec<_>>()
+        });
         let (keys, predicate) = bind(index, table, schema, binder)?;
         let has_entries = match &classes {
             Some(classes) => classes.iter().any(Option::is_some),

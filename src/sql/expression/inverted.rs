@@ -67,13 +67,13 @@ pub enum TokenTest {
 impl TokenTest {
     /// `None` if there are no tests, so that any value passes.
     pub fn all(tests: impl IntoIterator<Item = TokenTest>) -> Option<TokenTest> {
-        let tests = Vec::from_iter(tests);
+        let tests: Vec<_> = tests.into_iter().collect();
         (!tests.is_empty()).then_some(TokenTest::AtLeast(tests.len(), tests))
     }
 
     /// No value passes if there are no tests.
     pub fn any(tests: impl IntoIterator<Item = TokenTest>) -> TokenTest {
-        TokenTest::AtLeast(1, Vec::from_iter(tests))
+        TokenTest::AtLeast(1, tests.into_iter().collect::<Vec<_>>())
     }
 }
 
@@ -309,7 +309,7 @@ fn paths(symbol: &str, operand: &Value) -> Option<TokenTest> {
 }
 
 fn of_trigram(trigram: Trigram) -> Token {
-    String::from_iter(trigram).into_bytes()
+    trigram.into_iter().collect::<String>().into_bytes()
 }
 
 /// The trigrams of every text that matches a pattern of LIKE or ILIKE.
@@ -349,7 +349,7 @@ fn pattern_tokens(pattern: &str) -> BTreeSet<Token> {
 
 /// No similarity exceeds the part of the operand's trigrams that a text shares.
 fn similar(trigrams: impl Iterator<Item = TokenTest>, threshold: f64) -> Option<TokenTest> {
-    let trigrams = Vec::from_iter(trigrams);
+    let trigrams: Vec<_> = trigrams.into_iter().collect();
     let suffices = |shared: &usize| f64::from(*shared as f32 / trigrams.len() as f32) >= threshold;
     let least = (0..=trigrams.len())
         .find(suffices)
@@ -365,7 +365,10 @@ mod tests {
     fn a_pattern_demands_only_the_trigrams_that_no_wildcard_touches() {
         let demanded = |pattern| {
             let tokens = pattern_tokens(pattern).into_iter();
-            Vec::from_iter(tokens.map(|token| String::from_utf8(token).unwrap()))
+            tokens
+                .map(|token| String::from_utf8(token).unwrap())
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         assert_eq!(demanded("Ab"), ["  a", " ab", "ab "]);
         assert_eq!(demanded("%Käse%"), ["käs", "äse"]);

@@ -125,7 +125,10 @@ impl Derivation {
 
     /// The collations of a row with these fields.
     pub fn of_row(fields: impl IntoIterator<Item = Derivation>) -> Derivation {
-        let fields = Vec::from_iter(fields.into_iter().map(|field| field.to_implicit()));
+        let fields: Vec<_> = fields
+            .into_iter()
+            .map(|field| field.to_implicit())
+            .collect();
         let has_others = !fields.iter().all(Derivation::is_default);
         Derivation {
             fields: has_others.then(|| fields.into()),

@@ -216,12 +216,11 @@ impl PlanTree<'_> {
                 vec![node],
             );
             node.estimate = estimate;
-            let keys = Vec::from_iter(
-                select
-                    .group_by
-                    .iter()
-                    .map(|key| self.printer.expression(key)),
-            );
+            let keys: Vec<_> = select
+                .group_by
+                .iter()
+                .map(|key| self.printer.expression(key))
+                .collect();
             node.details
                 .extend((!keys.is_empty()).then(|| format!("Group Key: {}", keys.join(", "))));
             node.details
@@ -230,9 +229,12 @@ impl PlanTree<'_> {
         let presorted = plan.map_or(0, |plan| plan.presorted);
         if query.order_by.len() > presorted {
             let keys = sort_keys(query, select).zip(&query.order_by);
-            let keys = Vec::from_iter(keys.map(|(expression, key)| {
-                self.printer.expression(expression) + if key.descending { " DESC" } else { "" }
-            }));
+            let keys: Vec<_> = keys
+                .map(|(expression, key)| {
+                    self.printer.expression(expression) + if key.descending { " DESC" } else { "" }
+                })
+                .into_iter()
+                .collect();
             node = PlanNode::new(
                 if presorted > 0 {
                     "Incremental Sort"
@@ -288,16 +290,15 @@ impl PlanTree<'_> {
             (false, true) => "Nested Loop Left Join",
             (false, false) => "Nested Loop",
         };
-        let mut node = PlanNode::new(title, Vec::from_iter(outer));
+        let mut node = PlanNode::new(title, outer.into_iter().collect::<Vec<_>>());
         node.estimate = Some(step.joined);
         node.actual = joined.map(|measure| (measure, 1));
         if step.is_hashed {
-            let keys = Vec::from_iter(
-                inner
-                    .keys
-                    .iter()
-                    .filter_map(|[own, other]| compare(other, "=", (*own).clone())),
-            );
+            let keys: Vec<_> = inner
+                .keys
+                .iter()
+                .filter_map(|[own, other]| compare(other, "=", (*own).clone()))
+                .collect();
             node.details.extend(self.condition("Hash Cond", &keys));
             node.details
                 .extend(self.condition("Join Filter", inner.joining.iter().copied()));

@@ -245,7 +245,10 @@ impl Planning<'_> {
         demand.keeps_first = self.sorted.contains(&first.relation);
         let best = order::cheapest(&items, &demand, methods)?;
         let terms = join.filter.iter().copied();
-        let late = Vec::from_iter(terms.filter(|term| repeats_subquery(term)));
+        let late: Vec<_> = terms
+            .filter(|term| repeats_subquery(term))
+            .into_iter()
+            .collect();
         let estimate = best.estimate();
         let groups = groups(select, estimate.rows * estimator.all(&late), &estimator);
         // Where a correlated subquery has no index, the executor lets SQLite build one.
@@ -399,7 +402,10 @@ impl Planning<'_> {
         };
         let terms = conjuncts(select.filter.as_ref()?).into_iter();
         let (own, joining): (Vec<_>, Vec<_>) = terms.partition(|term| uses_only(term, relation));
-        let keys = Vec::from_iter(joining.iter().filter_map(|term| hash_key(term, relation)));
+        let keys: Vec<_> = joining
+            .iter()
+            .filter_map(|term| hash_key(term, relation))
+            .collect();
         // A term over the outer row alone could put off the hash table until after the first result.
         if keys.is_empty()
             || !joining
@@ -544,7 +550,7 @@ fn demand(
     wanted: Option<f64>,
     estimator: &Estimator<'_>,
 ) -> Demand {
-    let mut keys = Vec::from_iter(sort_keys(query, select));
+    let mut keys: Vec<_> = sort_keys(query, select).into_iter().collect();
     let mut rows = wanted;
     let is_group_key = |expression: &&Expression| {
         select.group_by.contains(expression) && is_never_null(expression, select)
@@ -557,7 +563,10 @@ fn demand(
         }
         _ if !select.grouped => {}
         None => {
-            keys = Vec::from_iter(only_extreme(query).map(|extreme| extreme.1));
+            keys = only_extreme(query)
+                .map(|extreme| extreme.1)
+                .into_iter()
+                .collect::<Vec<_>>();
             rows = keys.first().map(|_| 1.0);
         }
         Some(first) if wanted.is_some() && keys.iter().all(is_group_key) => {
@@ -566,15 +575,19 @@ fn demand(
         Some(_) => return Demand::default(),
     }
     let mut tied = 1.0;
-    let order = Vec::from_iter(keys.iter().zip(1..).map_while(|(key, count)| {
-        let column = as_column(key)?;
-        tied = if count == keys.len() {
-            0.0
-        } else {
-            tied / estimator.distinct(key)
-        };
-        Some((column, tied))
-    }));
+    let order: Vec<_> = keys
+        .iter()
+        .zip(1..)
+        .map_while(|(key, count)| {
+            let column = as_column(key)?;
+            tied = if count == keys.len() {
+                0.0
+            } else {
+                tied / estimator.distinct(key)
+            };
+            Some((column, tied))
+        })
+        .collect();
     Demand {
         rows: if keys.is_empty() || !order.is_empty() {
             rows

@@ -85,19 +85,18 @@ impl ColumnSample {
     /// Describes values that are in the order of a table with so many rows. `None` if there are none.
     pub fn new(sampled: Vec<Value>, rows: f64) -> Option<ColumnSample> {
         let size = sampled.len();
-        let mut placed = Vec::from_iter(
-            sampled
-                .into_iter()
-                .filter(|value| !value.is_null())
-                .enumerate(),
-        );
+        let mut placed: Vec<_> = sampled
+            .into_iter()
+            .filter(|value| !value.is_null())
+            .enumerate()
+            .collect();
         placed.sort_by(|a, b| compare(&a.1, &b.1));
         let distance: usize = placed
             .iter()
             .enumerate()
             .map(|(at, entry)| at.abs_diff(entry.0))
             .sum();
-        let values = Vec::from_iter(placed.into_iter().map(|entry| entry.1));
+        let values: Vec<_> = placed.into_iter().map(|entry| entry.1).collect();
         let count = values.len() as f64;
         (size > 0).then(|| ColumnSample {
             nulls: size - values.len(),

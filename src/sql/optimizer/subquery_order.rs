@@ -130,12 +130,11 @@ fn suits_written_order(select: &Select) -> bool {
     let own = visit::relations_of(&select.from);
     let is_plain =
         |term: &&Expression| !visit::any(term, &mut |part| visit::subquery(part).is_some());
-    let terms = Vec::from_iter(
-        all_terms(select)
-            .into_iter()
-            .filter(is_plain)
-            .map(mentioned),
-    );
+    let terms: Vec<_> = all_terms(select)
+        .into_iter()
+        .filter(is_plain)
+        .map(mentioned)
+        .collect();
     let mut earlier = BTreeSet::new();
     for item in &items {
         let Some(relation) = relation_of(item) else {

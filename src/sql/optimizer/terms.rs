@@ -177,7 +177,7 @@ pub fn is_among(operands: Vec<Expression>, query: Query) -> Option<Expression> {
 
 /// Builds the AND of terms.
 pub fn all_of(terms: impl IntoIterator<Item = Expression>) -> Expression {
-    match <[Expression; 1]>::try_from(Vec::from_iter(terms)) {
+    match <[Expression; 1]>::try_from(terms.into_iter().collect::<Vec<_>>()) {
         Ok([only]) => only,
         Err(terms) => boolean(ExpressionKind::And(terms)),
     }

@@ -81,24 +81,27 @@ impl Distribution<'_, '_> {
                 .iter()
                 .any(|table| has_entry_tables(table))
         });
-        let wanted = Vec::from_iter(inner.map(|item| {
-            let is_own =
-                |term: &&Expression| relations(term) == Some(BTreeSet::from([item.relation]));
-            let terms = join
-                .filter
-                .iter()
-                .copied()
-                .filter(is_own)
-                .cloned()
-                .collect();
-            (
-                item.relation,
-                Wanted {
-                    terms,
-                    ..Wanted::default()
-                },
-            )
-        }));
+        let wanted: Vec<_> = inner
+            .map(|item| {
+                let is_own =
+                    |term: &&Expression| relations(term) == Some(BTreeSet::from([item.relation]));
+                let terms = join
+                    .filter
+                    .iter()
+                    .copied()
+                    .filter(is_own)
+                    .cloned()
+                    .collect();
+                (
+                    item.relation,
+                    Wanted {
+                        terms,
+                        ..Wanted::default()
+                    },
+                )
+            })
+            .into_iter()
+            .collect();
         for (relation, wanted) in wanted {
             self.narrow(query, relation, &wanted);
         }
@@ -328,7 +331,7 @@ fn narrow_operand(operand: &mut Query, union: RelationId, wanted: &Wanted) {
         expression
     };
     // Its own terms come first, since they may keep the others from failing.
-    let mut terms = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
+    let mut terms: Vec<_> = select.filter.iter().flat_map(conjuncts).cloned().collect();
     let own = terms.len();
     for term in wanted.terms.iter().map(restated) {
         if !terms[..own].contains(&term) {

@@ -94,7 +94,7 @@ pub fn add(query: &mut Query, condition: Expression) {
             kind: ExpressionKind::And(all),
             ..
         }) => all,
-        other => Vec::from_iter(other),
+        other => other.into_iter().collect::<Vec<_>>(),
     };
     all.push(condition);
     select.filter = Some(Expression {
@@ -209,7 +209,10 @@ fn pass_into(item: &mut From, given: &[&Expression], own: &BTreeSet<RelationId>)
 fn terms(condition: &Expression) -> Vec<&Expression> {
     match &condition.kind {
         ExpressionKind::And(all) => all.iter().flat_map(terms).collect(),
-        _ => Vec::from_iter(is_leakproof(condition, &|_| false).then_some(condition)),
+        _ => is_leakproof(condition, &|_| false)
+            .then_some(condition)
+            .into_iter()
+            .collect(),
     }
 }
 

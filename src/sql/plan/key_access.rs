@@ -60,18 +60,22 @@ impl KeyAccess {
             return None;
         }
         let mut filter = conjuncts(select.filter.as_ref()?);
-        let parts = Vec::from_iter(table.key_positions().into_iter().map(|position| {
-            let found = filter.iter().enumerate().find_map(|(at, term)| {
-                let (column, value) = point::equality(term, *relation)?;
-                (column == position && may_search(table, column, &value.ty))
-                    .then(|| (at, value.clone()))
-            });
-            let (at, value) = found.unzip();
-            if let Some(at) = at {
-                filter.remove(at);
-            }
-            (position, value)
-        }));
+        let parts: Vec<_> = table
+            .key_positions()
+            .into_iter()
+            .map(|position| {
+                let found = filter.iter().enumerate().find_map(|(at, term)| {
+                    let (column, value) = point::equality(term, *relation)?;
+                    (column == position && may_search(table, column, &value.ty))
+                        .then(|| (at, value.clone()))
+                });
+                let (at, value) = found.unzip();
+                if let Some(at) = at {
+                    filter.remove(at);
+                }
+                (position, value)
+            })
+            .collect();
         let is_one_row = parts.iter().all(|part| part.1.is_some())
             && !select.grouped
             && select.distinct == Distinct::No

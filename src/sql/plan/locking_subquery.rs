@@ -147,12 +147,11 @@ fn exact_form(columns: &[Expression]) -> Option<Expression> {
             || matches!(ty, T::Bool | T::Text | T::Varchar(_) | T::Uuid | T::Bytea)
             || matches!(ty, T::Date | T::Timestamp(_) | T::Timestamptz(_))
     };
-    let fields = Vec::from_iter(
-        columns
-            .iter()
-            .filter(|column| !has_one_form(&column.ty))
-            .cloned(),
-    );
+    let fields: Vec<_> = columns
+        .iter()
+        .filter(|column| !has_one_form(&column.ty))
+        .cloned()
+        .collect();
     (!fields.is_empty()).then(|| Expression {
         kind: ExpressionKind::Cast {
             operand: Box::new(Expression {

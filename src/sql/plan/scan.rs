@@ -31,7 +31,10 @@ impl Scan {
         Scan {
             table: table.clone(),
             relation,
-            terms: Vec::from_iter(own.map(|term| Expression::clone(term))),
+            terms: own
+                .map(|term| Expression::clone(term))
+                .into_iter()
+                .collect(),
         }
     }
 }

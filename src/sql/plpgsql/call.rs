@@ -88,9 +88,9 @@ impl Script<'_> {
     pub(super) fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
         let Firing { trigger, table, .. } = firing;
         let columns = table.columns.iter();
-        let collations = Vec::from_iter(
-            columns.filter_map(|column| Some((column.name.clone(), column.collation?))),
-        );
+        let collations: Vec<_> = columns
+            .filter_map(|column| Some((column.name.clone(), column.collation?)))
+            .collect();
         for (name, row) in [("new", &firing.new), ("old", &firing.old)] {
             self.variables.add(Variable {
                 field_collations: collations.clone(),

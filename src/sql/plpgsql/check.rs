@@ -75,11 +75,11 @@ pub fn check(
                     .collect(),
             ),
         };
-        let arguments = Vec::from_iter(
-            routine
-                .inputs()
-                .map(|parameter| (Value::Null, ty(parameter.ty))),
-        );
+        let arguments: Vec<_> = routine
+            .inputs()
+            .map(|parameter| (Value::Null, ty(parameter.ty)))
+            .into_iter()
+            .collect();
         script.declare_parameters(routine, &arguments);
     }
     let mut checker = Checker { script, found };

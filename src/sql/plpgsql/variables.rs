@@ -159,10 +159,9 @@ impl Variables {
             && self.all[slot].is_record
         {
             let columns = plan.columns.iter();
-            let collations =
-                Vec::from_iter(columns.filter_map(|column| {
-                    Some((column.name.clone(), column.collation.of_column()?))
-                }));
+            let collations: Vec<_> = columns
+                .filter_map(|column| Some((column.name.clone(), column.collation.of_column()?)))
+                .collect();
             if self.all[slot].field_collations != collations {
                 self.visible = None;
             }

@@ -178,7 +178,7 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
     if rows.len() * columns.len().max(1) > INSERTED_VALUES_MAX {
         return Err(too_many());
     }
-    let names = Vec::from_iter(columns.iter().map(|column| quote(&column.name)));
+    let names: Vec<_> = columns.iter().map(|column| quote(&column.name)).collect();
     let mut translation = Translation::of(format!("{head} ({}) VALUES ", names.join(", ")));
     for (number, row) in rows.iter().enumerate() {
         translation

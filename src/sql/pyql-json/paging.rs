@@ -45,7 +45,7 @@ impl Paging {
             .order
             .into_iter()
             .map(|(name, descends)| name + if descends { " DESC" } else { "" });
-        let order = Vec::from_iter(chosen.chain(keys));
+        let order: Vec<_> = chosen.chain(keys).collect();
         if !order.is_empty() {
             sql.push_str(" ORDER BY ");
             sql.push_str(&order.join(", "));

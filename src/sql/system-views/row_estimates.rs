@@ -48,7 +48,7 @@ pub(crate) fn add(view: &CatalogView, relation: &Table, rows: &mut [Row]) {
     let mut estimates = HashMap::new();
     for table in object::tables(view).map(|relation| relation.table) {
         let parts = view.schema.partition_tree(table.id).into_iter();
-        let sizes = Vec::from_iter(parts.filter_map(|part| view.live.estimate(part)));
+        let sizes: Vec<_> = parts.filter_map(|part| view.live.estimate(part)).collect();
         let tuples: u64 = sizes.iter().map(|size| size.rows).sum();
         let pages = match &sizes[..] {
             _ if tuples == 0 => continue,

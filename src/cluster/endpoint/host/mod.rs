@@ -312,12 +312,12 @@ impl Host {
     async fn delete(&self, is_gone: impl Fn(ReplicaId, ClusterId) -> bool) {
         // A replica that is being opened would create its file again, and nothing would delete that.
         let _alone = self.opening.lock().await;
-        let files = Vec::from_iter(
-            self.files
-                .lock()
-                .iter()
-                .map(|(id, cluster)| (*id, *cluster)),
-        );
+        let files: Vec<_> = self
+            .files
+            .lock()
+            .iter()
+            .map(|(id, cluster)| (*id, *cluster))
+            .collect();
         for (id, cluster) in files
             .into_iter()
             .filter(|(id, cluster)| is_gone(*id, *cluster))

@@ -56,7 +56,9 @@ pub(super) fn added_for_load(cluster: &Cluster, roles: &Roles) -> Vec<NodeId> {
         return Vec::new();
     };
     let assignment = &cluster.group.assignment;
-    let mut nodes = Vec::from_iter(nodes_with(roles, MemberRole::ReadReplica));
+    let mut nodes: Vec<_> = nodes_with(roles, MemberRole::ReadReplica)
+        .into_iter()
+        .collect();
     nodes.sort_by_key(|node| {
         assignment
             .on(*node)

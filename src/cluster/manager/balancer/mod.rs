@@ -69,7 +69,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
             let record = catalog.cluster(*id).map(|cluster| &cluster.group);
             record.is_some_and(|record| record.has_orders()) && now.since(*since) < MOVE_AWAITED_MAX
         });
-        let in_flight = Vec::from_iter(begun.keys().copied());
+        let in_flight: Vec<_> = begun.keys().copied().collect();
         let mut commands = usage.map_or_else(Vec::new, |usage| {
             scaler.decide(Facts {
                 catalog: &catalog,

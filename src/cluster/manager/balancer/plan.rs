@@ -40,7 +40,11 @@ pub(super) fn next_moves(
     let mut loads = Loads::of(catalog, health);
     let mut moves = Vec::new();
     let mut resting = Vec::new();
-    let mut clusters = Vec::from_iter(catalog.clusters.values().map(|cluster| &**cluster));
+    let mut clusters: Vec<_> = catalog
+        .clusters
+        .values()
+        .map(|cluster| &**cluster)
+        .collect();
     // Those with the fewest voters that answer are in the greatest danger.
     clusters.sort_by_cached_key(|cluster| {
         let roles = cluster.group.assignment.roles();
@@ -48,11 +52,10 @@ pub(super) fn next_moves(
             nodes_with(&roles, Voter).filter(|voter| loads.health(*voter) > Health::Down);
         (answering.count(), cluster.created_at)
     });
-    let mut owners = Vec::from_iter(
-        in_flight
-            .iter()
-            .filter_map(|id| Some(catalog.cluster(*id)?.owner)),
-    );
+    let mut owners: Vec<_> = in_flight
+        .iter()
+        .filter_map(|id| Some(catalog.cluster(*id)?.owner))
+        .collect();
     for cluster in clusters {
         let record = &cluster.group;
         // A node may have been elected while its move was logged, and then reports nothing new.
@@ -117,8 +120,8 @@ pub(crate) fn founders(
         };
         loads.open_nodes(&placement).min_by_key(rank)
     });
-    let mut nodes = Vec::from_iter(first.or(near));
-    let mut roles = Roles::from_iter(nodes.iter().map(|node| (*node, Voter)));
+    let mut nodes: Vec<_> = first.or(near).into_iter().collect();
+    let mut roles: Roles = nodes.iter().map(|node| (*node, Voter)).collect();
     while nodes.len() < placement.voters as usize
         && let Some(next) = loads.best(&roles, Voter, loads.open_nodes(&placement))
     {
@@ -229,8 +232,10 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
     let members = cluster.group.assignment.members.keys();
     let barred = members
         .filter(|member| !loads.catalog.is_usable(**member) && roles.contains_key(&member.node));
-    let barred =
-        Vec::from_iter(barred.map(|member| format!("node {} has lost state", member.node)));
+    let barred: Vec<_> = barred
+        .map(|member| format!("node {} has lost state", member.node))
+        .into_iter()
+        .collect();
     if current.is_empty() || roles == current && barred.is_empty() {
         return None;
     }

@@ -29,7 +29,10 @@ impl World {
         zones.iter().for_each(|zone| world.add_node(zone));
         for number in 0..clusters {
             let nodes = founders(&world.catalog, &world.health, None, None);
-            let nodes = Vec::from_iter(nodes.into_iter().map(|(node, count)| (node.0, count)));
+            let nodes: Vec<_> = nodes
+                .into_iter()
+                .map(|(node, count)| (node.0, count))
+                .collect();
             let id = ClusterId(Uuid::from_u128(number));
             world.apply(&create_cluster(
                 id,
@@ -150,7 +153,7 @@ fn voters_spread_over_zones() {
             .group
             .members()
             .map(|member| &world.catalog.nodes[&member.node].zone);
-        assert_eq!(BTreeSet::from_iter(zones).len(), 3);
+        assert_eq!(zones.into_iter().collect::<BTreeSet<_>>().len(), 3);
     }
 }
 
@@ -202,7 +205,7 @@ fn there_are_fewer_voters_while_too_few_nodes_have_the_labels() {
 fn moves_requested_by_an_owner_leave_room_for_repairs() {
     let mut world = World::new(&[""; 4], 30);
     world.apply(&CatalogCommand::PauseBalancer(true));
-    for cluster in Vec::from_iter(world.catalog.clusters.keys().copied()) {
+    for cluster in world.catalog.clusters.keys().copied().collect::<Vec<_>>() {
         let placement = Placement {
             voters: 1,
             ..Placement::default()
@@ -250,7 +253,10 @@ fn an_impaired_node_votes_in_a_new_database_but_does_not_lead_it() {
     let mut world = World::new(&[""; 3], 0);
     world.health.insert(NodeId(1), Health::Impaired);
     let nodes = founders(&world.catalog, &world.health, None, Some(NodeId(1)));
-    assert_eq!(Vec::from_iter(nodes.iter().map(|node| node.0.0)), [2, 3, 1]);
+    assert_eq!(
+        nodes.iter().map(|node| node.0.0).collect::<Vec<_>>(),
+        [2, 3, 1]
+    );
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Meter {
         } else {
             Vec::new()
         };
-        let calls = Vec::from_iter(asked.iter().map(|id| services.ask_load(*id)));
+        let calls: Vec<_> = asked.iter().map(|id| services.ask_load(*id)).collect();
         let answers = join_all(calls).await;
         let before = self.last.take().map(|sample| sample.1).unwrap_or_default();
         let mut counters = BTreeMap::new();

@@ -132,7 +132,7 @@ impl Leaders {
     async fn renew_hints(self: Arc<Self>) {
         loop {
             self.groups.parts().runtime.sleep(RENEW_EVERY).await;
-            let finders = Vec::from_iter(self.finders.lock().values().cloned());
+            let finders: Vec<_> = self.finders.lock().values().cloned().collect();
             let foreign = finders.iter().filter(|finder| finder.member().is_none());
             join_all(foreign.map(|finder| finder.seek())).await;
         }
@@ -186,14 +186,13 @@ impl LeaderFinder {
         let Some(cluster) = cluster else {
             return Vec::new();
         };
-        let mut nodes = Vec::from_iter(
-            cluster
-                .group
-                .assignment
-                .members
-                .keys()
-                .map(|member| member.node),
-        );
+        let mut nodes: Vec<_> = cluster
+            .group
+            .assignment
+            .members
+            .keys()
+            .map(|member| member.node)
+            .collect();
         nodes.retain(|reader| *reader != node.id() && !node.neighbours.is_quiet(*reader));
         let keeps_rows = |id: &NodeId| catalog.nodes.get(id).is_some_and(|node| node.replicas > 0);
         if nodes.iter().any(keeps_rows) {

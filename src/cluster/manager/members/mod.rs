@@ -479,12 +479,12 @@ impl Groups {
                 .get(&node)
                 .into_iter()
                 .flat_map(|node| &node.tombstones);
-            let numbers = Vec::from_iter(
-                tombstones
-                    .map(|tombstone| tombstone.number)
-                    .filter(|number| logs.was_deleted(*number))
-                    .take(FORGOTTEN_MAX),
-            );
+            let numbers: Vec<_> = tombstones
+                .map(|tombstone| tombstone.number)
+                .filter(|number| logs.was_deleted(*number))
+                .take(FORGOTTEN_MAX)
+                .into_iter()
+                .collect();
             if !numbers.is_empty() {
                 let command = CatalogCommand::ForgetMembers { node, numbers };
                 if let Err(error) = self.system.following().admin().change(command).await {

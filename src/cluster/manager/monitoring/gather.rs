@@ -104,13 +104,18 @@ impl GroupServices {
                 std::slice::from_ref(cluster),
                 &self.registry().views(),
             ),
-            differences: Vec::from_iter(cluster.replicas.handles().iter().flat_map(|member| {
-                member
-                    .endpoint
-                    .saved_rows()
-                    .into_iter()
-                    .map(|row| (member.id, row))
-            })),
+            differences: cluster
+                .replicas
+                .handles()
+                .iter()
+                .flat_map(|member| {
+                    member
+                        .endpoint
+                        .saved_rows()
+                        .into_iter()
+                        .map(|row| (member.id, row))
+                })
+                .collect(),
             has_privileges: !state.schema.privileges.is_empty(),
         };
         let report = ClusterReport {
@@ -151,7 +156,7 @@ impl NodeServices {
             .await
             .into_iter();
         let told = others.flat_map(|(_, report)| report.states);
-        let mut states = Vec::from_iter(own.chain(told));
+        let mut states: Vec<_> = own.chain(told).collect();
         states.extend(self.states(scope, identity).await);
         states.sort_by_key(|state| state.defined_at);
         states.into_iter().map(|state| (state.id, state)).collect()
@@ -163,7 +168,7 @@ impl NodeServices {
             .ask_others(ReportRequest::Dependents(role))
             .await
             .into_iter();
-        let mut all = Vec::from_iter(others.flat_map(|(_, report)| report.dependents));
+        let mut all: Vec<_> = others.flat_map(|(_, report)| report.dependents).collect();
         all.extend(self.dependents(role).await);
         // A former leader may answer too, and a yes counts.
         all.sort();
@@ -180,7 +185,7 @@ impl NodeServices {
     /// Interrupts a session that runs on another node, or whose reads do.
     pub async fn interrupt_elsewhere(&self, process: i32, session: &SessionEntry, how: Interrupt) {
         let host = session.elsewhere.as_ref().map(|elsewhere| elsewhere.node);
-        let mut nodes = Vec::from_iter(host.into_iter().chain(session.reader));
+        let mut nodes: Vec<_> = host.into_iter().chain(session.reader).collect();
         if session.reader.is_some() {
             // A node without a replica sends the session's reads to the members.
             let node = &self.parts.logs.node;
@@ -315,11 +320,11 @@ impl NodeServices {
         read: impl Fn(Arc<ClusterState>) -> T,
     ) -> Vec<T> {
         let led = self.parts.all_led();
-        let mut all = Vec::from_iter(
-            led.iter()
-                .filter_map(|cluster| cluster.definition().ok())
-                .map(&read),
-        );
+        let mut all: Vec<_> = led
+            .iter()
+            .filter_map(|cluster| cluster.definition().ok())
+            .map(&read)
+            .collect();
         if scope == ClusterScope::All {
             all.extend(closed::read_states(&self.parts, read).await);
         }

@@ -185,11 +185,11 @@ impl SessionRegistry {
                 activity: entry.activity.lock().clone(),
             })
         };
-        let all = Vec::from_iter(
-            self.all
-                .iter()
-                .map(|session| (*session.key(), session.value().clone())),
-        );
+        let all: Vec<_> = self
+            .all
+            .iter()
+            .map(|session| (*session.key(), session.value().clone()))
+            .collect();
         all.into_iter().filter_map(reported).collect()
     }
 

@@ -205,26 +205,29 @@ impl HealthComparison {
             // Only the candidate reaches this voter, so its disk is unknown here.
             None => Duration::ZERO,
         };
-        let mut better = Vec::from_iter(voters.iter().filter_map(|node| {
-            let weakness = self.lasting_weakness(*node, kind)?;
-            let candidate = self.others.get(node).filter(|health| !health.declines)?;
-            // That candidate would pass the leadership on because of its disk, possibly in a circle.
-            // Between two slow disks the links still decide. That cannot close a circle, because a disk
-            // that is slower than a slow disk exceeds `VOTE_MAX`, and so is no candidate.
-            let is_slow = |health: &NodeHealth| health.weakness == Some(Weakness::SlowDisk);
-            if weakness == Weakness::BrokenLinks && is_slow(candidate) && !is_slow(&self.own) {
-                return None;
-            }
-            // Every write waits for a majority, so one fast disk among slow disks gains little.
-            let is_fast = |voter: NodeId| {
-                let gains = is_slower(self.own.disk_latency, latency(voter));
-                latency(voter) < VOTE_MAX.get() && (gains || weakness != Weakness::SlowDisk)
-            };
-            let can_commit = has_majority(voters, |voter| {
-                candidate.links.contains(&voter) && is_fast(voter)
-            });
-            (can_commit && is_fast(*node)).then_some((*node, weakness))
-        }));
+        let mut better: Vec<_> = voters
+            .iter()
+            .filter_map(|node| {
+                let weakness = self.lasting_weakness(*node, kind)?;
+                let candidate = self.others.get(node).filter(|health| !health.declines)?;
+                // That candidate would pass the leadership on because of its disk, possibly in a circle.
+                // Between two slow disks the links still decide. That cannot close a circle, because a disk
+                // that is slower than a slow disk exceeds `VOTE_MAX`, and so is no candidate.
+                let is_slow = |health: &NodeHealth| health.weakness == Some(Weakness::SlowDisk);
+                if weakness == Weakness::BrokenLinks && is_slow(candidate) && !is_slow(&self.own) {
+                    return None;
+                }
+                // Every write waits for a majority, so one fast disk among slow disks gains little.
+                let is_fast = |voter: NodeId| {
+                    let gains = is_slower(self.own.disk_latency, latency(voter));
+                    latency(voter) < VOTE_MAX.get() && (gains || weakness != Weakness::SlowDisk)
+                };
+                let can_commit = has_majority(voters, |voter| {
+                    candidate.links.contains(&voter) && is_fast(voter)
+                });
+                (can_commit && is_fast(*node)).then_some((*node, weakness))
+            })
+            .collect();
         better.sort_by_key(|(node, _)| {
             let health = self.others.get(node)?;
             Some((

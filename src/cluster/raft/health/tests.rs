@@ -42,7 +42,10 @@ fn final_leader(nodes: &Nodes, kind: GroupKind) -> NodeId {
 
 fn final_leader_among(voters: &[NodeId], nodes: &Nodes, kind: GroupKind) -> NodeId {
     // Each node reports the weakness that it has found in itself.
-    let reports = Nodes::from_iter(nodes.keys().map(|id| (*id, view_of(nodes, *id).own)));
+    let reports: Nodes = nodes
+        .keys()
+        .map(|id| (*id, view_of(nodes, *id).own))
+        .collect();
     let mut leader = NodeId(0);
     for _ in voters {
         match view_of(&reports, leader).better_voters(leader, voters, kind)[..] {
@@ -57,11 +60,10 @@ fn final_leader_among(voters: &[NodeId], nodes: &Nodes, kind: GroupKind) -> Node
 fn all_cuts() -> impl Iterator<Item = Vec<(u64, u64)>> {
     const LINKS: [(u64, u64); 6] = [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)];
     (0..64_usize).map(|bits| {
-        Vec::from_iter(
-            (0..6_usize)
-                .filter(|bit| (bits >> bit) & 1 == 1)
-                .map(|bit| LINKS[bit]),
-        )
+        (0..6_usize)
+            .filter(|bit| (bits >> bit) & 1 == 1)
+            .map(|bit| LINKS[bit])
+            .collect::<Vec<_>>()
     })
 }
 

@@ -322,7 +322,7 @@ impl LogFile {
 
     fn free_slot(&self) -> Option<Slot> {
         let members = self.0.members.lock();
-        let mut used = Vec::from_iter(members.by_number.values().map(|(slot, _)| *slot));
+        let mut used: Vec<_> = members.by_number.values().map(|(slot, _)| *slot).collect();
         used.extend(self.0.state.removals.lock().keys());
         used.extend(self.0.state.damaged_slots.lock().iter());
         used.sort_unstable();

@@ -292,7 +292,9 @@ impl Replicas {
         let in_sync = definition
             .iter()
             .flat_map(|definition| definition.in_sync());
-        Vec::from_iter(in_sync.filter_map(|replica| self.handle(replica.id)))
+        in_sync
+            .filter_map(|replica| self.handle(replica.id))
+            .collect()
     }
 
     /// Returns a replica if this node has opened it.
@@ -512,11 +514,11 @@ impl Replicas {
 
     /// The applied index and the running checksum of a replica that has all writes.
     pub fn end_of_writes(&self) -> Option<(Index, u128)> {
-        let positions = Vec::from_iter(
-            self.handles_in_sync()
-                .iter()
-                .filter_map(|handle| handle.status().position),
-        );
+        let positions: Vec<_> = self
+            .handles_in_sync()
+            .iter()
+            .filter_map(|handle| handle.status().position)
+            .collect();
         // This must be read after the positions, so that it covers every write that they contain.
         let last = self.definition()?.last_write;
         let complete = positions

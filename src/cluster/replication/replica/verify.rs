@@ -201,7 +201,11 @@ impl Verifier<'_> {
         if round.incomplete && round.found.is_empty() {
             return;
         }
-        for replica in Vec::from_iter(before.iter().flat_map(|definition| definition.in_sync())) {
+        for replica in before
+            .iter()
+            .flat_map(|definition| definition.in_sync())
+            .collect::<Vec<_>>()
+        {
             let has_stayed =
                 |current: &Replica| round.found.is_empty() && current.since == replica.since;
             let passed = replicas.replica(replica.id).filter(has_stayed);
@@ -275,9 +279,12 @@ impl Verifier<'_> {
             .key_positions()
             .into_iter()
             .map(|at| &table.columns[at]);
-        Some(Vec::from_iter(
-            columns.map(|column| (column.id, column.ty.clone())),
-        ))
+        Some(
+            columns
+                .map(|column| (column.id, column.ty.clone()))
+                .into_iter()
+                .collect(),
+        )
     }
 
     async fn compare_subject(self, subject: HashSubject, round: &mut VerificationRound) {

@@ -43,7 +43,7 @@ impl OpenTransaction {
                 // Give back the tables that were locked so far, or their writers would wait during
                 // the pause.
                 locks.release_after(self.owner(), mark);
-                let mut holders = Vec::from_iter(keys().flat_map(|key| locks.holders(key)));
+                let mut holders: Vec<_> = keys().flat_map(|key| locks.holders(key)).collect();
                 holders.retain(|holder| *holder != self.owner());
                 // If the same transaction is still in the way, waiting longer would only block
                 // writers. If the holders keep changing, a longer wait outlasts them.

@@ -202,7 +202,7 @@ impl LockManager {
             .get(&key)
             .into_iter()
             .flat_map(|slot| &slot.holders);
-        Vec::from_iter(holders.map(|holder| holder.0))
+        holders.map(|holder| holder.0).into_iter().collect()
     }
 
     /// Whether a session or its transaction has locked a key.

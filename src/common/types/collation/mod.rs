@@ -168,7 +168,12 @@ fn weights(text: &str, tag: &str) -> Result<String> {
         let text = text.trim_end_matches(|character| {
             character == ' ' && rules.is_some_and(|rules| rules.pads)
         });
-        bytes.extend(String::from_iter(text.chars().map(mysql::general_weight)).bytes());
+        bytes.extend(
+            text.chars()
+                .map(mysql::general_weight)
+                .collect::<String>()
+                .bytes(),
+        );
     } else {
         let collator = locale::collator(tag)?;
         let rewritten = rules.map(|rules| mysql::as_on_server(text, rules, &collator));
@@ -206,7 +211,7 @@ mod tests {
     fn sorted(name: &str, words: &str) -> String {
         let locale = Locale::of_icu(name).unwrap();
         let key = |word: &str| sort_key(&Value::text(word), locale.tag()).unwrap();
-        let mut words = Vec::from_iter(words.split(' '));
+        let mut words: Vec<_> = words.split(' ').collect();
         words.sort_by(|one, other| compare(&key(one), &key(other)));
         words.join(" ")
     }
@@ -262,7 +267,7 @@ mod tests {
     /// If this fails after a change of the library, see [`KEY_VERSION`].
     #[test]
     fn keys_are_those_of_the_recorded_version() {
-        let text = String::from_iter(('\u{1}'..=char::MAX).step_by(13));
+        let text: String = ('\u{1}'..=char::MAX).step_by(13).collect();
         let keys = ["und", "de-u-co-phonebk", "ja", "zh"].map(|tag| weights(&text, tag).unwrap());
         assert_eq!(
             (KEY_VERSION, xxh3_64(keys.concat().as_bytes())),

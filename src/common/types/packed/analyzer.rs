@@ -102,7 +102,7 @@ pub fn pack(oid: u32, name: &str, methods: impl Iterator<Item = (u8, Method)>) -
     let parts = [
         Value::Int(oid.into()),
         Value::text(name),
-        Value::Bytes(Vec::from_iter(bytes).into()),
+        Value::Bytes(bytes.into_iter().collect::<Vec<_>>().into()),
     ];
     Value::Packed(Kind::Regconfig, parts.into())
 }

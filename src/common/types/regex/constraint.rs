@@ -55,7 +55,7 @@ impl Translator {
         let digits = self.characters[self.offset..]
             .iter()
             .take_while(|c| c.is_ascii_digit());
-        let digits = String::from_iter(digits);
+        let digits: String = digits.into_iter().collect();
         let number = digits.parse().unwrap_or(usize::MAX);
         if digits.len() > 1 && number > self.out.groups {
             let literal = self.octal()?;

@@ -95,7 +95,7 @@ impl ObjectName {
                 None => pseudo_type_name(input.ty).unwrap_or_default().to_owned(),
             });
         ObjectName {
-            arguments: Vec::from_iter(types).join(","),
+            arguments: types.into_iter().collect::<Vec<_>>().join(","),
             ..ObjectName::new(NameClass::Function, routine.namespace, &routine.name)
         }
     }
@@ -152,7 +152,7 @@ impl ReplicaKind {
     }
 
     fn names_of_table(self, schema: &Schema, id: TableId) -> Vec<ObjectName> {
-        let mut names = Vec::from_iter(self.fenced_name(schema, id));
+        let mut names: Vec<_> = self.fenced_name(schema, id).into_iter().collect();
         let Some(table) = schema.heading(id) else {
             return names;
         };
@@ -193,9 +193,12 @@ impl ReplicaKind {
                 .collect(),
             Subject::Namespace(namespace) => {
                 let found = schema.namespace_named(namespace.name());
-                Vec::from_iter(found.map(|namespace| {
-                    ObjectName::new(NameClass::Schema, namespace, namespace.name())
-                }))
+                found
+                    .map(|namespace| {
+                        ObjectName::new(NameClass::Schema, namespace, namespace.name())
+                    })
+                    .into_iter()
+                    .collect()
             }
         }
     }

@@ -119,14 +119,15 @@ impl Scope<'_> {
                 self.picked(value, call.of(name, &self.settled(value).sql))
             }
             ("lag" | "lead", [value, rest @ ..]) if rest.len() < 3 => {
-                let choices =
-                    Vec::from_iter(std::iter::once(value).chain(rest.get(1)).map(Term::rounded));
+                let choices: Vec<_> = std::iter::once(value)
+                    .chain(rest.get(1))
+                    .map(Term::rounded)
+                    .collect();
                 let (choices, result) = self.common(&choices)?;
-                let mut arguments = Vec::from_iter(
-                    choices
-                        .iter()
-                        .map(|choice| choice.derived(format!("{choice}::{}", result.type_name()))),
-                );
+                let mut arguments: Vec<_> = choices
+                    .iter()
+                    .map(|choice| choice.derived(format!("{choice}::{}", result.type_name())))
+                    .collect();
                 if let Some(offset) = rest.first() {
                     arguments.insert(1, self.count(offset)?);
                 }

@@ -17,7 +17,10 @@ fn translate(
     finish: &dyn Fn(Scope<'_>, Term) -> Translated<Term>,
 ) -> Option<String> {
     let job = Job::new(Language::of_catalog(dialect), place);
-    let sources = Vec::from_iter(table.map(|table| Relation::of_table(table, dialect)));
+    let sources: Vec<_> = table
+        .map(|table| Relation::of_table(table, dialect))
+        .into_iter()
+        .collect();
     let scope = job.scope(&sources);
     let term = scope.term(&job.language.expression(sql).ok()?).ok()?;
     finish(scope, term).ok().map(|term| term.sql)

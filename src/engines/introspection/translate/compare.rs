@@ -271,10 +271,12 @@ impl Scope<'_> {
         let groups = pairs
             .chunk_by(|one, other| one[0].sql == other[0].sql)
             .map(|group| {
-                let members = Vec::from_iter(group.iter().map(|pair| pair[1].clone()));
+                let members: Vec<_> = group.iter().map(|pair| pair[1].clone()).collect();
                 format!("{} IN ({})", group[0][0], listed(&members))
             });
-        Ok(Term::condition(Vec::from_iter(groups).join(" OR ")))
+        Ok(Term::condition(
+            groups.into_iter().collect::<Vec<_>>().join(" OR "),
+        ))
     }
 
     /// Translates IN, ANY or ALL with a subquery.

@@ -295,7 +295,7 @@ impl Scope<'_> {
         {
             chosen.digits.whole = Whole::When(written(&tests));
         }
-        let results = Vec::from_iter(results.iter().map(Term::to_string));
+        let results: Vec<_> = results.iter().map(Term::to_string).collect();
         Ok(chosen.derived(written(&results)).enclosed())
     }
 
@@ -307,11 +307,10 @@ impl Scope<'_> {
             }
             ("coalesce", [only]) => Ok(only.clone()),
             ("coalesce" | "ifnull", [first @ .., _]) => {
-                let tests = Vec::from_iter(
-                    first
-                        .iter()
-                        .map(|term| Term::condition(format!("{term} IS NOT NULL"))),
-                );
+                let tests: Vec<_> = first
+                    .iter()
+                    .map(|term| Term::condition(format!("{term} IS NOT NULL")))
+                    .collect();
                 let chosen = self.case(&tests, arguments)?;
                 Ok(match chosen.kind {
                     Kind::Null => chosen,

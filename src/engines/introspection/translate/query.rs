@@ -72,11 +72,11 @@ impl Scope<'_> {
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
             None => (None, None),
         };
-        let limits = Vec::from_iter(
-            self.row_count(limit)?
-                .into_iter()
-                .chain(rows_max.map(|rows_max| rows_max.to_string())),
-        );
+        let limits: Vec<_> = self
+            .row_count(limit)?
+            .into_iter()
+            .chain(rows_max.map(|rows_max| rows_max.to_string()))
+            .collect();
         let options = Options {
             order,
             has_limit: !limits.is_empty(),
@@ -188,7 +188,7 @@ impl Scope<'_> {
             .map(|part| part.columns(outputs.len()))
             .collect::<Translated<_>>()?;
         for (position, output) in outputs.iter_mut().enumerate() {
-            let originals = Vec::from_iter(lists.iter().map(|list| list[position].clone()));
+            let originals: Vec<_> = lists.iter().map(|list| list[position].clone()).collect();
             let (terms, mut result) = self.common(&originals)?;
             result.letters.rule = self.rule(&originals);
             result.has_affinity = originals
@@ -209,7 +209,10 @@ impl Scope<'_> {
             .zip(&lists)
             .map(|(rows, list)| rows.converted(list));
         Ok(Rows {
-            sql: Vec::from_iter(queries).join(&format!(" {operator} ")),
+            sql: queries
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(&format!(" {operator} ")),
             outputs,
         })
     }
@@ -223,7 +226,7 @@ impl Scope<'_> {
             name: output.name.clone(),
             term: rows.column(position),
         };
-        let columns = Vec::from_iter(rows.outputs.iter().enumerate().map(renamed));
+        let columns: Vec<_> = rows.outputs.iter().enumerate().map(renamed).collect();
         let mut keys = Vec::new();
         for key in order {
             let scope = Scope {

@@ -370,7 +370,11 @@ pub(super) fn listed(terms: &[Term]) -> String {
 
 /// Puts an operator between terms.
 pub(super) fn chained(terms: &[Term], operator: &str) -> String {
-    Vec::from_iter(terms.iter().map(Term::to_string)).join(&format!(" {operator} "))
+    terms
+        .iter()
+        .map(Term::to_string)
+        .collect::<Vec<_>>()
+        .join(&format!(" {operator} "))
 }
 
 pub(super) fn is_number(text: &str) -> bool {

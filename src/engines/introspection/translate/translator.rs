@@ -47,7 +47,12 @@ impl<'a> Translator<'a> {
     /// Returns the translated views, and the others with their reasons.
     pub fn views(&mut self) -> (Vec<Definition>, Vec<(&'a ForeignView, String)>) {
         let mut definitions = Vec::new();
-        let mut refused = Vec::from_iter(self.found.views.iter().map(|view| (view, String::new())));
+        let mut refused: Vec<_> = self
+            .found
+            .views
+            .iter()
+            .map(|view| (view, String::new()))
+            .collect();
         loop {
             let before = definitions.len();
             for (view, _) in std::mem::take(&mut refused) {

@@ -93,7 +93,10 @@ impl Translator<'_> {
 
     /// Finds a table that a trigger reads, and that is written in the other phase of its statement.
     fn unsettled_table(&self, firing: Firing, table: &Relation, job: &Job<'_>) -> Option<String> {
-        let mut written = Vec::from_iter((firing.timing == "AFTER").then(|| table.name.clone()));
+        let mut written: Vec<_> = (firing.timing == "AFTER")
+            .then(|| table.name.clone())
+            .into_iter()
+            .collect();
         for other in self
             .found
             .triggers
@@ -189,7 +192,10 @@ impl Translator<'_> {
         let tests = keys.map(|key| {
             let each = |test: fn(String, String) -> String, operator: &str| {
                 let pairs = key.columns.iter().zip(&key.parent_columns);
-                Vec::from_iter(pairs.map(|(own, parent)| test(quote(own), quote(parent))))
+                pairs
+                    .map(|(own, parent)| test(quote(own), quote(parent)))
+                    .into_iter()
+                    .collect::<Vec<_>>()
                     .join(operator)
             };
             let mut test = each(|own, _| format!("OLD.{own} IS NOT NULL"), " AND ");
@@ -219,13 +225,13 @@ impl Translator<'_> {
         let is_peer = |other: &&ForeignTrigger| {
             other.table == trigger.table && Firing::of(other) == Firing::of(trigger)
         };
-        let names = Vec::from_iter(
-            self.found
-                .triggers
-                .iter()
-                .filter(is_peer)
-                .map(|peer| &peer.name),
-        );
+        let names: Vec<_> = self
+            .found
+            .triggers
+            .iter()
+            .filter(is_peer)
+            .map(|peer| &peer.name)
+            .collect();
         if names.is_sorted() {
             return trigger.name.clone();
         }

@@ -53,7 +53,7 @@ impl Charset {
             }
             Charset::Ascii => String::new(),
             Charset::Other(encoding) if encoding.is_single_byte() => {
-                let upper = Vec::from_iter(0x80..=0xff_u8);
+                let upper: Vec<_> = (0x80..=0xff_u8).collect();
                 let text = encoding.decode_without_bom_handling(&upper).0;
                 let escaped = |character: char| {
                     if character.is_alphanumeric() {

@@ -68,7 +68,7 @@ fn locale(collation: &str) -> Option<String> {
     if !charset.starts_with("utf") && !["ascii", "ucs2"].contains(&charset) {
         return None;
     }
-    let words = Vec::from_iter(rest.split('_'));
+    let words: Vec<_> = rest.split('_').collect();
     let has = |word| words.contains(&word);
     let rules = MysqlRules {
         is_general: has("general"),

@@ -237,7 +237,7 @@ pub(crate) fn storage_version(fields: &[ListedColumn]) -> String {
     let each = fields
         .iter()
         .map(|field| format!("{} {} {}", field.name, field.declared, field.collation));
-    Vec::from_iter(each).join(",")
+    each.into_iter().collect::<Vec<_>>().join(",")
 }
 
 impl ListedColumn {

@@ -208,7 +208,12 @@ fn report_texts(listed: &ListedTable, table: &Table, found: &mut Existing) {
         .fields
         .iter()
         .filter(|field| field.lacks_collation(table));
-    for collation in BTreeSet::from_iter(loose.clone().map(|field| &field.collation)) {
+    for collation in loose
+        .clone()
+        .map(|field| &field.collation)
+        .into_iter()
+        .collect::<BTreeSet<_>>()
+    {
         let names = joined(
             loose
                 .clone()

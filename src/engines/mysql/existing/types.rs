@@ -313,7 +313,7 @@ pub(super) fn text_limit(field: &ListedColumn) -> Option<ValueLimit> {
     } else {
         None
     };
-    let conditions = Vec::from_iter(trimmed.into_iter().chain(characters));
+    let conditions: Vec<_> = trimmed.into_iter().chain(characters).collect();
     (!conditions.is_empty()).then(|| ValueLimit {
         prefix: TEXT_LIMIT,
         condition: conditions.join(" AND "),

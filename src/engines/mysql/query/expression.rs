@@ -299,7 +299,10 @@ impl Translator<'_> {
         } else {
             "{0}"
         };
-        let sql = Vec::from_iter(operands.iter().map(|operand| fill(form, &[&operand.sql])));
+        let sql: Vec<_> = operands
+            .iter()
+            .map(|operand| fill(form, &[&operand.sql]))
+            .collect();
         let sql: Vec<&str> = sql.iter().map(String::as_str).collect();
         let mut term = Term::new(fill(operation.sql, &sql), class);
         if class == Class::Decimal {

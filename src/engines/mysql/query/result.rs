@@ -97,7 +97,11 @@ impl Translator<'_> {
                 context: context.over(&context.schema),
                 can_fail: self.can_fail,
                 with_literals: self.with_literals(&sql),
-                checks: Vec::from_iter(self.approximating.iter().map(|term| exactness_check(term))),
+                checks: self
+                    .approximating
+                    .iter()
+                    .map(|term| exactness_check(term))
+                    .collect(),
             },
             query: PushdownQuery {
                 text,

@@ -141,11 +141,11 @@ impl Translator<'_> {
             let former = before.and_then(|before| before.column(column.id));
             former.is_none_or(|former| former.name != column.name)
         };
-        let mut columns = Vec::from_iter(
-            after
-                .visible()
-                .map(|(_, column)| (is_new(column), &column.name)),
-        );
+        let mut columns: Vec<_> = after
+            .visible()
+            .map(|(_, column)| (is_new(column), &column.name))
+            .into_iter()
+            .collect();
         // Existing columns take their names first.
         columns.sort();
         let mut names = NameAllocator::of_columns();

@@ -377,7 +377,13 @@ impl LogReader<'_> {
                 names.contains(&table.name.to_lowercase()) || is_garbled && !table.name.is_ascii()
             })
         };
-        let tables = Vec::from_iter(self.following.tables.iter().filter(is_named).copied());
+        let tables: Vec<_> = self
+            .following
+            .tables
+            .iter()
+            .filter(is_named)
+            .copied()
+            .collect();
         if tables.is_empty() {
             return Ok(());
         }
@@ -393,12 +399,12 @@ impl LogReader<'_> {
             .flat_map(|group| &group.xa)
             .flat_map(|xa| &xa.1)
             .map(Change::table);
-        let tables = BTreeSet::from_iter(
-            self.group
-                .iter()
-                .flat_map(|group| group.written.iter().copied())
-                .chain(waiting),
-        );
+        let tables: BTreeSet<_> = self
+            .group
+            .iter()
+            .flat_map(|group| group.written.iter().copied())
+            .chain(waiting)
+            .collect();
         if tables.is_empty() {
             Ok(())
         } else {

@@ -179,12 +179,11 @@ pub(super) async fn open_snapshot(
     let session = connection.session().await?;
     let is_mariadb = session.is_mariadb;
     let catalog = catalog::read(session).await?;
-    let tables = Vec::from_iter(
-        schema
-            .tables
-            .values()
-            .filter_map(|table| catalog.tables.get(&table.name)),
-    );
+    let tables: Vec<_> = schema
+        .tables
+        .values()
+        .filter_map(|table| catalog.tables.get(&table.name))
+        .collect();
     let locked = tables
         .iter()
         .filter(|table| !is_mariadb || !table.is_transactional());

@@ -196,7 +196,7 @@ impl Catalog for SourceConnection {
         session
             .run(&format!("SET sql_mode = 'ANSI_QUOTES', {limit}"))
             .await?;
-        let columns = Vec::from_iter(heading.columns.iter().map(values::of_view));
+        let columns: Vec<_> = heading.columns.iter().map(values::of_view).collect();
         let list = joined(
             columns
                 .iter()
@@ -255,9 +255,14 @@ impl Catalog for SourceConnection {
 
     async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
         let present = self.records("SHOW TABLES").await?;
-        let present = Vec::from_iter(present.iter().map(|row| row.string(0)));
+        let present: Vec<_> = present.iter().map(|row| row.string(0)).collect();
         let triggers = fence::triggers_aside(self).await?;
-        let ids = Vec::from_iter(schema.tables.keys().chain(schema.views.keys()).copied());
+        let ids: Vec<_> = schema
+            .tables
+            .keys()
+            .chain(schema.views.keys())
+            .copied()
+            .collect();
         let mut creation = Creation::new();
         for id in ids {
             let Some(table) = schema

@@ -60,7 +60,7 @@ impl AlterTable {
             [] => return None,
         };
         let terms = terms(rest);
-        let terms = Vec::from_iter(terms.iter().map(String::as_str));
+        let terms: Vec<_> = terms.iter().map(String::as_str).collect();
         let clauses = terms
             .split(|term| *term == ",")
             .filter(|clause| !is_harmless(clause));
@@ -231,7 +231,7 @@ impl ColumnClause {
     /// Whether the clause stores values as this column does, in a table with this collation.
     pub(super) fn declares(&self, field: &ListedColumn, collation: &str) -> bool {
         let declared = terms(&tokens(&field.declared));
-        let declared = Vec::from_iter(declared.iter().map(String::as_str));
+        let declared: Vec<_> = declared.iter().map(String::as_str).collect();
         let stated = self.charset.as_deref().unwrap_or(charset(collation));
         let is_same_type = if field.base == "json" {
             self.ty == "json"
@@ -265,7 +265,7 @@ mod tests {
             .iter()
             .map(|column| format!("{} {} {:?}", column.name, column.ty, column.default));
         assert_eq!(
-            Vec::from_iter(columns),
+            columns.into_iter().collect::<Vec<_>>(),
             [
                 r#"n decimal(5,2) Number("-1.5")"#,
                 r#"s varchar(9) Text("It's")"#

@@ -132,12 +132,11 @@ impl WriteFence for SourceConnection {
         let prefix = self.syntax().own(PREFIX);
         let body = body(self.config.shard);
         let found = self.records(TRIGGERS).await?;
-        let found = Vec::from_iter(
-            found
-                .iter()
-                .filter(|row| row.string(0).starts_with(&prefix))
-                .map(|row| (row.string(1), row.string(2))),
-        );
+        let found: Vec<_> = found
+            .iter()
+            .filter(|row| row.string(0).starts_with(&prefix))
+            .map(|row| (row.string(1), row.string(2)))
+            .collect();
         let mut statements = Vec::new();
         for table in schema
             .tables

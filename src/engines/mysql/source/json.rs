@@ -47,13 +47,16 @@ fn check_size(value: &Value<'_>, depth: usize, left: &mut usize) -> io::Result<(
 fn print(value: &JsonDom) -> String {
     match value {
         JsonDom::Container(JsonContainer::Array(items)) => {
-            format!("[{}]", Vec::from_iter(items.iter().map(print)).join(", "))
+            format!(
+                "[{}]",
+                items.iter().map(print).collect::<Vec<_>>().join(", ")
+            )
         }
         JsonDom::Container(JsonContainer::Object(members)) => {
             let members = members
                 .iter()
                 .map(|(key, value)| format!("{}: {}", string(key), print(value)));
-            format!("{{{}}}", Vec::from_iter(members).join(", "))
+            format!("{{{}}}", members.into_iter().collect::<Vec<_>>().join(", "))
         }
         JsonDom::Scalar(JsonScalar::Null) => "null".to_owned(),
         JsonDom::Scalar(JsonScalar::Boolean(boolean)) => boolean.to_string(),
@@ -86,7 +89,7 @@ fn string(text: &str) -> String {
 fn in_lines(opaque: &str) -> String {
     let (kind, encoded) = opaque.rsplit_once(':').unwrap_or_default();
     let lines = encoded.as_bytes().chunks(LINE_CHARACTERS);
-    let lines = Vec::from_iter(lines.map(String::from_utf8_lossy));
+    let lines: Vec<_> = lines.map(String::from_utf8_lossy).into_iter().collect();
     format!("{kind}:{}", lines.join("\n"))
 }
 

@@ -203,17 +203,21 @@ async fn check_written_tables(
     report: &mut Report,
 ) -> Result<()> {
     let tables = catalog.tables.values().filter(|table| table.is_table());
-    let tables =
-        Vec::from_iter(tables.map(|table| (table.name.clone(), names.contains(&table.name))));
+    let tables: Vec<_> = tables
+        .map(|table| (table.name.clone(), names.contains(&table.name)))
+        .into_iter()
+        .collect();
     let triggers = fence::user_triggers(connection).await?;
-    let triggers = Vec::from_iter(triggers.into_iter().map(|trigger| trigger.trigger));
+    let triggers: Vec<_> = triggers
+        .into_iter()
+        .map(|trigger| trigger.trigger)
+        .collect();
     let sql = "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_schema = database()";
     let routines = connection.records(sql).await?;
-    let routines = Vec::from_iter(
-        routines
-            .iter()
-            .map(|routine| [routine.string(0), routine.string(1)]),
-    );
+    let routines: Vec<_> = routines
+        .iter()
+        .map(|routine| [routine.string(0), routine.string(1)])
+        .collect();
     report
         .refusals
         .extend(crossing_triggers(&tables, &triggers, &routines));

@@ -236,7 +236,12 @@ impl RowDecoder {
         let images = [event.columns_before_image(), event.columns_after_image()];
         let present = images.map(|image| {
             image.map(|image| {
-                Vec::from_iter(image.iter().by_vals().take(map.columns_count() as usize))
+                image
+                    .iter()
+                    .by_vals()
+                    .take(map.columns_count() as usize)
+                    .into_iter()
+                    .collect::<Vec<_>>()
             })
         });
         if present.iter().flatten().any(|columns| {
@@ -311,18 +316,22 @@ impl LoggedTable {
         fills: &Fills,
     ) -> LoggedTable {
         let table = layout.table.clone();
-        let fields = Vec::from_iter(listed.fields.into_iter().map(|listed| {
-            let position = table.column_named(&listed.name).map(|(at, _)| at);
-            let fill = fills.get(&(table.name.clone(), listed.name.clone()));
-            LoggedField {
-                position,
-                labels: labels(&listed.declared),
-                fill: fill
-                    .and_then(|fill| added::value(fill.as_deref(), &layout.columns[position?])),
-                text: decoders[charset(&listed.collation)].clone(),
-                listed,
-            }
-        }));
+        let fields: Vec<_> = listed
+            .fields
+            .into_iter()
+            .map(|listed| {
+                let position = table.column_named(&listed.name).map(|(at, _)| at);
+                let fill = fills.get(&(table.name.clone(), listed.name.clone()));
+                LoggedField {
+                    position,
+                    labels: labels(&listed.declared),
+                    fill: fill
+                        .and_then(|fill| added::value(fill.as_deref(), &layout.columns[position?])),
+                    text: decoders[charset(&listed.collation)].clone(),
+                    listed,
+                }
+            })
+            .collect();
         LoggedTable {
             layout,
             fields,
@@ -357,7 +366,7 @@ impl LoggedTable {
         is_old: bool,
         input: &mut ParseBuf<'_>,
     ) -> io::Result<PartialRow> {
-        let indexes = Vec::from_iter((0..present.len()).filter(|index| present[*index]));
+        let indexes: Vec<_> = (0..present.len()).filter(|index| present[*index]).collect();
         let nulls: &[u8] = input.parse(indexes.len().div_ceil(8))?;
         let columns = &self.layout.columns;
         let key = self.layout.table.key_positions();
@@ -460,7 +469,11 @@ impl LoggedField {
                     .iter()
                     .enumerate()
                     .filter(|(bit, _)| little_endian(raw) >> bit & 1 == 1);
-                Vec::from_iter(members.map(|(_, label)| label.as_str())).join(",")
+                members
+                    .map(|(_, label)| label.as_str())
+                    .into_iter()
+                    .collect::<Vec<_>>()
+                    .join(",")
             }
             MYSQL_TYPE_TIME2 => time(raw),
             MYSQL_TYPE_TIMESTAMP2 => timestamp(raw),

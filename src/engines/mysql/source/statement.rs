@@ -54,7 +54,7 @@ pub(super) fn tokens(sql: &str) -> Vec<&str> {
 /// Classifies a statement that was run in the database `current`, for the tables of `database`.
 pub(super) fn classify<'a>(sql: &'a str, current: &str, database: &str) -> Statement<'a> {
     let owned = words(sql);
-    let mut words = &Vec::from_iter(owned.iter().map(String::as_str))[..];
+    let mut words = &owned.iter().map(String::as_str).collect::<Vec<_>>()[..];
     if let ["set", "statement", ..] = words {
         words = &words[words
             .iter()

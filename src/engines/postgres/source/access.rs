@@ -246,7 +246,7 @@ fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {
             target,
             owner,
             is_usual: is_usual == "t",
-            grants: Vec::from_iter(grant),
+            grants: grant.into_iter().collect(),
         }),
     }
 }

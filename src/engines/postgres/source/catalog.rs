@@ -127,12 +127,12 @@ impl Catalog for SourceConnection {
              JOIN pg_namespace p ON nspname = (parse_ident(name))[1] \
              WHERE CASE WHEN has_schema_privilege(p.oid, 'USAGE') THEN has_sequence_privilege(to_regclass(name), 'SELECT') END"
         );
-        let readable = Vec::from_iter(
-            self.list(&sql)
-                .await?
-                .iter()
-                .filter_map(|number| number.parse::<usize>().ok()),
-        );
+        let readable: Vec<_> = self
+            .list(&sql)
+            .await?
+            .iter()
+            .filter_map(|number| number.parse::<usize>().ok())
+            .collect();
         for part in readable.chunks(COUNTERS_MAX) {
             let each = part.iter().map(|position| {
                 format!(
@@ -141,7 +141,7 @@ impl Catalog for SourceConnection {
                 )
             });
             for [position, last, is_called] in self
-                .texts(&Vec::from_iter(each).join(" UNION ALL "))
+                .texts(&each.into_iter().collect::<Vec<_>>().join(" UNION ALL "))
                 .await?
             {
                 if let (Ok(position), Ok(last_value)) = (position.parse::<usize>(), last.parse()) {

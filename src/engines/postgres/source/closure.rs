@@ -70,11 +70,10 @@ pub(super) async fn check(
         foreign.push(format!("sequence {name}"));
     }
     let tables = connection.texts::<2>(&format!("{COMMON}{TABLES}")).await?;
-    let tables = Vec::from_iter(
-        tables
-            .into_iter()
-            .map(|[flat, root]| (flat, chosen.has(&root))),
-    );
+    let tables: Vec<_> = tables
+        .into_iter()
+        .map(|[flat, root]| (flat, chosen.has(&root)))
+        .collect();
     if tables.iter().all(|table| table.1) {
         return Ok(foreign);
     }
@@ -93,16 +92,15 @@ pub(super) async fn check(
     let triggers = connection
         .texts::<3>(&format!("{COMMON}{TRIGGERS}"))
         .await?;
-    let triggers = Vec::from_iter(
-        triggers
-            .into_iter()
-            .map(|[name, table, body]| ForeignTrigger {
-                name,
-                table,
-                body,
-                ..ForeignTrigger::default()
-            }),
-    );
+    let triggers: Vec<_> = triggers
+        .into_iter()
+        .map(|[name, table, body]| ForeignTrigger {
+            name,
+            table,
+            body,
+            ..ForeignTrigger::default()
+        })
+        .collect();
     let routines = connection
         .texts::<2>(&format!("{COMMON}{ROUTINES}"))
         .await?;

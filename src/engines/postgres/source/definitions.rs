@@ -294,13 +294,16 @@ fn add_table(
 
 /// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out.
 fn column_definitions(draft: &mut Draft, table: &str, columns: &[ListedColumn]) -> Vec<String> {
-    let typed = Vec::from_iter(columns.iter().map(|column| {
-        format!(
-            "{} {}",
-            quote(&column[1]),
-            carried_type(draft, table, column)
-        )
-    }));
+    let typed: Vec<_> = columns
+        .iter()
+        .map(|column| {
+            format!(
+                "{} {}",
+                quote(&column[1]),
+                carried_type(draft, table, column)
+            )
+        })
+        .collect();
     let plain = typed
         .iter()
         .zip(columns)

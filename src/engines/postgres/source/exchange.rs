@@ -141,7 +141,7 @@ pub(super) async fn run(
     let mut answers = session.send_pipeline().await?.into_iter();
     let mut results = Vec::new();
     for (count, table) in counts.into_iter().zip(tables) {
-        let rows = Vec::from_iter(answers.by_ref().take(count).flatten());
+        let rows: Vec<_> = answers.by_ref().take(count).flatten().into_iter().collect();
         results.push(match (table, rows.first()) {
             (Some(table), _) => table.receive(&rows)?,
             (None, Some(row)) => vec![vec![receive(row, 0, &Type::Int8)?]],
@@ -178,10 +178,14 @@ async fn queue(
         Action::Insert => table.insert(session, rows).await,
         Action::Update(set) => table.update(session, key, set, rows).await,
         Action::Delete => {
-            let keys = Vec::from_iter(
-                rows.iter()
-                    .map(|row| Row::from_iter(key.iter().map(|position| row[*position].clone()))),
-            );
+            let keys: Vec<_> = rows
+                .iter()
+                .map(|row| {
+                    key.iter()
+                        .map(|position| row[*position].clone())
+                        .collect::<Row>()
+                })
+                .collect();
             table.delete(session, key, &keys).await
         }
     }

@@ -53,7 +53,9 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
                 name: table.qualified(),
                 columns: columns.collect::<Option<_>>()?,
                 shape: xxh3_64(
-                    Vec::from_iter(own.iter().map(|row| &*row[7]))
+                    own.iter()
+                        .map(|row| &*row[7])
+                        .collect::<Vec<_>>()
                         .join("\0")
                         .as_bytes(),
                 ),

@@ -220,7 +220,9 @@ impl<'a> Decoder<'a> {
             return Err(outdated());
         }
         let outside_identity = (!is_identified).then(|| {
-            Vec::from_iter((0..layout.columns.len()).filter(|position| !key.contains(position)))
+            (0..layout.columns.len())
+                .filter(|position| !key.contains(position))
+                .collect::<Vec<_>>()
         });
         let mut blank = PartialRow {
             values: vec![Value::Null; layout.columns.len()],
@@ -253,19 +255,25 @@ impl<'a> Decoder<'a> {
                 .iter()
                 .any(|attribute| attribute.is_generated && attribute.name == *name)
         };
-        let sent = Vec::from_iter(names.iter().filter(|name| !is_generated(name)));
+        let sent: Vec<_> = names.iter().filter(|name| !is_generated(name)).collect();
         let stored = attributes
             .iter()
             .filter(|attribute| !attribute.is_generated);
-        let is_beginning =
-            Vec::from_iter(stored.map(|attribute| &attribute.name)).starts_with(&sent);
+        let is_beginning = stored
+            .map(|attribute| &attribute.name)
+            .into_iter()
+            .collect::<Vec<_>>()
+            .starts_with(&sent);
         if is_beginning && sent.iter().all(|name| table.column_named(name).is_some()) {
             return Ok(());
         }
         // The next import may add columns, and so keep the rows.
         let may_have_grown = is_beginning || self.offset >= self.catalog_offset;
         Err(SourceError::Outdated(
-            Vec::from_iter((!may_have_grown).then_some(table.id)),
+            (!may_have_grown)
+                .then_some(table.id)
+                .into_iter()
+                .collect::<Vec<_>>(),
             format!("the columns of table {} have changed", table.flat_name()),
         ))
     }

@@ -216,7 +216,7 @@ impl<'a> Translator<'a> {
         let own = format!("r{}.{}", relation.0, stored.name);
         Ok(match (&stored.form, &texts[..]) {
             (Form::Enum(name), [_, ..]) => {
-                let labels = Vec::from_iter(texts.iter().map(|text| quote_literal(text)));
+                let labels: Vec<_> = texts.iter().map(|text| quote_literal(text)).collect();
                 Some(format!("({own}::{name} IN ({}))", labels.join(", ")))
             }
             // The server's locale decides about the case of other letters.

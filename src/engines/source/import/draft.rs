@@ -103,7 +103,7 @@ impl Draft {
 
     /// Adds definitions in an order in which they succeed, with earlier ones that need them.
     pub fn offer(&mut self, definitions: impl IntoIterator<Item = Definition>) {
-        let mut open = Vec::from_iter(definitions);
+        let mut open: Vec<_> = definitions.into_iter().collect();
         loop {
             open.extend(self.waiting.drain(..).map(|(definition, _)| definition));
             let count = open.len();

@@ -33,7 +33,7 @@ pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examinat
             .iter()
             .any(|known| known.name == table.name)
     };
-    let tables = Vec::from_iter(found.tables.iter().filter(imported));
+    let tables: Vec<_> = found.tables.iter().filter(imported).collect();
     draft.offer(tables.iter().flat_map(|table| table.defaults_and_limits()));
     draft.begin_after_rows();
     draft.offer(

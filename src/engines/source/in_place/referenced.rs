@@ -60,11 +60,10 @@ pub(super) async fn check(
         let conditions = match (changes, positions) {
             (Some(changes), Some(positions)) => {
                 let values = removed_values(changes, &positions);
-                Vec::from_iter(
-                    values
-                        .chunks(VALUES_MAX)
-                        .map(|chunk| syntax.any_key(layout, &positions, chunk)),
-                )
+                values
+                    .chunks(VALUES_MAX)
+                    .map(|chunk| syntax.any_key(layout, &positions, chunk))
+                    .collect::<Vec<_>>()
             }
             (Some(changes), None) if changes.deleted.is_empty() && changes.updated.is_empty() => {
                 continue;
@@ -107,7 +106,7 @@ pub(super) async fn check(
 }
 
 fn removed_values(changes: &RowChanges, positions: &[usize]) -> Vec<Row> {
-    let values = |row: &Row| Row::from_iter(positions.iter().map(|at| row[*at].clone()));
+    let values = |row: &Row| positions.iter().map(|at| row[*at].clone()).collect::<Row>();
     let updated = changes
         .updated
         .iter()

@@ -88,10 +88,10 @@ pub(super) async fn table(
             buckets.add(1, &row[..width]);
         }
         if is_keyless(table) {
-            let puts = Vec::from_iter(
-                rows.into_iter()
-                    .map(|row| KeylessChange::Put(table.id, row)),
-            );
+            let puts: Vec<_> = rows
+                .into_iter()
+                .map(|row| KeylessChange::Put(table.id, row))
+                .collect();
             keyless::change(connection, &puts).await?;
         }
     }

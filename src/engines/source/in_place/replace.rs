@@ -33,12 +33,11 @@ impl Writer {
 
         // The adopted tables come first: if one differs, the repair fails before any managed table
         // is copied.
-        let mut tables = Vec::from_iter(
-            schema
-                .tables
-                .values()
-                .filter(|table| !schema.is_progress_table(table.id.0)),
-        );
+        let mut tables: Vec<_> = schema
+            .tables
+            .values()
+            .filter(|table| !schema.is_progress_table(table.id.0))
+            .collect();
         tables.sort_by_key(|table| self.tables.is_managed(table.id));
         let mut rows = 0;
         for table in tables {

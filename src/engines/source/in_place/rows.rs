@@ -65,7 +65,7 @@ pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
             Assignment::Always => true,
             Assignment::Never => false,
         };
-        let set = Vec::from_iter((0..layout.columns.len()).filter(is_set));
+        let set: Vec<_> = (0..layout.columns.len()).filter(is_set).collect();
         if !set.is_empty() {
             let (before, after) = updates.entry(set).or_default();
             before.push(old);
@@ -119,7 +119,7 @@ impl TableWriter<'_> {
 
     /// Sends rows in batches. A batch that is refused is halved until one row is left.
     async fn send(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
-        let mut lengths = Vec::from_iter(batches(new).iter().rev().map(|batch| batch.len()));
+        let mut lengths: Vec<_> = batches(new).iter().rev().map(|batch| batch.len()).collect();
         let mut start = 0;
         while let Some(length) = lengths.pop() {
             if length > 1 {

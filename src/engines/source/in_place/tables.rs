@@ -230,12 +230,11 @@ impl Tables {
             .collect();
         // The server may take more values for equal than a data cluster does.
         let is_wanted = |row: &Row| {
-            let own = Row::from_iter(
-                search
-                    .positions
-                    .iter()
-                    .map(|position| row[*position].clone()),
-            );
+            let own: Row = search
+                .positions
+                .iter()
+                .map(|position| row[*position].clone())
+                .collect();
             wanted.contains(&encode_key(&own))
                 && search.nulls.iter().all(|position| row[*position].is_null())
         };

@@ -210,8 +210,12 @@ impl Writer {
             self.flush().await?;
             keyless::change(self.connection(), &[KeylessChange::Clear(id)]).await?;
         }
-        let removed = Vec::from_iter(old.iter().map(|row| keyless::encoded(id, row)));
-        let added = Vec::from_iter(changes.new_rows().map(|row| keyless::encoded(id, row)));
+        let removed: Vec<_> = old.iter().map(|row| keyless::encoded(id, row)).collect();
+        let added: Vec<_> = changes
+            .new_rows()
+            .map(|row| keyless::encoded(id, row))
+            .into_iter()
+            .collect();
         let connection = &mut *self.tables.connection;
         let copies = &self.own.copies;
         self.batch
@@ -233,7 +237,7 @@ impl Writer {
         self.readable
             .prepare(connection, table, changes.emptied)
             .await?;
-        let new = Vec::from_iter(changes.new_rows().cloned());
+        let new: Vec<_> = changes.new_rows().cloned().into_iter().collect();
         for (action, rows) in [(Action::Delete, old), (Action::Insert, new)] {
             let shown = self.readable.shown(connection.syntax(), table.id, &rows);
             for (target, rows) in store.stored(table, &rows).into_iter().chain(shown) {
@@ -435,7 +439,7 @@ impl Writer {
         let row = |(index, bytes): (Index, Vec<u8>)| {
             vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
         };
-        let rows = Vec::from_iter(outcomes.into_iter().map(row));
+        let rows: Vec<_> = outcomes.into_iter().map(row).collect();
         let connection = &mut *self.tables.connection;
         self.batch
             .queue(connection, &self.own.outcomes, Action::Insert, &rows)

@@ -74,7 +74,10 @@ impl<'a> Translator<'a> {
             .map(|expression| self.term_as(expression, output));
         let columns: Vec<Term> = columns.collect::<Translated<_>>()?;
         let list = columns.iter().enumerate();
-        let mut list = Vec::from_iter(list.map(|(at, column)| format!("{} AS c{at}", column.name)));
+        let mut list: Vec<_> = list
+            .map(|(at, column)| format!("{} AS c{at}", column.name))
+            .into_iter()
+            .collect();
         if list.is_empty() {
             list.push("1".to_owned());
         }

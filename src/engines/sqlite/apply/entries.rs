@@ -84,9 +84,13 @@ impl StoredEntries {
             let names = positions
                 .iter()
                 .map(|position| quote(&table.columns[*position].storage_name()));
-            Vec::from_iter(names.map(|name| format!("{name} IS ?"))).join(" AND ")
+            names
+                .map(|name| format!("{name} IS ?"))
+                .into_iter()
+                .collect::<Vec<_>>()
+                .join(" AND ")
         };
-        let whole = equal(&Vec::from_iter(0..table.columns.len()));
+        let whole = equal(&(0..table.columns.len()).collect::<Vec<_>>());
         let secondary = table
             .indexes
             .iter()

@@ -223,7 +223,7 @@ impl PartialReplica for PartialDatabase {
         // Updates must work in any order. A row that takes a unique value from another updated row
         // could clash with it, so it is removed and added instead.
         let holders = self.holders.remove(&table.table.id).unwrap_or_default();
-        let changing = HashSet::<u128>::from_iter(changed.iter().map(|entry| entry.0));
+        let changing: HashSet<u128> = changed.iter().map(|entry| entry.0).collect();
         let mut updated = Vec::new();
         for (key, row) in changed {
             let earlier = holders.of(&table, &row).map_err(broken)?;

@@ -179,7 +179,9 @@ impl<'a> TransactionApplier<'a> {
                 .filter(|position| moves[*position] || changes[*position].after.is_none());
             self.remove_entries(
                 &table,
-                &Vec::from_iter(removed.flat_map(|position| &befores[position])),
+                &removed
+                    .flat_map(|position| &befores[position])
+                    .collect::<Vec<_>>(),
             )?;
         }
         let mut added = Vec::new();

@@ -42,9 +42,13 @@ impl BuildGoal {
         let all = format!("SELECT * FROM {}", quote(&table.storage_name()));
         let mut select = database.connection().prepare(&all)?;
         // After ALTER TABLE, the stored records may have other fields than those of a build.
-        let names = Vec::from_iter(select.column_names());
+        let names: Vec<_> = select.column_names().into_iter().collect();
         let names = names.strip_suffix(&[ROW_NUMBER]).unwrap_or(&names[..]);
-        let expected = Vec::from_iter(table.columns.iter().map(|column| column.storage_name()));
+        let expected: Vec<_> = table
+            .columns
+            .iter()
+            .map(|column| column.storage_name())
+            .collect();
         if !database.is_embedded() || expected != names {
             return Ok(false);
         }

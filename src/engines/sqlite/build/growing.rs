@@ -31,7 +31,10 @@ impl GrowingTree {
     ) -> rusqlite::Result<GrowingTree> {
         let imposter = format!("_pyql_growing_{serial}");
         let condition = |count: usize, operator: &str| {
-            Vec::from_iter((0..count).map(|at| format!("c{at} {operator} ?"))).join(" AND ")
+            (0..count)
+                .map(|at| format!("c{at} {operator} ?"))
+                .collect::<Vec<_>>()
+                .join(" AND ")
         };
         let whole = condition(tree.positions.len(), "IS");
         let unique = condition(tree.unique_columns, "=");

@@ -241,7 +241,7 @@ impl Build {
         let mut trees = self.trees.iter_mut();
         let mut count = 0;
         for part in &*self.parts {
-            let mut trees = Vec::from_iter(trees.by_ref().take(part.trees.len()));
+            let mut trees: Vec<_> = trees.by_ref().take(part.trees.len()).into_iter().collect();
             let mut change = |record: &Row| {
                 trees.iter_mut().try_fold(false, |_, growing| {
                     count += 1;
@@ -326,7 +326,7 @@ impl Build {
         database.row_logs().end(self.table.id);
         let names =
             |growing: &GrowingTree| [growing.tree.definition.name.clone(), growing.name.clone()];
-        loose::exchange(database, &Vec::from_iter(self.trees.iter().map(names)))?;
+        loose::exchange(database, &self.trees.iter().map(names).collect::<Vec<_>>())?;
         Ok(self.table.id)
     }
 
@@ -363,8 +363,15 @@ fn projection(
         (id, found.map_or(Value::Null, |fill| fill.1.clone()))
     };
     let used = match goal.index() {
-        Some(_) => Vec::from_iter(parts.iter().flat_map(|part| part.used_columns(table))),
-        None => Vec::from_iter(table.columns.iter().map(|column| column.id)),
+        Some(_) => parts
+            .iter()
+            .flat_map(|part| part.used_columns(table))
+            .collect::<Vec<_>>(),
+        None => table
+            .columns
+            .iter()
+            .map(|column| column.id)
+            .collect::<Vec<_>>(),
     };
     Projection {
         table: table.clone(),
@@ -374,5 +381,8 @@ fn projection(
 }
 
 fn encoded<'a>(tree: &Tree, record: &'a Row) -> Vec<ToSqlOutput<'a>> {
-    Vec::from_iter(tree.positions.iter().map(|at| values::encode(&record[*at])))
+    tree.positions
+        .iter()
+        .map(|at| values::encode(&record[*at]))
+        .collect()
 }

@@ -78,7 +78,7 @@ impl RowConversion {
 
     /// Converts a row, which ends with its number.
     pub(super) fn of(&self, old: &Row) -> Result<Row> {
-        let mut new = Vec::from_iter(self.positions.iter().map(|at| old[*at].clone()));
+        let mut new: Vec<_> = self.positions.iter().map(|at| old[*at].clone()).collect();
         if let Some((at, conversion)) = &self.converted {
             new[*at] = conversion.of(old)?;
         }
@@ -125,10 +125,14 @@ impl IndexPart {
         schema: &Arc<Schema>,
     ) -> Result<Vec<IndexPart>> {
         let mut parts = Vec::new();
-        let columns = Vec::from_iter(index.columns.iter().filter_map(|part| match part.key {
-            IndexKey::Column(id) if index.is_built() => table.position(id),
-            _ => None,
-        }));
+        let columns: Vec<_> = index
+            .columns
+            .iter()
+            .filter_map(|part| match part.key {
+                IndexKey::Column(id) if index.is_built() => table.position(id),
+                _ => None,
+            })
+            .collect();
         let mut add = |source, trees| {
             parts.push(IndexPart {
                 source,
@@ -171,11 +175,10 @@ impl IndexPart {
                 positions.extend(table.key_positions());
             }
         }
-        Vec::from_iter(
-            positions
-                .into_iter()
-                .filter_map(|at| Some(table.columns.get(at)?.id)),
-        )
+        positions
+            .into_iter()
+            .filter_map(|at| Some(table.columns.get(at)?.id))
+            .collect()
     }
 
     /// The records to store for a row, which ends with its number.

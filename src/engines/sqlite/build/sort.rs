@@ -175,11 +175,14 @@ impl Sort {
         let stored = &self.stored.0;
         let projection = &self.projection;
         let needed = projection.needed.keys();
-        let read = Vec::from_iter(
-            needed.filter_map(|id| projection.table.position(*id).zip(stored.column(*id))),
-        );
+        let read: Vec<_> = needed
+            .filter_map(|id| projection.table.position(*id).zip(stored.column(*id)))
+            .collect();
         let is_heap = projection.layout == Layout::Heap;
-        let mut names = Vec::from_iter(read.iter().map(|column| quote(&column.1.storage_name())));
+        let mut names: Vec<_> = read
+            .iter()
+            .map(|column| quote(&column.1.storage_name()))
+            .collect();
         names.extend(is_heap.then(|| ROW_NUMBER.to_owned()));
         let table = quote(&stored.storage_name());
         let mut select = source.prepare(&format!("SELECT {} FROM {table}", names.join(", ")))?;

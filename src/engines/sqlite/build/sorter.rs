@@ -84,7 +84,7 @@ impl Sorter {
                 bytes <= self.memory_bytes
             });
             let count = fitting.count().max(2).min(self.runs.len());
-            let runs = Vec::from_iter(self.runs.drain(..count));
+            let runs: Vec<_> = self.runs.drain(..count).collect();
             if self.runs.is_empty() {
                 return self.merge(&runs, sink);
             }
@@ -206,7 +206,7 @@ mod tests {
     fn items_are_sorted_in_any_number_of_passes() {
         let item = |n: usize| format!("{:01$}", n * 7919 % 1000, n % 11 * n % 300).into_bytes();
         for (count, memory_bytes) in [(0, 256), (3000, 256), (3000, 8192), (3000, 1 << 20)] {
-            let mut items = Vec::from_iter((0..count).map(item));
+            let mut items: Vec<_> = (0..count).map(item).collect();
             let mut sorter = Sorter::new(Connection::open("").unwrap(), memory_bytes).unwrap();
             items.iter().for_each(|item| sorter.push(item).unwrap());
             let mut sorted = Vec::new();

@@ -73,9 +73,9 @@ impl Tree {
                 table: table.storage_name().into_owned(),
                 sql,
             },
-            positions: Vec::from_iter(parts.iter().map(|part| part.0)),
-            types: Vec::from_iter(parts.iter().map(|part| type_at(table, part.0))),
-            key: Vec::from_iter(parts.iter().map(|part| part.1).enumerate()),
+            positions: parts.iter().map(|part| part.0).collect(),
+            types: parts.iter().map(|part| type_at(table, part.0)).collect(),
+            key: parts.iter().map(|part| part.1).enumerate().collect(),
             has_rowid: false,
             unique_columns,
         }
@@ -86,7 +86,7 @@ impl Tree {
         let name = table.storage_name().into_owned();
         let is_heap = layout == Layout::Heap;
         let positions = 0..table.columns.len() + usize::from(is_heap);
-        let ascending = |key: Vec<usize>| Vec::from_iter(key.into_iter().map(|at| (at, false)));
+        let ascending = |key: Vec<usize>| key.into_iter().map(|at| (at, false)).collect::<Vec<_>>();
         let mut trees = vec![Tree {
             definition: Definition {
                 kind: "table",
@@ -94,8 +94,12 @@ impl Tree {
                 table: name.clone(),
                 name,
             },
-            types: Vec::from_iter(positions.clone().map(|at| type_at(table, at))),
-            positions: Vec::from_iter(positions),
+            types: positions
+                .clone()
+                .map(|at| type_at(table, at))
+                .into_iter()
+                .collect(),
+            positions: positions.into_iter().collect(),
             key: ascending(row_address(table, layout)),
             has_rowid: is_heap || rowid_column(table).is_some(),
             unique_columns: 0,
@@ -136,7 +140,11 @@ impl Tree {
     /// The columns with their types.
     fn columns(&self) -> String {
         let columns = self.types.iter().enumerate();
-        Vec::from_iter(columns.map(|(at, ty)| format!("c{at} {ty}"))).join(", ")
+        columns
+            .map(|(at, ty)| format!("c{at} {ty}"))
+            .into_iter()
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// The terms of an ORDER BY that sorts as the tree does.
@@ -144,7 +152,7 @@ impl Tree {
         let term = |(at, descends): &(usize, bool)| {
             format!("c{at}{}", if *descends { " DESC" } else { "" })
         };
-        Vec::from_iter(self.key.iter().map(term)).join(", ")
+        self.key.iter().map(term).collect::<Vec<_>>().join(", ")
     }
 
     /// The statement that inserts so many records. With OR FAIL, SQLite does not prepare for undoing it.

@@ -73,11 +73,10 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
 
 fn note_collation(column: &mut Column, definition: &[Token], table: &str, found: &mut Existing) {
     let mut depth = 0;
-    let outer = Vec::from_iter(
-        definition
-            .iter()
-            .filter(|token| enter(&mut depth, token) == 0),
-    );
+    let outer: Vec<_> = definition
+        .iter()
+        .filter(|token| enter(&mut depth, token) == 0)
+        .collect();
     let Some([_, Token::Word(name) | Token::Name(name) | Token::Text(name)]) =
         outer.windows(2).find(|pair| pair[0].is("COLLATE"))
     else {

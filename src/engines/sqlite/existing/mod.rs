@@ -164,14 +164,14 @@ impl SchemaReader<'_> {
             };
             Ok((column, row.get::<_, i64>(4)?))
         })?;
-        let mut key = Vec::from_iter(
-            read.iter()
-                .filter(|entry| entry.1 > 0)
-                .map(|(column, position)| (*position, column.name.clone())),
-        );
+        let mut key: Vec<_> = read
+            .iter()
+            .filter(|entry| entry.1 > 0)
+            .map(|(column, position)| (*position, column.name.clone()))
+            .collect();
         key.sort();
-        let key = Vec::from_iter(key.into_iter().map(|(_, name)| name));
-        let mut columns = Vec::from_iter(read.into_iter().map(|(column, _)| column));
+        let key: Vec<_> = key.into_iter().map(|(_, name)| name).collect();
+        let mut columns: Vec<_> = read.into_iter().map(|(column, _)| column).collect();
         (self.typing)(table, &mut columns, &key)?;
         for column in &mut columns {
             let Some((sql, ty)) = column.default.clone().zip(column.ty.as_ref()) else {
@@ -387,13 +387,12 @@ fn name_constraints(table: &mut Table) {
             ConstraintKind::ForeignKey { .. } => "fkey",
             _ => "check",
         };
-        let mut stem = Vec::from_iter(
-            [&table.name]
-                .into_iter()
-                .chain(&constraint.columns)
-                .cloned(),
-        )
-        .join("_");
+        let mut stem = [&table.name]
+            .into_iter()
+            .chain(&constraint.columns)
+            .cloned()
+            .collect::<Vec<_>>()
+            .join("_");
         stem.truncate(stem.floor_char_boundary(MAX_NAME_BYTES - 10));
         let mut names = (0..).map(|number| {
             format!(

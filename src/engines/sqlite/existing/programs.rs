@@ -75,7 +75,10 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
             .flat_map(|table| &table.columns);
         let trigger = parts(
             &tokens(&sql),
-            &Vec::from_iter(columns.map(|column| &*column.name)),
+            &columns
+                .map(|column| &*column.name)
+                .into_iter()
+                .collect::<Vec<_>>(),
         )
         .unwrap_or_default();
         found.triggers.push(ForeignTrigger {

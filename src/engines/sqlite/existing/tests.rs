@@ -34,7 +34,11 @@ fn tables_are_defined_for_a_data_cluster() {
         "{report:?}"
     );
     let described = |table: &pyql_catalog::schema::Table| {
-        let types = Vec::from_iter(table.visible().map(|(_, column)| column.ty.to_string()));
+        let types: Vec<_> = table
+            .visible()
+            .map(|(_, column)| column.ty.to_string())
+            .into_iter()
+            .collect();
         format!(
             "{} ({}) {} {}",
             table.name,
@@ -49,7 +53,12 @@ fn tables_are_defined_for_a_data_cluster() {
         "two (text, numeric) 0 0",
     ];
     assert_eq!(
-        Vec::from_iter(found.schema.tables.values().map(|table| described(table))),
+        found
+            .schema
+            .tables
+            .values()
+            .map(|table| described(table))
+            .collect::<Vec<_>>(),
         expected
     );
 }

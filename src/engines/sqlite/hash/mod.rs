@@ -163,7 +163,10 @@ impl HashSnapshot {
         };
         let mut rows: Option<i64> = None;
         let mut entries = Vec::new();
-        let mut trees = Vec::from_iter((layout == Layout::Heap).then(|| key_index_name(table)));
+        let mut trees: Vec<_> = (layout == Layout::Heap)
+            .then(|| key_index_name(table))
+            .into_iter()
+            .collect();
         for index in &table.indexes {
             if pyql_executor::layout::has_side_table(index) {
                 let side = quote(&pyql_executor::layout::side_table_name(index.id));

@@ -201,7 +201,7 @@ impl FileSchemaChange<'_> {
         {
             let keys = self.after.children_of(id);
             let keys = keys.filter(|(_, key)| key.parent_columns.contains(&column));
-            let tables = BTreeSet::from_iter(keys.map(|(child, _)| child.id).chain([id]));
+            let tables: BTreeSet<_> = keys.map(|(child, _)| child.id).chain([id]).collect();
             return tables.into_iter().try_for_each(|table| self.rebuild(table));
         }
         let column = names(table, &[column]);
@@ -392,7 +392,7 @@ impl FileSchemaChange<'_> {
                 Some(column) => quote(&column.storage_name()),
                 None => source_of_new(old, new, new_column, fill),
             });
-        Ok(Vec::from_iter(sources).join(", "))
+        Ok(sources.into_iter().collect::<Vec<_>>().join(", "))
     }
 
     fn create_rebuilt(&self, new: &Table) -> Result<(), StorageError> {

@@ -64,7 +64,11 @@ pub(super) fn follow(
     changes: &[SchemaChange],
     done: &EntryChanges,
 ) -> Result<(), StorageError> {
-    for id in BTreeSet::from_iter(changes.iter().filter_map(SchemaChange::table)) {
+    for id in changes
+        .iter()
+        .filter_map(SchemaChange::table)
+        .collect::<BTreeSet<_>>()
+    {
         let [old, new] = [before, after].map(|schema| {
             let table = schema.table(id);
             table.map_or(Ok(Vec::new()), |table| {

@@ -56,12 +56,11 @@ pub(crate) fn outside_reference(
     connection: &Connection,
     schema: &Schema,
 ) -> Result<Option<StorageError>, StorageError> {
-    let own = BTreeSet::from_iter(
-        schema
-            .tables
-            .values()
-            .map(|table| table.storage_name().to_ascii_lowercase()),
-    );
+    let own: BTreeSet<_> = schema
+        .tables
+        .values()
+        .map(|table| table.storage_name().to_ascii_lowercase())
+        .collect();
     let referred = referred_to(connection, &|name: &str| own.contains(name))?;
     Ok(referred.first().map(|name| {
         StorageError::tampered(format!(

@@ -240,7 +240,7 @@ mod tests {
         assert!(writer.speculate_briefly(&batch_of(2, &few)).is_err());
         other.execute_batch("ROLLBACK").unwrap();
 
-        let many = [insert(20, &Vec::from_iter(1..=20_000))];
+        let many = [insert(20, &(1..=20_000).collect::<Vec<_>>())];
         assert!(writer.speculate_briefly(&batch_of(2, &many)).is_err());
         assert!(!writer.has_speculative());
         writer.speculate_briefly(&batch_of(2, &few)).unwrap();

@@ -107,11 +107,12 @@ fn is_new(statements: &Statements, source: Uuid, definition: &Definition) -> Res
     let object = &definition.object;
     let subjects = |sql: &str| {
         let changes = statements.plan(sql).ok()?.changes;
-        Some(Vec::from_iter(
+        Some(
             changes
                 .iter()
-                .filter_map(|change| schema.subject_of(change)),
-        ))
+                .filter_map(|change| schema.subject_of(change))
+                .collect::<Vec<_>>(),
+        )
     };
     let Some(existing) =
         subjects(&definition.drop).filter(|oids| !definition.is_property && !oids.is_empty())
@@ -196,7 +197,7 @@ async fn assign(statements: &mut Statements, schema: &Schema, collation: Collati
     let name = path
         .map(|(namespace, name)| namespace.qualify(name))
         .unwrap_or_default();
-    for table in Vec::from_iter(schema.tables.values()) {
+    for table in schema.tables.values().collect::<Vec<_>>() {
         for column in &table.columns {
             let has_default = schema
                 .column_collation(table, column.id)

@@ -166,7 +166,11 @@ impl Migration {
         if source.share.adopted.is_some() || !source.chosen.is_empty() {
             let own = definitions::own_tables(&before, source.database);
             let all = [&source.chosen[..], &own, &attempt.arrival.tables].concat();
-            source.chosen = Vec::from_iter(BTreeSet::from_iter(all));
+            source.chosen = all
+                .into_iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect();
         }
         source.imported.append(&mut attempt.imported);
         source.share.arrival = None;
@@ -207,7 +211,11 @@ impl Migration {
             )
             .await?;
         let [old, new] = [earlier, &now].map(|definitions| {
-            BTreeSet::from_iter(definitions.all().map(|definition| definition.hash()))
+            definitions
+                .all()
+                .map(|definition| definition.hash())
+                .into_iter()
+                .collect::<BTreeSet<_>>()
         });
         let is_arriving = |object: &str| {
             earlier

@@ -88,7 +88,7 @@ pub(super) async fn carry(
     if changes.is_empty() {
         return Ok(());
     }
-    let changes = Vec::from_iter(changes.into_iter().map(SchemaChange::Privileges));
+    let changes: Vec<_> = changes.into_iter().map(SchemaChange::Privileges).collect();
     work.statements.change(changes).await
 }
 

@@ -56,13 +56,12 @@ impl Importer<'_> {
             connection_limit: -1,
             ..SourceRole::default()
         };
-        let mut wanted = BTreeMap::from_iter(
-            carried
-                .roles
-                .keys()
-                .map(|id| (*id, (&gone, Memberships::new()))),
-        );
-        let owners = BTreeSet::from_iter(access.objects.iter().map(|object| &object.owner));
+        let mut wanted: BTreeMap<_, _> = carried
+            .roles
+            .keys()
+            .map(|id| (*id, (&gone, Memberships::new())))
+            .collect();
+        let owners: BTreeSet<_> = access.objects.iter().map(|object| &object.owner).collect();
         let mut of_owner = Memberships::new();
         for (id, role) in access
             .roles
@@ -129,8 +128,10 @@ impl Importer<'_> {
         carried.roles.retain(|id, _| catalog.users.contains_key(id));
         let origin = hash(self.cluster.id.0.to_string()) & ORIGIN_BITS;
         let users = catalog.users.keys().copied();
-        let mut created =
-            BTreeSet::from_iter(users.filter(|id| id.0.as_u128() & ORIGIN_BITS == origin));
+        let mut created: BTreeSet<_> = users
+            .filter(|id| id.0.as_u128() & ORIGIN_BITS == origin)
+            .into_iter()
+            .collect();
         for role in &access.roles {
             let name = &role.name;
             let is_login = role.name == access.login;

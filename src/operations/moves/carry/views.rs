@@ -83,10 +83,10 @@ async fn copy_rows(work: &mut ImportTransaction, agent: &Agent, table: &Arc<Tabl
             row.push(Value::Int(key));
         }
         if is_in_place {
-            let changes = Vec::from_iter(
-                rows.into_iter()
-                    .map(|row| KeylessChange::Put(table.id, row)),
-            );
+            let changes: Vec<_> = rows
+                .into_iter()
+                .map(|row| KeylessChange::Put(table.id, row))
+                .collect();
             load::send_changes(agent, number, changes).await?;
         } else {
             let mut executor = work.statements.executor();

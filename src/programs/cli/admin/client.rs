@@ -119,11 +119,10 @@ impl Client {
         let result = self
             .sql(&format!("SELECT {columns} FROM {from}"), parameters)
             .await?;
-        let names = Vec::from_iter(
-            columns
-                .split(',')
-                .filter_map(|column| column.rsplit(' ').next()),
-        );
+        let names: Vec<_> = columns
+            .split(',')
+            .filter_map(|column| column.rsplit(' ').next())
+            .collect();
         let rows = result["data"]
             .as_array()
             .map(Vec::as_slice)
@@ -145,11 +144,11 @@ impl Client {
             .into_iter()
             .flatten()
             .chain([&response["note"]]);
-        let notes = Vec::from_iter(notes.filter_map(Json::as_str));
+        let notes: Vec<_> = notes.filter_map(Json::as_str).collect();
         let lines = notes
             .iter()
             .map(|note| format!("\nNote: {}", note.replace(char::is_control, " ")));
-        let text = format!("{message}{}", String::from_iter(lines));
+        let text = format!("{message}{}", lines.into_iter().collect::<String>());
         self.show(&json!({"message": message, "notes": notes}), &text);
         Ok(())
     }
@@ -158,7 +157,7 @@ impl Client {
     pub(super) fn show_result(&self, result: &Json) {
         if let Some(rows) = result["data"].as_array() {
             let first = rows.first().and_then(Json::as_object);
-            let columns = Vec::from_iter(first.into_iter().flat_map(|row| row.keys()));
+            let columns: Vec<_> = first.into_iter().flat_map(|row| row.keys()).collect();
             return self.show(&result["data"], &table(&columns, rows));
         }
         let count = result["count"].as_u64().filter(|count| *count > 0);

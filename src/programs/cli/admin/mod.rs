@@ -23,7 +23,10 @@ use client::ConnectionFlags;
 
 /// The end of a command's help. Each line is a command without the name of the binary.
 fn examples(lines: &[&str]) -> String {
-    let lines = String::from_iter(lines.iter().map(|line| format!("\n  pyql {line}")));
+    let lines: String = lines
+        .iter()
+        .map(|line| format!("\n  pyql {line}"))
+        .collect();
     format!("Examples:\n  export PYQL_USER=admin PYQL_PASSWORD_FILE=admin-password{lines}")
 }
 

@@ -108,7 +108,7 @@ pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
             .map(|(cell, width)| format!("{cell:width$}"));
         print(&format!(
             "{}\n",
-            plain(Vec::from_iter(cells).join("  ").trim_end())
+            plain(cells.into_iter().collect::<Vec<_>>().join("  ").trim_end())
         ));
     }
 }

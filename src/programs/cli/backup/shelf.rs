@@ -148,7 +148,7 @@ fn log_order(head: &Head) -> (u64, u64, i64) {
 
 /// The number of the first part that a folder lacks.
 pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
-    let files = BTreeSet::from_iter(store.files(folder, "").await?);
+    let files: BTreeSet<_> = store.files(folder, "").await?.into_iter().collect();
     Ok((0..u32::MAX)
         .take_while(|number| files.contains(&numbered(*number)))
         .count() as u32)
@@ -202,12 +202,11 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     }
     all.retain(|backup| backup.is_complete);
     let sources = |all: &[StoredBackup]| {
-        BTreeSet::from_iter(
-            all.iter()
-                .filter_map(StoredBackup::head)
-                .map(|head| (&head.owner, &head.name)),
-        )
-        .len()
+        all.iter()
+            .filter_map(StoredBackup::head)
+            .map(|head| (&head.owner, &head.name))
+            .collect::<BTreeSet<_>>()
+            .len()
     };
     if sources(&all) > 1 {
         all.retain(|backup| backup.is_of(cluster));
@@ -221,7 +220,7 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     // Only clocks could tell which of two databases with the same name is the newer one.
     let heads = || all.iter().filter_map(StoredBackup::head);
     let earlier = heads().filter(|head| at.is_none_or(|at| head.time <= at));
-    let databases = BTreeSet::from_iter(earlier.map(|head| head.cluster));
+    let databases: BTreeSet<_> = earlier.map(|head| head.cluster).into_iter().collect();
     if databases.len() > 1 && (restore.replace || at.is_some()) {
         let message =
             "the backups are of several databases that had the same name; choose one with --backup";

@@ -18,7 +18,7 @@ const TEST_PREFIXES: [&str; 4] = [
 /// Logs the names of unknown variables, but not their values.
 pub(crate) fn warn_of_unknown_variables(program: &Command) {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for warning in warnings(program, &Vec::from_iter(names)) {
+    for warning in warnings(program, &names.into_iter().collect::<Vec<_>>()) {
         tracing::warn!("{warning}");
     }
 }
@@ -26,7 +26,7 @@ pub(crate) fn warn_of_unknown_variables(program: &Command) {
 /// The variables of all commands count as known, because the container image sets them for all.
 fn warnings(program: &Command, names: &[String]) -> Vec<String> {
     let flags = all_flags(program);
-    let mut known = Vec::from_iter(flags.iter().filter_map(|flag| variable(flag)));
+    let mut known: Vec<_> = flags.iter().filter_map(|flag| variable(flag)).collect();
     known.extend(original::VARIABLES);
     let unknown = names.iter().filter(|name| {
         !known.contains(&name.as_str())

@@ -54,10 +54,10 @@ impl ConfigFile {
         let mut flags = Vec::new();
         for (key, flag) in settings(command) {
             let others = settings(command).map(|setting| setting.1);
-            let alternatives =
-                Vec::from_iter(others.filter(|other| {
-                    replaces(command, flag, other) || replaces(command, other, flag)
-                }));
+            let alternatives: Vec<_> = others
+                .filter(|other| replaces(command, flag, other) || replaces(command, other, flag))
+                .into_iter()
+                .collect();
             if is_given(flag, given)
                 || alternatives
                     .iter()
@@ -112,7 +112,7 @@ fn checked(flag: &Arg, value: Value) -> Result<String, String> {
         return Ok(text);
     };
     let choices = flag.get_possible_values();
-    let choices = Vec::from_iter(choices.iter().map(|choice| choice.get_name()));
+    let choices: Vec<_> = choices.iter().map(|choice| choice.get_name()).collect();
     Err(match error.source() {
         Some(reason) => reason.to_string(),
         None if choices.is_empty() => "it must not be empty".to_owned(),

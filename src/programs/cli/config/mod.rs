@@ -135,7 +135,7 @@ fn shown_value(flag: &Arg, matches: &ArgMatches) -> Option<String> {
             _ => serde_json::Value::from(value).to_string(),
         }
     });
-    let values = Vec::from_iter(values).join(", ");
+    let values = values.into_iter().collect::<Vec<_>>().join(", ");
     Some(if is_list(flag) {
         format!("[{values}]")
     } else {

@@ -34,11 +34,11 @@ pub(super) async fn examine(
     // The exit code tells the outcome even if nobody reads the report.
     let print = |text: &str| drop(std::io::stdout().write_all(text.as_bytes()));
     if let Some((_, schema)) = database.replica_schema(runtime).await.map_err(unread)? {
-        let names = Vec::from_iter(
-            schema
-                .visible_tables()
-                .map(|table| table.flat_name().into_owned()),
-        );
+        let names: Vec<_> = schema
+            .visible_tables()
+            .map(|table| table.flat_name().into_owned())
+            .into_iter()
+            .collect();
         print(
             &(section("In its data cluster already", &names)
                 + "The database is a replica that pyql fills.\n"),
@@ -122,7 +122,7 @@ pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> 
     let tables = schema
         .visible_tables()
         .filter(|table| !schema.views.contains_key(&table.id));
-    let mut carried = Vec::from_iter(tables.map(|table| describe(table)));
+    let mut carried: Vec<_> = tables.map(|table| describe(table)).into_iter().collect();
     // The import makes triggers of its own, and a function for each that it translates.
     let triggers = schema.triggers.values().flat_map(|trigger| trigger.iter());
     let triggers = triggers
@@ -195,6 +195,6 @@ fn describe(table: &Table) -> String {
     format!(
         "table {} ({})",
         table.flat_name(),
-        Vec::from_iter(columns).join(", ")
+        columns.into_iter().collect::<Vec<_>>().join(", ")
     )
 }

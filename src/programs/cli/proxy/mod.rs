@@ -131,7 +131,7 @@ impl Proxy {
         let source = Database::new(&self.db)?;
         let mirrors = self.mirror.iter().map(|url| Database::new(url));
         let mirrors = mirrors.collect::<Result<Vec<_>>>()?;
-        let all = Vec::from_iter([&source].into_iter().chain(&mirrors));
+        let all: Vec<_> = [&source].into_iter().chain(&mirrors).collect();
         checks::refuse_repeated(&all)?;
         let peer = address(&self.peer)?;
         let config = NodeConfig {

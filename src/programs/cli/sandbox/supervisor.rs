@@ -162,7 +162,7 @@ impl Supervisor {
                 }
             }
             if self.runtime.now() >= deadline {
-                let logs = Vec::from_iter(self.running.iter().map(Process::end_of_log));
+                let logs: Vec<_> = self.running.iter().map(Process::end_of_log).collect();
                 let error = Error::unavailable(format!("timed out waiting until {what}"));
                 return Err(error.detail(logs.join("\n")));
             }
@@ -258,12 +258,12 @@ impl Supervisor {
                 url(member)
             )
         });
-        let hosts = Vec::from_iter(
-            self.members
-                .iter()
-                .map(|member| reachable(member.pg).to_string()),
-        );
-        let urls = Vec::from_iter(self.members.iter().map(url));
+        let hosts: Vec<_> = self
+            .members
+            .iter()
+            .map(|member| reachable(member.pg).to_string())
+            .collect();
+        let urls: Vec<_> = self.members.iter().map(url).collect();
         let (user, password) = DEMO;
         let (admin, admin_password) = ADMIN;
         print(&format!(
@@ -284,7 +284,7 @@ Kill node {number}, and restart all stopped nodes:
 The logs are in {directory}. Press Ctrl-C to stop all nodes.
 ",
             notice = data_notice(kept),
-            rows = String::from_iter(rows),
+            rows = rows.into_iter().collect::<String>(),
             hosts = hosts.join(","),
             urls = urls.join(","),
             number = self.running[0].member.number,
@@ -324,7 +324,7 @@ impl Process {
 
     fn end_of_log(&self) -> String {
         let log = fs::read_to_string(self.member.data().with_extension("log")).unwrap_or_default();
-        let lines = Vec::from_iter(log.lines());
+        let lines: Vec<_> = log.lines().collect();
         lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
     }
 }

@@ -60,12 +60,12 @@ impl Selection {
         omitted: &mut Vec<String>,
     ) -> Vec<&'a Json> {
         // The system database has no replicas.
-        let mut rows = Vec::from_iter(
-            rows.as_array()
-                .into_iter()
-                .flatten()
-                .filter(|row| row["replicas"] != 0),
-        );
+        let mut rows: Vec<_> = rows
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|row| row["replicas"] != 0)
+            .collect();
         if let Some(filter) = &self.filter {
             let name = |row: &Json| text(row.get("cluster").unwrap_or(&row["name"]));
             rows.retain(|row| name(row).to_lowercase().contains(&filter.to_lowercase()));
@@ -139,11 +139,11 @@ fn database_tables(answer: &Json, selection: &Selection) -> Vec<String> {
     let replicas = choose("replicas", "replicas", &|row| {
         (row["state"] != "in_sync" && !is_missing(row)).then(|| u8::from(row["phase"].is_null()))
     });
-    let missing = Vec::from_iter(
-        rows("replicas")
-            .filter(|replica| is_missing(replica))
-            .map(|replica| &replica["id"]),
-    );
+    let missing: Vec<_> = rows("replicas")
+        .filter(|replica| is_missing(replica))
+        .map(|replica| &replica["id"])
+        .into_iter()
+        .collect();
     let jobs = choose("jobs", "jobs", &|row| {
         let is_routine = row["kind"] == "compare" || row["kind"] == "compact_log";
         let is_resting = row["state"] == "queued" && row["note"].is_null();
@@ -404,8 +404,8 @@ company   2        postgres  db:8080     copying  12             copying, 5 of 2
         };
         let answer = json!({
             "nodes": [{"id": 3, "address": "n3", "state": "missing"}],
-            "clusters": Vec::from_iter((0..100).map(database)),
-            "replicas": Vec::from_iter((0..100).map(replica)),
+            "clusters": (0..100).map(database).collect::<Vec<_>>(),
+            "replicas": (0..100).map(replica).collect::<Vec<_>>(),
         });
         let shown = |filter: Option<&str>, all| {
             let filter = filter.map(str::to_owned);

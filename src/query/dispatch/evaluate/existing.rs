@@ -152,11 +152,10 @@ impl WriteExecutor<'_> {
             conditions.extend(columns.iter().map(|column| not(is_null(column.clone()))));
         }
         conditions.extend(filter.cloned());
-        let shown = Vec::from_iter(
-            columns
-                .iter()
-                .map(|column| collated::as_key(column).unwrap_or(column).clone()),
-        );
+        let shown: Vec<_> = columns
+            .iter()
+            .map(|column| collated::as_key(column).unwrap_or(column).clone())
+            .collect();
         let mut select = plain(shown.clone(), from, Some(and(conditions)));
         let counted = count_of_rows()?;
         let more = resolve::operator(">", &[Type::Int8, Type::Int8])?.function;

@@ -87,7 +87,7 @@ impl WriteExecutor<'_> {
                 let values = result[result.len() - merge.returned.len()..]
                     .iter()
                     .cloned();
-                let others = Vec::from_iter(merge.returned.iter().copied().zip(values));
+                let others: Vec<_> = merge.returned.iter().copied().zip(values).collect();
                 let one = (found.index, row, result);
                 let written = self
                     .merge_row(action, (&rules, has_partitions), one)

@@ -29,7 +29,7 @@ impl PassedChecks {
     pub(super) fn others<'a>(&self, checks: &'a [SchemaCheck]) -> Vec<&'a SchemaCheck> {
         let has_passed = |(table, name): (TableId, &str)| self.0.contains(&(table, name.into()));
         let is_open = |check: &&SchemaCheck| !subject(check).is_some_and(has_passed);
-        Vec::from_iter(checks.iter().filter(is_open))
+        checks.iter().filter(is_open).collect()
     }
 }
 
@@ -78,7 +78,7 @@ impl WriteExecutor<'_> {
             built.push((*table, self.transaction.builds().len() - 1));
             // These will probably fail, and can do so without the lock.
             let is_due = |change: &&_| !is_valid && subject(change) == Some((*table, &*index.name));
-            for check in Vec::from_iter(checks().filter(is_due)) {
+            for check in checks().filter(is_due).into_iter().collect::<Vec<_>>() {
                 self.check_rows(check).await?;
             }
         }
@@ -86,7 +86,7 @@ impl WriteExecutor<'_> {
         if changes.any(|change| matches!(change, SchemaChange::Validate { .. })) {
             // A constraint that is NOT VALID already holds for the rows that are written meanwhile.
             let cluster = self.transaction.cluster.clone();
-            for check in Vec::from_iter(checks()) {
+            for check in checks().into_iter().collect::<Vec<_>>() {
                 if let Some((table, name)) = subject(check) {
                     let _job = cluster.schema_job.begin("validate_constraint", name);
                     self.check_rows(check).await?;

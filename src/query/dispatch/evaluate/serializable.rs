@@ -64,7 +64,11 @@ impl WriteExecutor<'_> {
         let Some(mut reads) = self.transaction.reads().map(std::mem::take) else {
             return;
         };
-        let ranges = Vec::from_iter(reads.indexed_ranges().take(LOOKED_UP_RANGES_MAX));
+        let ranges: Vec<_> = reads
+            .indexed_ranges()
+            .take(LOOKED_UP_RANGES_MAX)
+            .into_iter()
+            .collect();
         for (table, range) in ranges {
             // A range without known members only has more conflicts.
             range.members = self.members(table, &range.conditions).await.ok().flatten();
@@ -100,7 +104,7 @@ fn in_table(conditions: &[Condition], named: &Table, table: &Table) -> Vec<Condi
             ..condition.clone()
         })
     };
-    Vec::from_iter(conditions.iter().filter_map(convert))
+    conditions.iter().filter_map(convert).collect()
 }
 
 fn keys_where(table: &Arc<Table>, conditions: &[Condition]) -> Result<Query> {
@@ -118,7 +122,7 @@ fn keys_where(table: &Arc<Table>, conditions: &[Condition]) -> Result<Query> {
         kind: ExpressionKind::And(conditions.iter().map(term).collect::<Result<_>>()?),
         ty: Type::Bool,
     };
-    let key = Vec::from_iter(table.key_positions().into_iter().map(column));
+    let key: Vec<_> = table.key_positions().into_iter().map(column).collect();
     let mut query = of_select(plain(key, vec![from_table(table, CHILD)], Some(filter)));
     let limit = Value::Int(RANGE_ROWS_MAX as i64 + 1);
     query.limit = Some(Expression::constant(limit, Type::Int8));

@@ -107,7 +107,7 @@ impl WriteExecutor<'_> {
             return Ok(());
         }
         let after = before.apply(changes)?;
-        let mut ties = Vec::from_iter(changes.iter().filter_map(tie_of));
+        let mut ties: Vec<_> = changes.iter().filter_map(tie_of).collect();
         let is_new = |oid: u32| oid >= before.next_object && before.adopter(oid).is_none();
         let heir = ties
             .iter()
@@ -120,11 +120,10 @@ impl WriteExecutor<'_> {
                 .await?;
         }
         let owners = &self.schema;
-        let subjects = BTreeSet::from_iter(
-            changes
-                .iter()
-                .filter_map(|change| before.subject_of(change)),
-        );
+        let subjects: BTreeSet<_> = changes
+            .iter()
+            .filter_map(|change| before.subject_of(change))
+            .collect();
         for oid in subjects
             .into_iter()
             .filter(|oid| owners.adopter(*oid).is_some())
@@ -150,7 +149,7 @@ impl WriteExecutor<'_> {
         else {
             return Ok(());
         };
-        let names = BTreeMap::from_iter(after.adoptable());
+        let names: BTreeMap<_, _> = after.adoptable().into_iter().collect();
         let [one, other] =
             [one, other].map(|oid| names.get(&oid).map_or("an object", String::as_str));
         let message = format!(

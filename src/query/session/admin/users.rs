@@ -222,8 +222,11 @@ impl Administration<'_> {
             self.warn_of_strangers(&grantees);
         }
         let catalog = self.env.catalog();
-        let found =
-            |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|id| catalog.users.get(id)));
+        let found = |ids: &[UserId]| {
+            ids.iter()
+                .filter_map(|id| catalog.users.get(id))
+                .collect::<Vec<_>>()
+        };
         if found(&grantees)
             .iter()
             .any(|grantee| inherits == Some(grantee.options.no_inherit))

@@ -21,12 +21,11 @@ impl Session {
         operation: Operation,
         invocation: &Invocation,
     ) -> Result<Vec<Value>> {
-        let arguments = Vec::from_iter(
-            invocation
-                .arguments
-                .iter()
-                .map(|argument| argument.0.clone()),
-        );
+        let arguments: Vec<_> = invocation
+            .arguments
+            .iter()
+            .map(|argument| argument.0.clone())
+            .collect();
         let context = self.env.context(&self.env.schema()?);
         let owner = context.actor.roles.owning(None);
         let mut session = OwnerScope::enter(self, Some(owner));

@@ -58,7 +58,7 @@ impl Session {
         Box::pin(async move {
             let name = quote(name.unwrap_or(&self.env.identity.actor().name)).to_string();
             // The statements inside run as the schema's owner, but this user has written them.
-            let authors = Authors::from_iter([self.user().id]);
+            let authors = [self.user().id].into_iter().collect::<Authors>();
             let mut session = AuthorScope::enter(self, &authors);
             let filled = session.fill_schema(&name, inside, owner).await;
             filled.map_err(Error::without_position)?;

@@ -64,7 +64,7 @@ impl LockedRows {
 
 /// The table or partition that has a locked row, and the row's key there.
 fn stored_key(key: &LockedKey, row: &Row, schema: &Schema) -> Option<(TableId, Row)> {
-    let values = Row::from_iter(key.positions.iter().map(|at| row[*at].clone()));
+    let values: Row = key.positions.iter().map(|at| row[*at].clone()).collect();
     if !key.table.includes_partitions() {
         return Some((key.table.id, values));
     }

@@ -73,7 +73,7 @@ async fn recent(http: &Http, admin: Option<&RestCaller>) -> Result<Arc<Health>, 
         summary: json!({
             "attention": findings.len(),
             "tolerated": doctor::tolerated_losses(&checkup),
-            "pg": BTreeMap::from_iter(listeners),
+            "pg": listeners.into_iter().collect::<BTreeMap<_, _>>(),
         }),
         findings: json!(findings),
         nodes: json!(checkup.nodes),

@@ -83,7 +83,12 @@ async fn gather(
             .timeout(ANSWER_MAX.get(), ask(http, node, path));
         Some((node.to_string(), read(&asking.await.ok()??)?))
     };
-    let others = Vec::from_iter(catalog.nodes.keys().copied().filter(|node| *node != this));
+    let others: Vec<_> = catalog
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| *node != this)
+        .collect();
     let answers = join_all(others.into_iter().map(answer_of)).await;
     let mut all: Map<String, Json> = answers.into_iter().flatten().collect();
     all.insert(this.to_string(), own);

@@ -40,7 +40,7 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
             (overdue > OVERDUE_SECONDS_MAX).then(|| Finding::warning(text, IMPACT, SLOW))
         }
     });
-    let mut findings = Vec::from_iter(findings);
+    let mut findings: Vec<_> = findings.into_iter().collect();
     if let Some(other) =
         reporting_nodes(checkup).find_map(|(_, vitals)| vitals.archive_other_cluster)
     {

@@ -128,7 +128,7 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
 
 /// Returns `database a`, or `100 databases (a, b, c and 97 more)`.
 pub(super) fn databases<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let mut names = Vec::from_iter(names.into_iter().map(String::as_str));
+    let mut names: Vec<_> = names.into_iter().map(String::as_str).collect();
     names.sort_unstable();
     let count = names.len();
     names.truncate(LISTED_MAX);

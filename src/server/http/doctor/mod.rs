@@ -120,11 +120,10 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
         ("archive", archive::archive(checkup)),
         ("placement", replicas::placement(checkup)),
     ];
-    let mut all = Vec::from_iter(
-        checks
-            .into_iter()
-            .flat_map(|(check, found)| merged(check, found)),
-    );
+    let mut all: Vec<_> = checks
+        .into_iter()
+        .flat_map(|(check, found)| merged(check, found))
+        .collect();
     if let Some(status) = status {
         let unexplained = replicas::replicas(status, checkup, &all);
         all.extend(merged("replicas", unexplained));

@@ -14,7 +14,7 @@ pub(super) fn has_leader(checkup: &Checkup) -> bool {
 
 pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
     let has_leader = has_leader(checkup);
-    let mut findings = Vec::from_iter(unreachable_nodes(checkup));
+    let mut findings: Vec<_> = unreachable_nodes(checkup).into_iter().collect();
     if findings.is_empty() && !has_leader {
         findings.push(Finding::problem(
             "the cluster has no leader, although all nodes answer".to_owned(),
@@ -37,11 +37,11 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
 
 /// All unreachable nodes share a finding, because the impact depends on their combination.
 fn unreachable_nodes(checkup: &Checkup) -> Option<Finding> {
-    let down = Vec::from_iter(checkup.nodes.iter().filter(|node| !node.answers));
-    let names = Vec::from_iter(
-        down.iter()
-            .map(|node| format!("{} ({})", node.id, node.address)),
-    );
+    let down: Vec<_> = checkup.nodes.iter().filter(|node| !node.answers).collect();
+    let names: Vec<_> = down
+        .iter()
+        .map(|node| format!("{} ({})", node.id, node.address))
+        .collect();
     let (text, subject) = match names.split_last()? {
         (only, []) => (format!("node {only} is unreachable"), "the node"),
         (last, others) => (

@@ -127,13 +127,16 @@ pub(super) fn replicas(
                 .push(replica),
         }
     }
-    let mut findings = Vec::from_iter(groups.into_iter().map(|((trouble, address), replicas)| {
-        let node = checkup.nodes.iter().find(|node| node.address == *address);
-        let place = node.map_or(format!("at {address}"), |node| {
-            format!("on node {}", node.id)
-        });
-        replica_group(trouble, &place, &replicas)
-    }));
+    let mut findings: Vec<_> = groups
+        .into_iter()
+        .map(|((trouble, address), replicas)| {
+            let node = checkup.nodes.iter().find(|node| node.address == *address);
+            let place = node.map_or(format!("at {address}"), |node| {
+                format!("on node {}", node.id)
+            });
+            replica_group(trouble, &place, &replicas)
+        })
+        .collect();
     for source in &status.source {
         let mut replicas = status.replicas.iter();
         let replica = replicas.find(|replica| replica.endpoint == source.endpoint);
@@ -174,9 +177,12 @@ fn quarantined_source(source: &SourceReport) -> Finding {
 }
 
 fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> Finding {
-    let databases = databases(BTreeSet::from_iter(
-        replicas.iter().map(|replica| &replica.cluster),
-    ));
+    let databases = databases(
+        replicas
+            .iter()
+            .map(|replica| &replica.cluster)
+            .collect::<BTreeSet<_>>(),
+    );
     let reason = replicas.iter().find_map(|replica| replica.reason.as_ref());
     let is_shared = replicas
         .iter()

@@ -37,10 +37,10 @@ fn group(change: impl FnOnce(&mut ExaminedNode, &mut Vitals)) -> Checkup {
 
 /// The findings that need attention, with 100 databases whose replicas on node 3 have this state.
 fn findings(checkup: &Checkup, state: &str) -> Vec<Finding> {
-    let replicas = Vec::from_iter((0..100).map(|id| {
+    let replicas: Vec<_> = (0..100).map(|id| {
         let cluster = format!("d{id:02}");
         json!({"id": id, "cluster": cluster, "endpoint": "e", "address": "n3:8080", "state": state})
-    }));
+    }).collect();
     let status = serde_json::from_value(json!({"replicas": replicas, "transactions": []})).unwrap();
     let mut findings = diagnose(checkup, Some(&status));
     findings.retain(|finding| finding.severity != Severity::Ok);
@@ -49,7 +49,9 @@ fn findings(checkup: &Checkup, state: &str) -> Vec<Finding> {
 
 fn found(checkup: &Checkup, state: &str) -> String {
     let all = findings(checkup, state).into_iter();
-    Vec::from_iter(all.map(|finding| format!("{:?}: {}", finding.severity, finding.text)))
+    all.map(|finding| format!("{:?}: {}", finding.severity, finding.text))
+        .into_iter()
+        .collect::<Vec<_>>()
         .join("\n")
 }
 
@@ -153,7 +155,10 @@ fn quarantined_source_has_one_finding() {
     let status = serde_json::from_value(status).unwrap();
     let mut findings = diagnose(&group(|_, _| {}), Some(&status));
     findings.retain(|finding| finding.severity != Severity::Ok);
-    let texts = Vec::from_iter(findings.iter().map(|finding| finding.text.as_str()));
+    let texts: Vec<_> = findings
+        .iter()
+        .map(|finding| finding.text.as_str())
+        .collect();
     assert_eq!(
         texts,
         ["the source of database app is quarantined: rows differ"]
@@ -207,7 +212,7 @@ fn replicas_of_a_node_share_a_finding() {
 fn similar_findings_are_merged() {
     let open =
         |pid: u32| json!({"cluster": "a\nb", "pid": pid, "state": "idle", "seconds": pid * 100});
-    let status = json!({"replicas": [], "transactions": Vec::from_iter((1..9).map(open))});
+    let status = json!({"replicas": [], "transactions": (1..9).map(open).collect::<Vec<_>>()});
     let findings = replicas::transactions(&serde_json::from_value(status).unwrap());
     let expected = "\
 WARNING  transactions  a transaction in database a b has been open for 400 s (idle)

@@ -42,7 +42,10 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
         .weakest
         .iter()
         .filter(|database| database.losses() < possible);
-    let mut findings = Vec::from_iter(weaker.map(|tolerance| database(tolerance, possible)));
+    let mut findings: Vec<_> = weaker
+        .map(|tolerance| database(tolerance, possible))
+        .into_iter()
+        .collect();
     let count: usize = checkup
         .tolerance
         .counts
@@ -61,7 +64,11 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
 fn database(database: &DatabaseTolerance, possible: usize) -> Finding {
     let DatabaseTolerance { name, voters, .. } = database;
     let losses = database.losses();
-    let nodes = Vec::from_iter(database.working.iter().map(|node| node.to_string()));
+    let nodes: Vec<_> = database
+        .working
+        .iter()
+        .map(|node| node.to_string())
+        .collect();
     let cause = match database.copies {
         Some(copies) if losses < database.spare_voters() => format!("replicas in sync: {copies}"),
         _ if nodes.len() < *voters => format!("{} of its {voters} voters work", nodes.len()),

@@ -207,10 +207,10 @@ fn node(page: &mut MetricsPage, services: &GroupServices, quorum: &Quorum) {
 fn replicas(page: &mut MetricsPage, services: &GroupServices) {
     let catalog = services.catalog();
     let logs = services.group.parts.logs.all();
-    let open = BTreeMap::from_iter(
-        logs.iter()
-            .filter_map(|log| Some((log.cluster_id()?, log.cluster()))),
-    );
+    let open: BTreeMap<_, _> = logs
+        .iter()
+        .filter_map(|log| Some((log.cluster_id()?, log.cluster())))
+        .collect();
     let now = services.runtime().unix_micros();
     let neighbours = &services.group.log.node.neighbours;
     let closed: Vec<_> = catalog
@@ -303,13 +303,15 @@ fn lag(page: &mut MetricsPage, services: &GroupServices) {
         nodes,
     );
     let leading = services.node_services.all_leading();
-    let managers = Vec::from_iter(
-        leading
-            .iter()
-            .filter_map(|services| services.manager().ok()),
-    );
+    let managers: Vec<_> = leading
+        .iter()
+        .filter_map(|services| services.manager().ok())
+        .collect();
     members(page, logs, managers.len());
-    let replicas = Vec::from_iter(managers.iter().flat_map(|manager| manager.replicas()));
+    let replicas: Vec<_> = managers
+        .iter()
+        .flat_map(|manager| manager.replicas())
+        .collect();
     let lags = replicas
         .iter()
         .filter_map(|replica| Some((label("replica", replica.id?), replica.behind)));

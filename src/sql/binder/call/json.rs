@@ -104,7 +104,7 @@ impl Binder<'_> {
         json: &JsonClauses,
     ) -> Result<(Vec<Expression>, &'c [Expr])> {
         let name = |name: &String| Expression::constant(Value::text(name.as_str()), Type::Text);
-        let mut bound = Vec::from_iter(json.names.iter().map(name));
+        let mut bound: Vec<_> = json.names.iter().map(name).collect();
         let (given, rest) = call.arguments.split_at(2 + json.names.len());
         bound.push(self.json_cast(&given[0], &Type::Jsonb)?);
         bound.push(self.json_cast(&given[1], &Type::packed(Kind::Jsonpath))?);

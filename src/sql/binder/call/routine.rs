@@ -47,7 +47,7 @@ impl<'a> Binder<'a> {
             let actor = &self.binding.context.actor;
             let found =
                 found.filter(|routine| self.stored || actor.may_use(schema, routine.namespace));
-            return Ok(Vec::from_iter(found));
+            return Ok(found.into_iter().collect::<Vec<_>>());
         }
         let mut searched = self.searched(qualifiers)?;
         searched.retain(|namespace| *namespace != Namespace::Temporary || !qualifiers.is_empty());

@@ -73,7 +73,7 @@ impl Binder<'_> {
                 }
             }
             K::Extreme { arguments, .. } => {
-                if let Some(collator) = self.collator_of(&Vec::from_iter(arguments.iter()))? {
+                if let Some(collator) = self.collator_of(&arguments.iter().collect::<Vec<_>>())? {
                     arguments
                         .iter_mut()
                         .for_each(|argument| *argument = collator.sort_key(argument.clone()));
@@ -148,8 +148,12 @@ impl Binder<'_> {
         if !is_comparison(*function) && search_kind(*function).is_none() {
             return Ok(());
         }
-        let Some(collator) =
-            self.collator_of(&Vec::from_iter(operands.iter().map(|operand| &**operand)))?
+        let Some(collator) = self.collator_of(
+            &operands
+                .iter()
+                .map(|operand| &**operand)
+                .collect::<Vec<_>>(),
+        )?
         else {
             return Ok(());
         };

@@ -43,7 +43,7 @@ impl Binder<'_> {
             ExpressionKind::Call {
                 function,
                 arguments,
-            } => (function, Vec::from_iter(arguments)),
+            } => (function, arguments.into_iter().collect::<Vec<_>>()),
             ExpressionKind::AnyArray {
                 operand,
                 array,

@@ -109,10 +109,13 @@ impl Binder<'_> {
         }
         let keys = |select: &Select| {
             let pairs = select.projection.iter().cloned().zip(&collators);
-            Vec::from_iter(pairs.map(|(value, collator)| match collator {
-                Some(collator) => collator.key(value),
-                None => value,
-            }))
+            pairs
+                .map(|(value, collator)| match collator {
+                    Some(collator) => collator.key(value),
+                    None => value,
+                })
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         let mut order_by = std::mem::take(&mut query.order_by);
         let limit = query.limit.take();

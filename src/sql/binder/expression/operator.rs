@@ -349,11 +349,10 @@ impl Binder<'_> {
         }
         let value = self.expression(operand)?;
         let items = self.expressions(list)?;
-        let items = Vec::from_iter(
-            items
-                .into_iter()
-                .zip(list.iter().map(|element| element.location)),
-        );
+        let items: Vec<_> = items
+            .into_iter()
+            .zip(list.iter().map(|element| element.location))
+            .collect();
         let is_alike = |item: &Expression| {
             compares_alike(&value.ty, &item.ty)
                 && self

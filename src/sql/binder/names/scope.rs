@@ -110,7 +110,10 @@ impl Scope {
     /// The scope of an expression in a definition, which sees at most the columns of one table.
     pub fn of_table(table: Option<&Arc<Table>>, relation: RelationId, clause: Clause) -> Scope {
         Scope {
-            items: Vec::from_iter(table.map(|table| Item::table(table, relation, None))),
+            items: table
+                .map(|table| Item::table(table, relation, None))
+                .into_iter()
+                .collect(),
             relations: vec![relation],
             clause,
             ..Scope::default()

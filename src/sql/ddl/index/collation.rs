@@ -211,7 +211,11 @@ impl DdlPlanner<'_> {
     /// Refuses the uses of collations that are not supported, and checks the rows for texts that a
     /// unique index takes as equal.
     pub(crate) fn verify_collations(&mut self) -> Result<()> {
-        let mut tables = Vec::from_iter(self.changes.iter().filter_map(SchemaChange::table));
+        let mut tables: Vec<_> = self
+            .changes
+            .iter()
+            .filter_map(SchemaChange::table)
+            .collect();
         tables.sort_unstable();
         tables.dedup();
         for id in tables {

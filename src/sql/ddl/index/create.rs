@@ -104,13 +104,16 @@ impl DdlPlanner<'_> {
             .iter()
             .filter(|key| !matches!(key.kind, ExpressionKind::Column { .. }));
         // These conditions are never false.
-        let mut tests = Vec::from_iter(computed.map(|key| {
-            let is_null = boolean(ExpressionKind::IsNull {
-                operand: Box::new(key.clone()),
-                negated: false,
-            });
-            case(vec![(is_null, truth())])
-        }));
+        let mut tests: Vec<_> = computed
+            .map(|key| {
+                let is_null = boolean(ExpressionKind::IsNull {
+                    operand: Box::new(key.clone()),
+                    negated: false,
+                });
+                case(vec![(is_null, truth())])
+            })
+            .into_iter()
+            .collect();
         if let Some(filter) = &entries.predicate {
             tests.push(truth());
             tests = vec![case(vec![(

@@ -149,9 +149,10 @@ impl DdlPlanner<'_> {
         }
         self.report_dropped(&dropped, what, cascade)?;
         let domains = before.types.values().map(|user_type| user_type.ty());
-        let domains = Vec::from_iter(
-            domains.filter(|domain| before.type_collation(domain) == Some(collation)),
-        );
+        let domains: Vec<_> = domains
+            .filter(|domain| before.type_collation(domain) == Some(collation))
+            .into_iter()
+            .collect();
         if let (Some(domain), false) = (domains.first(), cascade) {
             return self.report_dropped(&[format!("type {domain}")], what, cascade);
         }

@@ -128,11 +128,11 @@ impl DdlPlanner<'_> {
             let query = Analysed::stored(&view.query, &binding);
             query.is_ok_and(|query| visit::any_within(&query.bound, &mut |part| calls(part, name)))
         })?;
-        let types = Vec::from_iter(
-            self.extension_types(name)
-                .iter()
-                .map(|user_type| user_type.ty()),
-        );
+        let types: Vec<_> = self
+            .extension_types(name)
+            .iter()
+            .map(|user_type| user_type.ty())
+            .collect();
         if !types.is_empty() {
             self.remove_types(&types, &what, cascade)?;
         }
@@ -141,7 +141,7 @@ impl DdlPlanner<'_> {
             dropped.extend(self.drop_dictionary_users(UNACCENT_OID)?);
         }
         if name == MODDATETIME {
-            for table in Vec::from_iter(self.schema.triggers.keys().copied()) {
+            for table in self.schema.triggers.keys().copied().collect::<Vec<_>>() {
                 dropped.extend(self.drop_triggers(table, |trigger| trigger.routine == SET_TIME)?);
             }
         }

@@ -36,7 +36,7 @@ impl DdlPlanner<'_> {
         tokens: &[Name],
         change: &MappingChange,
     ) -> Result<()> {
-        let mut mapping = BTreeMap::from_iter(own.mapping().into_iter().flatten().cloned());
+        let mut mapping: BTreeMap<_, _> = own.mapping().into_iter().flatten().cloned().collect();
         let numbers: Vec<u8> = tokens.iter().map(token_number).collect::<Result<_>>()?;
         let oid = |path: &Path| self.object_oid(ObjectKind::SearchDictionary, path);
         match change {
@@ -47,7 +47,7 @@ impl DdlPlanner<'_> {
                     return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
                 }
                 let oids: Vec<u32> = paths.iter().map(oid).collect::<Result<_>>()?;
-                for number in BTreeSet::from_iter(numbers) {
+                for number in numbers.into_iter().collect::<BTreeSet<_>>() {
                     if mapping.insert(number, oids.clone()).is_some()
                         && matches!(change, MappingChange::Add(_))
                     {
@@ -113,7 +113,7 @@ impl DdlPlanner<'_> {
             ..own.clone()
         })?;
         let users = self.configurations_using(own.id.0);
-        self.rebuild_indexes_using(&Vec::from_iter(users.iter().map(|user| user.id)))
+        self.rebuild_indexes_using(&users.iter().map(|user| user.id).collect::<Vec<_>>())
     }
 
     /// Replicas compute the entries of an index, and must agree on them whenever they do.

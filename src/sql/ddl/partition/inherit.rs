@@ -213,8 +213,11 @@ impl DdlPlanner<'_> {
         table: &Table,
         model: &ForeignKey,
     ) -> Result<ObjectId> {
-        let moved =
-            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|id| table.column_like(*id, parent)));
+        let moved = |all: &[ColumnId]| {
+            all.iter()
+                .map(|id| table.column_like(*id, parent))
+                .collect::<Vec<_>>()
+        };
         let wanted = ForeignKey {
             columns: moved(&model.columns),
             delete_columns: moved(&model.delete_columns),

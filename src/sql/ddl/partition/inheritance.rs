@@ -112,8 +112,10 @@ impl DdlPlanner<'_> {
         table: &Table,
         create: &CreateTable,
     ) -> Result<()> {
-        let merged =
-            BTreeSet::from_iter(create.elements.iter().filter_map(|element| match element {
+        let merged: BTreeSet<_> = create
+            .elements
+            .iter()
+            .filter_map(|element| match element {
                 TableElement::Column(column)
                     if !column.ty.path.is_empty()
                         && parent.column_named(&column.name.text).is_some() =>
@@ -121,7 +123,8 @@ impl DdlPlanner<'_> {
                     Some(table.column_named(&column.name.text)?.1.id)
                 }
                 _ => None,
-            }));
+            })
+            .collect();
         self.edit_partitioning(parent.id, |partitioning| {
             partitioning.inheritance.was_parent = true
         })?;
@@ -279,14 +282,16 @@ impl DdlPlanner<'_> {
         let inheritors = below
             .iter()
             .filter(|id| self.schema.inherits_from(**id).is_some());
-        let names = Vec::from_iter(
-            inheritors
-                .filter_map(|inheritor| self.schema.table(*inheritor))
-                .map(shown),
-        );
+        let names: Vec<_> = inheritors
+            .filter_map(|inheritor| self.schema.table(*inheritor))
+            .map(shown)
+            .collect();
         if !cascade && !names.is_empty() {
             let details = names.iter().map(|name| format!("{name} depends on {what}"));
-            return Err(has_dependents(what, &Vec::from_iter(details)));
+            return Err(has_dependents(
+                what,
+                &details.into_iter().collect::<Vec<_>>(),
+            ));
         }
         self.notices
             .extend(names.into_iter().map(StatementNotice::Cascade));

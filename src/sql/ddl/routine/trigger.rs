@@ -333,7 +333,7 @@ impl DdlPlanner<'_> {
     fn tables_with_triggers(&self, all: bool) -> Vec<(TableId, Arc<Table>)> {
         let before = self.binding.schema;
         let ids = match before.touched_by(&self.changes) {
-            Some(oids) if !all => Vec::from_iter(oids.into_iter().map(TableId)),
+            Some(oids) if !all => oids.into_iter().map(TableId).collect::<Vec<_>>(),
             _ => before.triggers.keys().copied().collect(),
         };
         let ids = ids

@@ -284,10 +284,11 @@ impl<'a> DdlPlanner<'a> {
             C::CreateSequence(sequence) | C::AlterSequence(sequence) if !sequence.hidden => {
                 vec![(sequence.id.0, sequence.namespace)]
             }
-            C::PutView(view) => Vec::from_iter(
-                view.heading()
-                    .map(|heading| (heading.id.0, heading.namespace)),
-            ),
+            C::PutView(view) => view
+                .heading()
+                .map(|heading| (heading.id.0, heading.namespace))
+                .into_iter()
+                .collect::<Vec<_>>(),
             C::PutRoutine(routine) => vec![(routine.id.0, routine.namespace)],
             C::Objects(ObjectChange::Put(object)) => vec![(object.id.0, object.namespace)],
             C::PutTypes(all) => all

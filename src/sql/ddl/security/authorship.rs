@@ -79,6 +79,6 @@ fn changed_objects(change: &SchemaChange) -> Vec<u32> {
         {
             vec![*oid]
         }
-        other => Vec::from_iter(other.table().map(|table| table.0)),
+        other => other.table().map(|table| table.0).into_iter().collect(),
     }
 }

@@ -34,7 +34,10 @@ impl DdlPlanner<'_> {
             let message = format!("cannot drop type {name} because type {range} requires it");
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
-        let types = Vec::from_iter(types.iter().map(|ty| ty.own_range().unwrap_or(ty).clone()));
+        let types: Vec<_> = types
+            .iter()
+            .map(|ty| ty.own_range().unwrap_or(ty).clone())
+            .collect();
         let what = match types.as_slice() {
             [only] => format!("type {}", self.type_display_name(only)),
             _ => SEVERAL.to_owned(),

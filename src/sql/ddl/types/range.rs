@@ -55,7 +55,7 @@ impl DdlPlanner<'_> {
                     text: text.clone(),
                     location: name.location,
                 };
-                self.new_type(&Vec::from_iter(name.path.iter().map(part)), shape)?
+                self.new_type(&name.path.iter().map(part).collect::<Vec<_>>(), shape)?
             }
             None => self.type_in(
                 range.namespace,
@@ -107,7 +107,7 @@ impl DdlPlanner<'_> {
             .values()
             .filter(|routine| routine.result == ty.oid() && routine.is_constructor());
         let mut dropped = Vec::new();
-        for routine in Vec::from_iter(all.cloned()) {
+        for routine in all.cloned().into_iter().collect::<Vec<_>>() {
             dropped.extend(self.drop_callers(CallTarget::Object(ObjectRef::Routine(routine.id)))?);
             self.remove_routine(&routine)?;
         }

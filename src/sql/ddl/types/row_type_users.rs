@@ -24,7 +24,12 @@ impl DdlPlanner<'_> {
 
     pub(crate) fn follow_row_types(&mut self, cascade: bool) -> Result<()> {
         let before = self.binding.schema;
-        for id in BTreeSet::from_iter(self.changes.iter().filter_map(SchemaChange::table)) {
+        for id in self
+            .changes
+            .iter()
+            .filter_map(SchemaChange::table)
+            .collect::<BTreeSet<_>>()
+        {
             let Some((table, old)) = before
                 .table(id)
                 .and_then(|table| Some((table, table.row_type()?)))

@@ -54,8 +54,10 @@ impl Renderer<'_> {
         let own = leaves(from.iter().copied())
             .into_iter()
             .filter_map(relation_of);
-        let own =
-            BTreeSet::from_iter(own.filter(|relation| !self.side_by_side.contains_key(relation)));
+        let own: BTreeSet<_> = own
+            .filter(|relation| !self.side_by_side.contains_key(relation))
+            .into_iter()
+            .collect();
         let terms = by_cost(condition);
         self.joined(&terms, "AND", &|this, term| {
             if this.is_volatile

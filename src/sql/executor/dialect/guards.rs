@@ -67,11 +67,10 @@ fn filters_subquery(query: &Query) -> bool {
         return false;
     };
     let computed = all_terms(select).into_iter().filter(|term| may_fail(term));
-    let used = Vec::from_iter(
-        computed
-            .filter_map(relations)
-            .filter(|used| used.len() == 1),
-    );
+    let used: Vec<_> = computed
+        .filter_map(relations)
+        .filter(|used| used.len() == 1)
+        .collect();
     leaves(&select.from).into_iter().any(|item| {
         matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
             if used.iter().any(|relations| relations.contains(relation)))

@@ -120,7 +120,7 @@ impl Renderer<'_> {
         if !keys.is_added_by(AddedBy::GroupKeys) {
             return None;
         }
-        let calls = Vec::from_iter(std::iter::once(call).chain(more));
+        let calls: Vec<_> = std::iter::once(call).chain(more).collect();
         let mut split = self.split_at(query, select, InnerClauses::Source, Vec::new());
         if let Body::Select(upper) = &mut split.body
             && let [From::Subquery { query, .. }] = &mut upper.from[..]

@@ -62,7 +62,7 @@ impl Loops {
         else {
             return self.push(from, None);
         };
-        let terms = Vec::from_iter(on.iter().flat_map(conjuncts).cloned());
+        let terms: Vec<_> = on.iter().flat_map(conjuncts).cloned().collect();
         let (preserved, nullable) = match kind {
             JoinKind::Left => (left, right),
             JoinKind::Right => (right, left),
@@ -168,12 +168,11 @@ impl Loops {
             .into_iter()
             .partition(|term| self.used_by(term).is_subset(group) && !is_join_filter(term, &own));
         self.terms = others;
-        let mut items = Vec::from_iter(
-            group
-                .iter()
-                .rev()
-                .map(|position| self.items.remove(*position)),
-        );
+        let mut items: Vec<_> = group
+            .iter()
+            .rev()
+            .map(|position| self.items.remove(*position))
+            .collect();
         items.reverse();
         InnerLoops {
             loops: Loops { items, terms },
@@ -200,7 +199,7 @@ impl Loops {
             })
         });
         if let Body::Select(select) = &mut query.body {
-            (select.from, select.filter) = (Vec::from_iter(from), and(self.terms));
+            (select.from, select.filter) = (from.into_iter().collect::<Vec<_>>(), and(self.terms));
         }
         query
     }

@@ -308,7 +308,10 @@ fn lateral_group(loops: &Loops, lateral: usize) -> Positions {
         .terms
         .iter()
         .map(|term| loops.with_required(loops.used_by(term)));
-    let used = Vec::from_iter(used.filter(|positions| !positions.contains(&lateral)));
+    let used: Vec<_> = used
+        .filter(|positions| !positions.contains(&lateral))
+        .into_iter()
+        .collect();
     let may_precede =
         |position: &usize| *position < lateral || used.contains(&Positions::from([*position]));
     let mut group = loops.with_required(Positions::from([lateral]));

@@ -171,7 +171,7 @@ impl<'a> Renderer<'a> {
         let keys = others
             .extract_if(.., |term| hash_key(term, relation).is_some())
             .take(KEYS_MAX);
-        let keys = Vec::from_iter(keys.filter_map(|term| hash_key(term, relation)));
+        let keys: Vec<_> = keys.filter_map(|term| hash_key(term, relation)).collect();
         if keys.is_empty() || self.schedule != Schedule::First {
             return Ok(None);
         }
@@ -195,7 +195,7 @@ impl<'a> Renderer<'a> {
         let probes = (1..)
             .zip(probes)
             .map(|(at, probe)| format!("{alias}.a{at} = {probe} AND "));
-        let on = String::from_iter(probes) + &self.conjunction(&others)?;
+        let on = probes.into_iter().collect::<String>() + &self.conjunction(&others)?;
         Ok(Some(format!(
             "{left} FULL JOIN {function}({table}) AS {alias} ON {on}"
         )))

@@ -47,7 +47,7 @@ impl Renderer<'_> {
             return Ok(None);
         }
         let mut items = Vec::new();
-        let mut terms = Vec::from_iter(select.filter.iter().cloned());
+        let mut terms: Vec<_> = select.filter.iter().cloned().collect();
         for item in &select.from {
             flatten(item, &mut items, &mut terms);
         }

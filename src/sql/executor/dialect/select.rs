@@ -271,7 +271,7 @@ impl Renderer<'_> {
     }
 
     fn filter(&mut self, select: &Select) -> Result<String> {
-        let from = Vec::from_iter(&select.from);
+        let from: Vec<_> = select.from.iter().collect();
         Ok(match &select.filter {
             Some(filter) => format!(" WHERE {}", self.condition_over(filter, &from)?),
             None => String::new(),

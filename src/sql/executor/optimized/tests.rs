@@ -50,12 +50,12 @@ impl Database {
         let entry_tables = schema
             .visible_tables()
             .flat_map(|table| EntryTable::all(table, schema, &pyql_binder::Stored).unwrap());
-        for table in &Vec::from_iter(
-            schema
-                .visible_tables()
-                .cloned()
-                .chain(entry_tables.map(|entries| entries.table)),
-        ) {
+        for table in &schema
+            .visible_tables()
+            .cloned()
+            .chain(entry_tables.map(|entries| entries.table))
+            .collect::<Vec<_>>()
+        {
             let indexes = table
                 .indexes
                 .iter()
@@ -122,7 +122,11 @@ impl Database {
             collect(&self.connection, long_query.written).expect(query)
         });
         let rows = rows.into_iter().zip(1..).map(|(row, number)| {
-            let key = Vec::from_iter(table.key_positions().iter().map(|at| row[*at].clone()));
+            let key: Vec<_> = table
+                .key_positions()
+                .iter()
+                .map(|at| row[*at].clone())
+                .collect();
             let row = (number % 3 != 0).then_some(row);
             (encode_key(&key), OverlayRow { key, row })
         });
@@ -167,12 +171,11 @@ impl Database {
     /// Returns the sorted rows, and the steps of SQLite.
     fn run(&self, execution: &Arc<Execution>) -> (Vec<String>, i32) {
         let sql = &execution.rendered.sql;
-        let mut rows = Vec::from_iter(
-            collect(&self.connection, execution)
-                .expect(sql)
-                .iter()
-                .map(|row| format!("{row:?}")),
-        );
+        let mut rows: Vec<_> = collect(&self.connection, execution)
+            .expect(sql)
+            .iter()
+            .map(|row| format!("{row:?}"))
+            .collect();
         rows.sort();
         (
             rows,
@@ -494,7 +497,7 @@ fn compare_random_queries(seed: u64) {
     });
     let mut database = Database::new(&format!(
         "CREATE EXTENSION btree_gin; {}",
-        Vec::from_iter(tables).join(";")
+        tables.into_iter().collect::<Vec<_>>().join(";")
     ));
     for table in ["t0", "t1", "t2"] {
         let rows = "SELECT g - 1, nullif(g * (? + 1) % 5, ?), (g * g + ?) % 4 FROM generate_series(1, 3 + ?) g";

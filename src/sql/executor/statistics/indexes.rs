@@ -57,12 +57,15 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
         primary: Arc::new(StoredIndex {
             name: key_name.clone(),
             stored_name: None,
-            columns: Vec::from_iter(rowid),
+            columns: rowid.into_iter().collect(),
             unique_prefix: Some(1),
             is_heap,
         }),
         secondary: Vec::new(),
-        key: Vec::from_iter(rowid_name(table, is_heap).map(str::to_owned)),
+        key: rowid_name(table, is_heap)
+            .map(str::to_owned)
+            .into_iter()
+            .collect(),
     };
     for index in listed {
         let parts = pragma(connection, "index_xinfo", &index.name, index_part)?;

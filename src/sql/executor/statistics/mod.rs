@@ -284,7 +284,10 @@ impl Sampler<'_> {
                 }),
                 entry_tables: self.stored_entry_tables(table),
                 keys: tree.keys,
-                search: Vec::from_iter(key.iter().map(|column| format!("{column} = ?")))
+                search: key
+                    .iter()
+                    .map(|column| format!("{column} = ?"))
+                    .collect::<Vec<_>>()
                     .join(" AND "),
                 root,
                 schema_cookie: self.schema_cookie()?,

@@ -21,7 +21,10 @@ impl Deparser<'_> {
         } else {
             None
         };
-        let mut names = Vec::from_iter(column.map(|column| identifier(&column.0)));
+        let mut names: Vec<_> = column
+            .map(|column| identifier(&column.0))
+            .into_iter()
+            .collect();
         let mut parts = Vec::new();
         for argument in arguments.iter().skip(1 + names.len()) {
             let start = self.out.len();

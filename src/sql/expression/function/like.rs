@@ -263,9 +263,9 @@ mod tests {
         // The two umlauts have the same first byte.
         let sources = words("aäö");
         for pattern in words("aäö%_") {
-            let written = String::from_iter(&pattern);
+            let written: String = pattern.iter().collect();
             for source in &sources {
-                let text = String::from_iter(source);
+                let text: String = source.into_iter().collect();
                 let found = matches(text.as_bytes(), written.as_bytes(), true);
                 let expected = by_definition(source, &pattern);
                 assert_eq!(found.ok(), Some(expected), "{text} LIKE {written}");

@@ -17,7 +17,10 @@ pub(super) fn locate(
     let mut path = names::split_name(text)?;
     let name = path.pop().unwrap_or_default();
     let searched = match path.last() {
-        Some(qualifier) => Vec::from_iter(schema.namespace_named(qualifier)),
+        Some(qualifier) => schema
+            .namespace_named(qualifier)
+            .into_iter()
+            .collect::<Vec<_>>(),
         None => names::searched_in(schema, context),
     };
     Ok((searched, name))

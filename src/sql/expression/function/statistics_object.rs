@@ -41,7 +41,7 @@ pub fn statement(oid: i64, context: &Context) -> Option<String> {
         let chosen = Statistics::KINDS
             .iter()
             .filter(|kind| statistics.kinds.contains(kind.1));
-        let chosen = Vec::from_iter(chosen.map(|kind| kind.0));
+        let chosen: Vec<_> = chosen.map(|kind| kind.0).into_iter().collect();
         let kinds = if chosen.is_empty() || chosen.len() == Statistics::KINDS.len() {
             String::new()
         } else {
@@ -65,12 +65,11 @@ fn keys(statistics: &Statistics, context: &Context) -> String {
         .filter_map(|id| table?.column(*id));
     let computed = expressions(statistics, context, true)
         .map(|(text, is_call)| if is_call { text } else { format!("({text})") });
-    Vec::from_iter(
-        columns
-            .map(|column| quote_identifier(&column.name))
-            .chain(computed),
-    )
-    .join(", ")
+    columns
+        .map(|column| quote_identifier(&column.name))
+        .chain(computed)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The text of each expression, and whether it is a call.

@@ -167,7 +167,7 @@ pub(crate) fn trigrams(text: &str) -> Result<Vec<Trigram>> {
 /// their checksum. That is PostgreSQL's CRC-32 with the table of one bit order and the shifts of
 /// the other.
 fn compact(trigram: Trigram) -> [u8; 3] {
-    let text = String::from_iter(trigram);
+    let text: String = trigram.into_iter().collect();
     if let Ok(bytes) = text.as_bytes().try_into() {
         return bytes;
     }

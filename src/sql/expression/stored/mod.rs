@@ -146,7 +146,9 @@ fn named_ranges<'a>(entries: &'a [RangeEntry], schema: &'a Schema) -> Vec<NamedR
             let is_same = other.entry.relation == entry.relation && !other.entry.is_aliased;
             other.entry.alias == name || other.alias == name && !is_same
         };
-        let clashing = Vec::from_iter((0..ranges.len()).filter(|other| clashes(&ranges[*other])));
+        let clashing: Vec<_> = (0..ranges.len())
+            .filter(|other| clashes(&ranges[*other]))
+            .collect();
         let gives_way = |other: &usize| *other > at && ranges[*other].can_change_alias();
         if !ranges[at].can_change_alias() || !clashing.iter().all(gives_way) {
             continue;

@@ -100,7 +100,7 @@ impl ServerOrder {
             texts.note(text, context)?;
             // Brief work ends here, and starts again on a thread that may wait.
             spend(FOLDING_UNITS)?;
-            let new = Vec::from_iter(std::mem::take(&mut texts.unranked));
+            let new: Vec<_> = std::mem::take(&mut texts.unranked).into_iter().collect();
             let sort = |sent: &[Arc<str>]| self.sorter.sort(collation, sent, context);
             texts.ranking.add(&new, &sort)?;
         }

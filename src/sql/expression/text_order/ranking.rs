@@ -83,14 +83,17 @@ impl Ranking {
                 .iter()
                 .filter_map(|pivot| self.entry(*pivot))
                 .map(|entry| &entry.0);
-            let texts = Vec::from_iter(new.iter().chain(ranked).cloned());
+            let texts: Vec<_> = new.iter().chain(ranked).cloned().collect();
             let order = if texts.len() == 1 {
                 vec![0]
             } else {
                 sort(&texts)?
             };
             let is_complete = order.len() == texts.len()
-                && BTreeSet::from_iter(order.iter().copied())
+                && order
+                    .iter()
+                    .copied()
+                    .collect::<BTreeSet<_>>()
                     .into_iter()
                     .eq(0..texts.len());
             if !is_complete || !order.iter().filter(|at| **at >= new.len()).is_sorted() {
@@ -134,7 +137,11 @@ impl Ranking {
 
 /// Spreads about `count` places over the ranges that are not empty, and at least one over each.
 fn choose_pivots(ranges: &[(usize, usize)], count: usize) -> Vec<usize> {
-    let open = BTreeSet::from_iter(ranges.iter().copied().filter(|(low, high)| low < high));
+    let open: BTreeSet<_> = ranges
+        .iter()
+        .copied()
+        .filter(|(low, high)| low < high)
+        .collect();
     let each = (count / open.len().max(1)).max(1);
     let mut pivots = BTreeSet::new();
     for (low, high) in open {
@@ -170,7 +177,7 @@ mod tests {
     use super::*;
 
     fn by_number(texts: &[Arc<str>]) -> Vec<usize> {
-        let mut order = Vec::from_iter(0..texts.len());
+        let mut order: Vec<_> = (0..texts.len()).collect();
         order.sort_by_cached_key(|at| texts[*at].parse::<u32>().unwrap());
         order
     }
@@ -189,12 +196,16 @@ mod tests {
                 .unwrap();
         }
         let first = ranking.rank("299");
-        let shuffled = Vec::from_iter((0..8500).map(|number| text(300 + number * 7919 % 8500)));
+        let shuffled: Vec<_> = (0..8500)
+            .map(|number| text(300 + number * 7919 % 8500))
+            .collect();
         ranking
             .add(&shuffled, &|texts| Ok(by_number(texts)))
             .unwrap();
         assert_eq!(ranking.rank("299"), first);
-        let ranks = Vec::from_iter((0..=9000).map(|number| ranking.rank(&text(number)).unwrap()));
+        let ranks: Vec<_> = (0..=9000)
+            .map(|number| ranking.rank(&text(number)).unwrap())
+            .collect();
         assert!(ranks.is_sorted_by(|one, next| one < next));
     }
 

@@ -34,7 +34,11 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     let Body::Select(select) = &mut query.body else {
         return None;
     };
-    let items = BTreeSet::from_iter(Join::of(select)?.items.iter().map(|item| item.relation));
+    let items: BTreeSet<_> = Join::of(select)?
+        .items
+        .iter()
+        .map(|item| item.relation)
+        .collect();
     let mut found = None;
     let mut replace = |part: &mut Expression| {
         if found.is_none()
@@ -58,7 +62,7 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
             .for_each(|expression| visit::each_part_mut(expression, &mut replace));
     }
     let keys = found?;
-    let mut terms = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
+    let mut terms: Vec<_> = select.filter.iter().flat_map(conjuncts).cloned().collect();
     let required = keys.has_match(false);
     let kind = if terms.contains(&required) {
         JoinKind::Inner
@@ -133,16 +137,19 @@ impl Keys {
                     aggregate("max", Some(inner))?,
                 ]
             };
-            let mut arms = Vec::from_iter(values.into_iter().map(|value| {
-                let mut arguments = vec![keys.add_column(value), outer.clone()];
-                if !is_outer(right) {
-                    arguments.reverse();
-                }
-                boolean(ExpressionKind::Call {
-                    function,
-                    arguments,
+            let mut arms: Vec<_> = values
+                .into_iter()
+                .map(|value| {
+                    let mut arguments = vec![keys.add_column(value), outer.clone()];
+                    if !is_outer(right) {
+                        arguments.reverse();
+                    }
+                    boolean(ExpressionKind::Call {
+                        function,
+                        arguments,
+                    })
                 })
-            }));
+                .collect();
             keys.on.push(if symbol == "=" {
                 arms.pop()?
             } else {
@@ -179,7 +186,10 @@ impl Keys {
 fn aggregate(name: &str, argument: Option<&Expression>) -> Option<Expression> {
     let resolved = resolve::function(
         name,
-        &Vec::from_iter(argument.map(|argument| argument.ty.clone())),
+        &argument
+            .map(|argument| argument.ty.clone())
+            .into_iter()
+            .collect::<Vec<_>>(),
     )
     .ok()?;
     argument
@@ -189,7 +199,7 @@ fn aggregate(name: &str, argument: Option<&Expression>) -> Option<Expression> {
         .then(|| Expression {
             kind: ExpressionKind::Aggregate(Box::new(Aggregate {
                 function: resolved.function,
-                arguments: Vec::from_iter(argument.cloned()),
+                arguments: argument.cloned().into_iter().collect(),
                 direct: 0,
                 distinct: false,
                 filter: None,

@@ -35,7 +35,7 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     let mut inner = items.iter().filter(|item| item.on.is_none());
     let (union, operands) =
         inner.find_map(|item| Some((item.relation, plain_operands(item.from)?)))?;
-    let own = BTreeSet::from_iter(items.iter().map(|item| item.relation));
+    let own: BTreeSet<_> = items.iter().map(|item| item.relation).collect();
     if !sorted_items(query).is_disjoint(&own) || !attempt.is_due() {
         return None;
     }
@@ -56,10 +56,10 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     }
     let mut partners = Vec::new();
     let copies = operands.iter().map(|operand| {
-        let renamed = BTreeMap::from_iter(
-            own.iter()
-                .map(|relation| (*relation, attempt.new_relation())),
-        );
+        let renamed: BTreeMap<_, _> = own
+            .iter()
+            .map(|relation| (*relation, attempt.new_relation()))
+            .collect();
         partners.push(renamed[&partner]);
         copy_for(&join, (union, operand), &renamed)
     });

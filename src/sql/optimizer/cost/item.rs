@@ -111,13 +111,14 @@ pub(crate) fn describe(
     analysis.constant = constant
         .filter_map(|comparison| as_column(comparison.left))
         .collect();
-    let filter = Vec::from_iter(
-        join.filter
-            .iter()
-            .map(|term| (*term, analysis.items_of(term))),
-    );
-    let mut items =
-        Vec::from_iter((0..join.items.len()).map(|position| analysis.item(position, &filter)));
+    let filter: Vec<_> = join
+        .filter
+        .iter()
+        .map(|term| (*term, analysis.items_of(term)))
+        .collect();
+    let mut items: Vec<_> = (0..join.items.len())
+        .map(|position| analysis.item(position, &filter))
+        .collect();
     visit::own_expressions(query, &mut |part| {
         visit::columns(part, &mut |relation, column| {
             if let Some(item) = items.iter_mut().find(|item| item.relation == relation) {
@@ -149,10 +150,11 @@ impl JoinAnalysis<'_> {
         let item = &self.join.items[position];
         let bit = 1 << position;
         let source = &self.estimator.sources[&item.relation];
-        let on = item
-            .on
-            .as_ref()
-            .map(|on| Vec::from_iter(on.iter().map(|term| (*term, self.items_of(term)))));
+        let on = item.on.as_ref().map(|on| {
+            on.iter()
+                .map(|term| (*term, self.items_of(term)))
+                .collect::<Vec<_>>()
+        });
         let mut terms = Vec::new();
         let mut own = Vec::new();
         let mut links = Vec::new();
@@ -244,10 +246,10 @@ impl JoinAnalysis<'_> {
                     (comparison.symbol == "=" && own.0 == key.0 && own != key && is_smaller)
                         .then_some(other.0)
                 });
-            let filtered = BTreeSet::from_iter(partners.chain([key.0]));
+            let filtered: BTreeSet<_> = partners.chain([key.0]).collect();
             let own =
                 terms().filter(|term| filtered.iter().any(|relation| uses_only(term, *relation)));
-            let selected = rows * self.estimator.all(&Vec::from_iter(own));
+            let selected = rows * self.estimator.all(&own.into_iter().collect::<Vec<_>>());
             1.0 / selected.min(keys).max(used)
         })
     }

@@ -175,7 +175,7 @@ impl OrderSearch<'_> {
                 by_set.insert(key, plan);
             }
         }
-        let mut kept = Vec::from_iter(by_set.into_values());
+        let mut kept: Vec<_> = by_set.into_values().collect();
         kept.sort_by(|a, b| price(a).total_cmp(&price(b)));
         kept.truncate(KEPT_PLANS);
         kept
@@ -329,7 +329,7 @@ impl OrderSearch<'_> {
                 || path.cost < alone.cost
                 || item.table.is_some() && path.cost < REPEATED_COST_MAX
         });
-        let mut methods = Vec::from_iter(paths.iter().map(JoinMethod::nested_loop));
+        let mut methods: Vec<_> = paths.iter().map(JoinMethod::nested_loop).collect();
         if has_key && let Some(hashing) = hashing(item.selected, item.used.len(), self.methods) {
             let once = alone.cost + hashing;
             methods.push(JoinMethod {

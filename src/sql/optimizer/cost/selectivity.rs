@@ -277,14 +277,17 @@ impl Estimator<'_> {
     }
 
     fn any(&self, arms: &[Expression]) -> f64 {
-        let arms = Vec::from_iter(arms.iter().map(conjuncts));
+        let arms: Vec<_> = arms.iter().map(conjuncts).collect();
         let either = arms
             .iter()
             .map(|arm| self.all(arm))
             .fold(0.0, |a, b| a + b - a * b);
         // The restrictions that it implies are terms too, and must not count twice.
         let implied = disjunctions::restrictions(&arms, self.values);
-        either / self.all(&Vec::from_iter(&implied)).max(f64::MIN_POSITIVE)
+        either
+            / self
+                .all(&implied.iter().collect::<Vec<_>>())
+                .max(f64::MIN_POSITIVE)
     }
 
     fn equal(&self, left: &Expression, right: &Expression) -> f64 {

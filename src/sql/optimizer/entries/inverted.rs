@@ -45,7 +45,9 @@ impl EntrySearches<'_, '_> {
     /// The query for the keys of the rows that have the tokens which the terms demand.
     pub(super) fn by_tokens(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
         let open = terms.iter().filter(|term| !self.has_tree_for(term, index));
-        let tests = Vec::from_iter(open.filter_map(|term| self.token_test(term, index)));
+        let tests: Vec<_> = open
+            .filter_map(|term| self.token_test(term, index))
+            .collect();
         let rows = self.statistics.table(&index.table)?.rows;
         if tests.is_empty() {
             return None;
@@ -168,7 +170,7 @@ impl EntrySearches<'_, '_> {
                 index.first_column_is(entries, "<=", known(last))?,
             ]));
         }
-        let mut list = Vec::from_iter(single.into_iter().map(|[token, _]| known(token)));
+        let mut list: Vec<_> = single.into_iter().map(|[token, _]| known(token)).collect();
         if list.len() > 1 {
             arms.push(boolean(ExpressionKind::InList {
                 operand: Box::new(index.entry_column(entries, 0)),
@@ -235,7 +237,7 @@ impl Counting<'_> {
                 return smallest(tests.iter().flat_map(|test| self.sets(key, test)).collect());
             }
             TokenTest::AtLeast(least, tests) => {
-                return Vec::from_iter(self.union(key, *least, tests));
+                return self.union(key, *least, tests).into_iter().collect::<Vec<_>>();
             }
         };
         let Some(left) = self.tokens_left.checked_sub(1) else {
@@ -243,19 +245,21 @@ impl Counting<'_> {
         };
         self.tokens_left = left;
         let entries = (self.count)(&range).filter(|count| *count < self.limit);
-        Vec::from_iter(entries.map(|entries| TokenRows {
-            ranges: vec![range],
-            entries,
-        }))
+        entries
+            .map(|entries| TokenRows {
+                ranges: vec![range],
+                entries,
+            })
+            .into_iter()
+            .collect()
     }
 
     /// A row that passes `least` tests passes one of any that are left when `least - 1` are taken away.
     fn union(&mut self, key: usize, least: usize, tests: &[TokenTest]) -> Option<TokenRows> {
-        let mut sets = Vec::from_iter(
-            tests
-                .iter()
-                .filter_map(|test| self.sets(key, test).into_iter().next()),
-        );
+        let mut sets: Vec<_> = tests
+            .iter()
+            .filter_map(|test| self.sets(key, test).into_iter().next())
+            .collect();
         sets.sort_by_key(|set| set.entries);
         let needed = (tests.len() + 1).saturating_sub(least);
         (needed <= sets.len()).then(|| {

@@ -84,8 +84,11 @@ impl EntrySearches<'_, '_> {
         self.function_values.clear();
         self.join_sorted(query);
         if let Body::Select(select) = &mut query.body {
-            let tables =
-                Vec::from_iter(select.from.iter_mut().flat_map(|source| self.item(source)));
+            let tables: Vec<_> = select
+                .from
+                .iter_mut()
+                .flat_map(|source| self.item(source))
+                .collect();
             self.narrow(&mut select.filter, &tables);
         }
     }

@@ -45,11 +45,10 @@ impl EntrySearches<'_, '_> {
             _ => None,
         });
         let tables: Vec<TableItem> = tables.collect();
-        let mut indexes = Vec::from_iter(
-            tables
-                .iter()
-                .flat_map(|table| self.usable(table, &join.filter)),
-        );
+        let mut indexes: Vec<_> = tables
+            .iter()
+            .flat_map(|table| self.usable(table, &join.filter))
+            .collect();
         indexes.retain(|index| index.definition().classes.is_none());
         // The first index gets the terms on a key that several have.
         indexes.sort_by_key(|index| {
@@ -76,14 +75,13 @@ impl EntrySearches<'_, '_> {
         if !needs_entries(index, &terms, &order) {
             return None;
         }
-        let searches = Vec::from_iter(
-            terms
-                .iter()
-                .filter_map(|term| self.search(term, index, entries)),
-        );
+        let searches: Vec<_> = terms
+            .iter()
+            .filter_map(|term| self.search(term, index, entries))
+            .collect();
         let has_room = leaves(&select.from).len() < ItemSet::BITS as usize;
         let keys = searches.iter().map(|search| search.key);
-        let keys = BTreeSet::from_iter(keys.chain(order.first().copied()));
+        let keys: BTreeSet<_> = keys.chain(order.first().copied()).collect();
         if !has_room
             || keys.contains(&0) != by_keys
             || !self.is_useful(index, keys)
@@ -160,7 +158,9 @@ impl EntrySearches<'_, '_> {
         let terms = terms
             .iter()
             .filter(|term| may_join || mentioned(term).len() == 1);
-        let searches = Vec::from_iter(terms.filter_map(|term| self.search(term, index, entries)));
+        let searches: Vec<_> = terms
+            .filter_map(|term| self.search(term, index, entries))
+            .collect();
         if !self.is_useful(index, searches.iter().map(|search| search.key).collect()) {
             return None;
         }

@@ -13,13 +13,13 @@ const CANDIDATES_MAX: usize = 32;
 
 /// Returns an equivalent of the OR of these arms that has such terms before it, if there are any.
 pub(super) fn rewrite(arms: &[Expression], values: &KnownValues<'_>) -> Option<Expression> {
-    let mut arms = Vec::from_iter(arms.iter().map(conjuncts));
+    let mut arms: Vec<_> = arms.iter().map(conjuncts).collect();
     let candidates = arms.first()?.iter().copied().take(CANDIDATES_MAX);
     let is_common = |term: &&Expression| {
         arms.iter()
             .all(|arm| arm.iter().any(|other| is_same(other, term, values)))
     };
-    let mut terms = Vec::from_iter(candidates.filter(is_common).cloned());
+    let mut terms: Vec<_> = candidates.filter(is_common).cloned().into_iter().collect();
     for arm in &mut arms {
         arm.retain(|term| !terms.iter().any(|common| is_same(term, common, values)));
     }
@@ -41,12 +41,16 @@ pub(super) fn arms(condition: Expression) -> Vec<Expression> {
 
 /// For an OR over several relations, what it demands of each alone.
 pub(crate) fn restrictions(arms: &[Vec<&Expression>], values: &KnownValues<'_>) -> Vec<Expression> {
-    let relations = BTreeSet::from_iter(arms.iter().flatten().flat_map(|term| mentioned(term)));
+    let relations: BTreeSet<_> = arms
+        .iter()
+        .flatten()
+        .flat_map(|term| mentioned(term))
+        .collect();
     let restriction = |relation: &RelationId| {
         let is_own = |term: &&Expression| tested_relation(term, values) == Some(*relation);
         let own = arms
             .iter()
-            .map(|arm| Vec::from_iter(arm.iter().copied().filter(is_own)));
+            .map(|arm| arm.iter().copied().filter(is_own).collect::<Vec<_>>());
         let own = own.map(|terms| Some(terms).filter(|terms| !terms.is_empty()));
         own.collect::<Option<_>>().map(any_of)
     };

@@ -23,11 +23,11 @@ pub(super) fn add_implied(select: &mut Select, values: &KnownValues<'_>) {
             && (as_column(expression).is_some() || values.get(expression).is_some())
     };
     let written = join.filter.iter().filter_map(|term| sides(term));
-    let written = Vec::from_iter(
-        written
-            .filter(|pair| pair.iter().all(is_member))
-            .take(EQUALITIES_MAX),
-    );
+    let written: Vec<_> = written
+        .filter(|pair| pair.iter().all(is_member))
+        .take(EQUALITIES_MAX)
+        .into_iter()
+        .collect();
     let item_of = |member: &Expression| {
         let (relation, _) = as_column(member)?;
         join.items.iter().position(|item| item.relation == relation)
@@ -64,7 +64,11 @@ fn classes<'e>(equalities: &[[&'e Expression; 2]]) -> Vec<Vec<&'e Expression>> {
             pair.iter()
                 .any(|side| as_column(side).is_some() && class.contains(side))
         };
-        let mut merged = Vec::from_iter(classes.extract_if(.., is_linked).flatten());
+        let mut merged: Vec<_> = classes
+            .extract_if(.., is_linked)
+            .flatten()
+            .into_iter()
+            .collect();
         merged.retain(|member| !pair.contains(member));
         merged.extend(pair);
         classes.push(merged);

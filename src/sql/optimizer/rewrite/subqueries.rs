@@ -127,7 +127,7 @@ pub(super) fn pull_up(query: &mut Query) {
                 } = item
                     && relation_of(nullable) == Some(relation)
                 {
-                    prepend(Vec::from_iter(filter.take()), on);
+                    prepend(filter.take().into_iter().collect::<Vec<_>>(), on);
                 }
             });
             visit::each_item_mut(item, &mut |item| {
@@ -139,7 +139,7 @@ pub(super) fn pull_up(query: &mut Query) {
             });
         }
         // Its conditions come first, since they may keep its columns from failing.
-        prepend(Vec::from_iter(filter), &mut select.filter);
+        prepend(filter.into_iter().collect::<Vec<_>>(), &mut select.filter);
         visit::each_expression_mut(query, &mut |part| {
             if let Some(position) = column_of(part, relation) {
                 part.kind = projection[position].kind.clone();

@@ -114,16 +114,19 @@ impl JoinRewrite<'_> {
             .is_some()
             .then(|| scanned_each_time(&select, &equalities, &leaves))
             .flatten();
-        let mut scanned = BTreeSet::from_iter(scanned);
+        let mut scanned: BTreeSet<_> = scanned.into_iter().collect();
         scanned.extend(self.searched_spilled(&select, &equalities, &leaves));
         if slow.is_empty() && scanned.is_empty() {
             return select;
         }
         let mut changed = select.clone().into_owned();
-        let mut stored = Vec::from_iter(scanned.into_iter().map(|relation| MaterializedItem {
-            relation,
-            keys: Vec::new(),
-        }));
+        let mut stored: Vec<_> = scanned
+            .into_iter()
+            .map(|relation| MaterializedItem {
+                relation,
+                keys: Vec::new(),
+            })
+            .collect();
         each_condition(&mut changed, &mut |condition, extended| {
             if slow.contains(&&*condition) {
                 use_column(condition, &leaves, extended, &mut stored);
@@ -169,7 +172,7 @@ impl JoinRewrite<'_> {
         };
         let mut leaves = Vec::new();
         self.leaves(&select.from[0], true, &mut leaves);
-        let filters = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
+        let filters: Vec<_> = select.filter.iter().flat_map(conjuncts).cloned().collect();
         let stored = [MaterializedItem {
             relation,
             keys: Vec::new(),
@@ -337,7 +340,7 @@ pub(super) fn is_join(select: &Select) -> bool {
 /// The sides of each equality, in both orders.
 fn both_ways<'e>(equalities: &[&'e Expression]) -> Vec<[&'e Expression; 2]> {
     let pairs = equalities.iter().filter_map(|equality| sides(equality));
-    Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]))
+    pairs.flat_map(|[a, b]| [[a, b], [b, a]]).collect()
 }
 
 /// In `a LEFT JOIN b ON a.x = f(b.y)` an index over `a.x` is useless, since `a` is read first. Marks
@@ -345,8 +348,9 @@ fn both_ways<'e>(equalities: &[&'e Expression]) -> Vec<[&'e Expression; 2]> {
 fn ignore_preserved_columns(equalities: &[&Expression], leaves: &mut [JoinLeaf]) {
     let pairs = both_ways(equalities);
     let stored = pairs.iter().filter(|[side, _]| is_stored(side, leaves));
-    let searched =
-        BTreeSet::from_iter(stored.filter_map(|[side, _]| Some(leaf_of(side, leaves)?.0)));
+    let searched: BTreeSet<_> = stored
+        .filter_map(|[side, _]| Some(leaf_of(side, leaves)?.0))
+        .collect();
     for [side, other] in pairs {
         if let ExpressionKind::Column { column, .. } = side.kind
             && let Some((first, _)) = leaf_of(side, leaves)

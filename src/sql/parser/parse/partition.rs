@@ -50,7 +50,7 @@ impl Parser<'_> {
         let constraint = self.column_constraint(&mut [])?;
         Ok(Some(parent_column(
             self.name()?,
-            Vec::from_iter(constraint),
+            constraint.into_iter().collect::<Vec<_>>(),
         )))
     }
 

@@ -171,9 +171,11 @@ impl JsonForm {
             kind if kind.has_path() => return self.print_query(arguments, names, ty),
             kind if kind.is_test() || kind == K::Format => return format!("{list} {word}{unique}"),
             K::Parse | K::Scalar => return format!("{word}({list}{unique})"),
-            K::Object | K::ObjectAggregate => {
-                Vec::from_iter(arguments.chunks(2).map(|pair| pair.join(" : "))).join(", ")
-            }
+            K::Object | K::ObjectAggregate => arguments
+                .chunks(2)
+                .map(|pair| pair.join(" : "))
+                .collect::<Vec<_>>()
+                .join(", "),
             _ => list,
         };
         let nulls = match (JsonForm::of(self.kind).omits_nulls, self.omits_nulls) {
@@ -211,7 +213,10 @@ impl JsonForm {
         match self.kind {
             K::Query => out += &format!(" {}", self.wrapper.text()),
             K::Table | K::Nested => {
-                out += &format!(" COLUMNS ({})", Vec::from_iter(&mut arguments).join(", "));
+                out += &format!(
+                    " COLUMNS ({})",
+                    arguments.by_ref().collect::<Vec<_>>().join(", ")
+                );
             }
             _ => {}
         }

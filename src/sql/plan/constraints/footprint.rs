@@ -72,13 +72,17 @@ impl Rules {
 
 /// For each index, the positions of its plain columns and of the primary key.
 pub(super) fn indexed_positions(table: &Table) -> Vec<Vec<usize>> {
-    Vec::from_iter(table.indexes.iter().map(|index| {
-        let columns = index.columns.iter().filter_map(|part| match part.key {
-            IndexKey::Column(id) => table.position(id),
-            IndexKey::Expression(..) => None,
-        });
-        Vec::from_iter(columns.chain(table.key_positions()))
-    }))
+    table
+        .indexes
+        .iter()
+        .map(|index| {
+            let columns = index.columns.iter().filter_map(|part| match part.key {
+                IndexKey::Column(id) => table.position(id),
+                IndexKey::Expression(..) => None,
+            });
+            columns.chain(table.key_positions()).collect::<Vec<_>>()
+        })
+        .collect()
 }
 
 fn in_index(bytes: usize) -> u64 {

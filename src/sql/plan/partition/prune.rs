@@ -73,7 +73,9 @@ impl Pruning<'_> {
         let first = &router.parts[0];
         let is_single = router.parts.len() == 1;
         let values: Vec<Value> = match &term.kind {
-            ExpressionKind::And(terms) => return self.all(router, &Vec::from_iter(terms)),
+            ExpressionKind::And(terms) => {
+                return self.all(router, &terms.into_iter().collect::<Vec<_>>());
+            }
             ExpressionKind::Or(ways) => {
                 return any(router, ways.iter().map(|way| self.all(router, &[way])));
             }

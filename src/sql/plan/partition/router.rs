@@ -75,7 +75,9 @@ impl Router {
             table: table.clone(),
             strategy: key.strategy,
             parts: parts.collect::<Result<_>>()?,
-            collators: Vec::from_iter((0..labels.len()).map(|part| collator(part).cloned())),
+            collators: (0..labels.len())
+                .map(|part| collator(part).cloned())
+                .collect(),
             labels,
             bounds: partitions
                 .iter()

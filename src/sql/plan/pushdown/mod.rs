@@ -110,13 +110,13 @@ pub fn ranges(scan: &Scan, parameters: &[Value], context: &Context) -> Vec<Vec<C
     let conditions = analyzer.conditions(&TableUse {
         relation: scan.relation,
         table: &scan.table,
-        terms: Vec::from_iter(&scan.terms),
+        terms: scan.terms.iter().collect(),
     });
     let mut terms = scan.terms.iter();
     match terms.find_map(|term| analyzer.list(&scan.table, scan.relation, term)) {
         Some((position, values)) => {
             let range = |row: &Row| [Condition::all_equal(&[position], row), conditions.clone()];
-            Vec::from_iter(values.iter().map(|value| range(value).concat()))
+            values.iter().map(|value| range(value).concat()).collect()
         }
         None => vec![conditions],
     }
@@ -317,7 +317,7 @@ impl Analyzer<'_> {
         let is_possible = !values.iter().any(Value::is_null);
         Some(RowFilter::With {
             positions,
-            values: Vec::from_iter(is_possible.then_some(values)),
+            values: is_possible.then_some(values).into_iter().collect(),
         })
     }
 

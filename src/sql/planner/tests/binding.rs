@@ -459,8 +459,8 @@ fn tables_read_are_found_in_every_part() {
         let plan = setup
             .plan(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
-        let tables =
-            std::collections::BTreeSet::from_iter(plan.scans().iter().map(|scan| &scan.table.id));
+        let tables: std::collections::BTreeSet<_> =
+            plan.scans().iter().map(|scan| &scan.table.id).collect();
         let tables = tables.into_iter();
         let stored = tables.filter_map(|table| setup.schema.table(*table));
         let mut names: Vec<&str> = stored.map(|table| table.name.as_str()).collect();

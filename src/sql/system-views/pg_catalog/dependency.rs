@@ -411,7 +411,7 @@ impl Dependencies<'_> {
                 self.on_columns(
                     own,
                     statistics.table.0,
-                    &Vec::from_iter(statistics.used_columns()),
+                    &statistics.used_columns().into_iter().collect::<Vec<_>>(),
                     AUTOMATIC,
                 );
                 statistics

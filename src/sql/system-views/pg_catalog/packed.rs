@@ -123,7 +123,13 @@ pub(crate) fn dictionaries(view: &CatalogView) -> SparseRows {
         let option = |(name, value): &(String, String)| {
             format!("{} = '{}'", identifier(name), value.replace('\'', "''"))
         };
-        let options = Vec::from_iter(dictionary.definition.options.iter().map(option)).join(", ");
+        let options = dictionary
+            .definition
+            .options
+            .iter()
+            .map(option)
+            .collect::<Vec<_>>()
+            .join(", ");
         let rest = vec![
             oid(dictionary.template()),
             optional(Some(options.as_str()).filter(|options| !options.is_empty())),

@@ -315,10 +315,10 @@ pub(super) fn objects(view: &CatalogView) -> SparseRows {
     ];
     let rows = view.schema.objects.values().filter_map(|object| {
         let statistics = object.statistics()?;
-        let expressions = Vec::from_iter(
-            statistics_object::expressions(statistics, &view.context, false)
-                .map(|expression| expression.0),
-        );
+        let expressions: Vec<_> = statistics_object::expressions(statistics, &view.context, false)
+            .map(|expression| expression.0)
+            .into_iter()
+            .collect();
         let kinds = statistics
             .kinds
             .chars()

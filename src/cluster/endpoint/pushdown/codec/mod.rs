@@ -188,7 +188,11 @@ fn is_of_server(function: &Function) -> bool {
 
 /// Hashes what a query relies on when it names columns by their positions.
 fn layout(table: &Table) -> Result<u64, String> {
-    let columns = Vec::from_iter(table.columns.iter().map(|column| (column.id, &column.ty)));
+    let columns: Vec<_> = table
+        .columns
+        .iter()
+        .map(|column| (column.id, &column.ty))
+        .collect();
     let bytes = msgpack::encode(&columns).map_err(|_| "its form")?;
     Ok(xxh3_64(&bytes))
 }

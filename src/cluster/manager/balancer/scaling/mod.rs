@@ -229,7 +229,10 @@ impl Facts<'_> {
         }
         let loads = Loads::empty(self.catalog, self.health);
         let open = loads.open_nodes(&cluster.placement);
-        let mut nodes = Vec::from_iter(open.filter(|node| self.has_room(cluster, *node)));
+        let mut nodes: Vec<_> = open
+            .filter(|node| self.has_room(cluster, *node))
+            .into_iter()
+            .collect();
         if nodes.is_empty() {
             return hold("no other node qualifies and has spare CPU time, memory and disk space");
         }
@@ -298,8 +301,10 @@ impl Facts<'_> {
             return false;
         };
         let clusters = self.catalog.clusters.values();
-        let hosted =
-            Vec::from_iter(clusters.filter(|cluster| cluster.group.assignment.on(id).is_some()));
+        let hosted: Vec<_> = clusters
+            .filter(|cluster| cluster.group.assignment.on(id).is_some())
+            .into_iter()
+            .collect();
         // The copies of moving data clusters may still be on their way.
         let arriving = hosted.iter().filter(|cluster| cluster.group.is_moving());
         let bytes = arriving.fold(weight(cluster), |sum, cluster| {

@@ -55,7 +55,7 @@ impl CatalogMachine {
                 cluster.joined.remove(joined);
             }
             CatalogCommand::ForgetMembers { node, numbers } => {
-                let numbers = BTreeSet::from_iter(numbers);
+                let numbers: BTreeSet<_> = numbers.into_iter().collect();
                 let tombstones = &mut self.node_mut(*node)?.tombstones;
                 tombstones.retain(|tombstone| !numbers.contains(&tombstone.number));
             }
@@ -97,7 +97,7 @@ impl CatalogMachine {
         index: Index,
         nodes: &[(NodeId, u32)],
     ) -> Result<GroupRecord> {
-        let distinct = BTreeSet::from_iter(nodes.iter().map(|(node, _)| *node));
+        let distinct: BTreeSet<_> = nodes.iter().map(|(node, _)| *node).collect();
         let is_sound = distinct.len() == nodes.len()
             && nodes.first().is_some_and(|(_, replicas)| *replicas > 0)
             && nodes
@@ -174,7 +174,7 @@ impl CatalogMachine {
     }
 
     fn recover_cluster(&mut self, version: Index, id: ClusterId, survivor: MemberId) -> Result<()> {
-        let mut others = BTreeSet::from_iter(self.cluster(id)?.group.members());
+        let mut others: BTreeSet<_> = self.cluster(id)?.group.members().into_iter().collect();
         if !others.remove(&survivor) || !self.catalog.is_usable(survivor) {
             let node = survivor.node;
             return Err(refused(format!("the database is not on node {node}")));

@@ -242,7 +242,7 @@ impl CatalogMachine {
         if users.contains_key(id) || users.contains_key(service) || id == service {
             return duplicate(format!("role {id} already exists"));
         }
-        self.expect_users(&Vec::from_iter(options.member_of.keys().copied()))?;
+        self.expect_users(&options.member_of.keys().copied().collect::<Vec<_>>())?;
         let user = User {
             id: *id,
             name: name.clone(),

@@ -78,7 +78,7 @@ impl CatalogMachine {
             .iter()
             .find(|role| members.contains(role))
             .and_then(|role| {
-                let reached = BTreeSet::from_iter(memberships(users, *role, false));
+                let reached: BTreeSet<_> = memberships(users, *role, false).into_iter().collect();
                 Some([
                     role,
                     grantees.iter().find(|grantee| reached.contains(grantee))?,

@@ -91,7 +91,7 @@ impl Loss {
         let lost = leader.node().0;
         runtime.sleep(Duration::from_millis(200)).await;
         leader.prove_leadership().await.expect("it leads");
-        let followers = Vec::from_iter((1..=count).filter(|node| *node != lost));
+        let followers: Vec<_> = (1..=count).filter(|node| *node != lost).collect();
         let receiver = NodeId(followers[seed as usize / 2 % followers.len()]);
         let complete = seed % 2 * u64::from(self.work != Work::Write);
         let from = Index(leader.position().applied.0 + 1 + complete);

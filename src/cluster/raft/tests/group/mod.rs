@@ -158,8 +158,10 @@ impl Group {
             .expect("it has run")
             .flatten()
             .map(|entry| entry.path());
-        let saved =
-            Vec::from_iter(paths.map(|path| (std::fs::read(&path).expect("it is a file"), path)));
+        let saved: Vec<_> = paths
+            .map(|path| (std::fs::read(&path).expect("it is a file"), path))
+            .into_iter()
+            .collect();
         self.links.lock().isolated.insert(node);
         self.stop(node).await;
         self.links.lock().isolated.remove(&node);

@@ -103,7 +103,10 @@ fn calls_that_overtake_each_other_keep_the_order_of_entries() {
         let last = leader.propose(write(50)).await.unwrap().index;
         for node in 1..=3 {
             group.wait_for(node, last).await;
-            assert_eq!(numbers(&group.logs[&node]).await, Vec::from_iter(0..=50));
+            assert_eq!(
+                numbers(&group.logs[&node]).await,
+                (0..=50).collect::<Vec<_>>()
+            );
         }
         drop(leader);
         group.end().await;

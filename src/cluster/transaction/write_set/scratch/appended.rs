@@ -69,7 +69,7 @@ impl AppendedRows {
         if number > HASHED_MAX || !self.is_unordered && self.hashes.len() > ASCENDING_HASHED_MAX {
             (self.hashes, self.lacks_hashes) = (HashSet::new(), true);
         }
-        let key = Vec::from_iter(layout.key.iter().map(|at| row[*at].clone()));
+        let key: Vec<_> = layout.key.iter().map(|at| row[*at].clone()).collect();
         let has_new_hash = !self.lacks_hashes && self.hashes.insert(hash(&key));
         match self.as_highest(&key) {
             Some(key) => self.highest_key = key,

@@ -143,7 +143,7 @@ impl ScratchLayout {
 
     /// Counts a search that the primary key does not serve.
     pub(super) fn note_search(&self, equal: &[(usize, Value)]) {
-        let positions = Vec::from_iter(equal.iter().map(|condition| condition.0));
+        let positions: Vec<_> = equal.iter().map(|condition| condition.0).collect();
         if self
             .key
             .iter()

@@ -160,7 +160,7 @@ fn appended_rows_are_like_others() {
     );
     assert_eq!(
         seen(&filled("view").view(8000).unwrap()),
-        Vec::from_iter(1..=8000)
+        (1..=8000).collect::<Vec<_>>()
     );
     let view = filled("range").view(9000).unwrap();
     let page = |after| view.rows(T, &[], Some([7, 9]), after).unwrap();

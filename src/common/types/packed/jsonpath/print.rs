@@ -118,7 +118,7 @@ impl Display for Step {
                 write!(
                     f,
                     "[{}]",
-                    Vec::from_iter(ranges.iter().map(range)).join(",")
+                    ranges.iter().map(range).collect::<Vec<_>>().join(",")
                 )
             }
             Step::Descendants(0, LAST_LEVEL) => f.write_str(".**"),

@@ -34,7 +34,11 @@ impl<'a> Lquery<'a> {
     }
 
     pub(super) fn to_text(&self) -> String {
-        Vec::from_iter(self.0.iter().map(Item::to_text)).join(".")
+        self.0
+            .iter()
+            .map(Item::to_text)
+            .collect::<Vec<_>>()
+            .join(".")
     }
 
     /// The labels with which every matching path starts.
@@ -107,7 +111,12 @@ impl<'a> Item<'a> {
             Some((least, LABELS_MAX)) => format!("{{{least},}}"),
             Some((least, most)) => format!("{{{least},{most}}}"),
         };
-        let words = Vec::from_iter(self.words.iter().map(Word::to_string)).join("|");
+        let words = self
+            .words
+            .iter()
+            .map(Word::to_string)
+            .collect::<Vec<_>>()
+            .join("|");
         match (self.is_negated, words.is_empty()) {
             (true, _) => format!("!{words}{counts}"),
             (_, true) => format!("*{counts}"),

@@ -36,7 +36,7 @@ pub fn labels(path: &Value) -> Vec<&str> {
 /// Creates a path from valid labels. Fails if there are too many.
 pub fn pack(labels: &[&str]) -> Result<Value> {
     check_count("ltree levels", labels.len())?;
-    let key = String::from_iter(labels.iter().flat_map(|label| [*label, " "]));
+    let key: String = labels.iter().flat_map(|label| [*label, " "]).collect();
     Ok(Value::of_bytes(Kind::Ltree, key.as_bytes()))
 }
 

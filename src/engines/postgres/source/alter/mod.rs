@@ -100,9 +100,9 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
                 .sequences
                 .get(id)
                 .filter(|sequence| !sequence.hidden && !release::is_of_identity(sequence, before));
-            Vec::from_iter(
-                own.map(|sequence| format!("DROP SEQUENCE IF EXISTS {}", sequence.qualified())),
-            )
+            own.map(|sequence| format!("DROP SEQUENCE IF EXISTS {}", sequence.qualified()))
+                .into_iter()
+                .collect()
         }
         SchemaChange::PutView(changed) => view(changed, step, context)?,
         SchemaChange::DropView(id) => {
@@ -111,11 +111,11 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             } else {
                 "VIEW"
             };
-            Vec::from_iter(
-                before
-                    .heading(*id)
-                    .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified())),
-            )
+            before
+                .heading(*id)
+                .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified()))
+                .into_iter()
+                .collect()
         }
         SchemaChange::PutTypes(types) => {
             let each = types.iter().map(|ty| user_type(ty, before, context));
@@ -126,7 +126,9 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
                 .types
                 .get(id)
                 .filter(|user_type| !is_part_of_other(user_type));
-            Vec::from_iter(own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty())))
+            own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty()))
+                .into_iter()
+                .collect()
         }
         // The server creates and drops the constructors of a range type with that type.
         SchemaChange::PutRoutine(routine) if routine.is_constructor() => Vec::new(),
@@ -143,18 +145,18 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
                 context,
             )],
         },
-        SchemaChange::DropRoutine(id) => Vec::from_iter(
-            before
-                .routines
-                .get(id)
-                .filter(|routine| !routine.is_constructor())
-                .map(|routine| {
-                    format!(
-                        "DROP {}",
-                        signature(routine).replacen(' ', " IF EXISTS ", 1)
-                    )
-                }),
-        ),
+        SchemaChange::DropRoutine(id) => before
+            .routines
+            .get(id)
+            .filter(|routine| !routine.is_constructor())
+            .map(|routine| {
+                format!(
+                    "DROP {}",
+                    signature(routine).replacen(' ', " IF EXISTS ", 1)
+                )
+            })
+            .into_iter()
+            .collect(),
         SchemaChange::PutTriggers {
             table,
             triggers: new,
@@ -166,7 +168,9 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         SchemaChange::Comment {
             on,
             remark: Remark::Text(text),
-        } => Vec::from_iter(comment(*on, text.as_deref(), step.after)),
+        } => comment(*on, text.as_deref(), step.after)
+            .into_iter()
+            .collect(),
         _ => Vec::new(),
     })
 }
@@ -180,10 +184,15 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
             }
             Some(old) => named_objects::redefine(old, new, &context.schema),
         },
-        ObjectChange::Drop(id) => Vec::from_iter(before.objects.get(id).map(|object| {
-            let name = object.namespace.qualify(&object.name);
-            format!("{} IF EXISTS {name}", object.kind().tags()[2])
-        })),
+        ObjectChange::Drop(id) => before
+            .objects
+            .get(id)
+            .map(|object| {
+                let name = object.namespace.qualify(&object.name);
+                format!("{} IF EXISTS {name}", object.kind().tags()[2])
+            })
+            .into_iter()
+            .collect(),
         // It is that of the source.
         ObjectChange::Locale(_) | ObjectChange::Native(_) => Vec::new(),
     }
@@ -344,12 +353,12 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
         ));
     }
     let fields = |user_type: &UserType| {
-        Vec::from_iter(
-            user_type
-                .defined
-                .attributes()
-                .map(|(_, name, ty)| (name.to_owned(), ty.oid())),
-        )
+        user_type
+            .defined
+            .attributes()
+            .map(|(_, name, ty)| (name.to_owned(), ty.oid()))
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     if fields(old) != fields(new) || (old.not_null, &old.default) != (new.not_null, &new.default) {
         return Err(format!("this change of the type {ty}"));
@@ -410,13 +419,16 @@ fn triggers(
         .map(|trigger| &**trigger)
         .filter(is_own)
         .filter(|trigger| !new.contains(trigger));
-    let mut statements = Vec::from_iter(gone.map(|trigger| {
-        format!(
-            "DROP TRIGGER IF EXISTS {} ON {}",
-            quote(&trigger.name),
-            table.qualified()
-        )
-    }));
+    let mut statements: Vec<_> = gone
+        .map(|trigger| {
+            format!(
+                "DROP TRIGGER IF EXISTS {} ON {}",
+                quote(&trigger.name),
+                table.qualified()
+            )
+        })
+        .into_iter()
+        .collect();
     for added in new
         .iter()
         .filter(is_own)
@@ -446,13 +458,16 @@ fn policies(
         .policies
         .iter()
         .filter(|policy| !new.policies.contains(policy));
-    let mut statements = Vec::from_iter(gone.map(|policy| {
-        format!(
-            "DROP POLICY IF EXISTS {} ON {}",
-            quote(&policy.name),
-            table.qualified()
-        )
-    }));
+    let mut statements: Vec<_> = gone
+        .map(|policy| {
+            format!(
+                "DROP POLICY IF EXISTS {} ON {}",
+                quote(&policy.name),
+                table.qualified()
+            )
+        })
+        .into_iter()
+        .collect();
     for added in new
         .policies
         .iter()

@@ -106,7 +106,7 @@ impl Translator<'_> {
         arguments: &[Expression],
         ty: &Type,
     ) -> Translated {
-        let types = Vec::from_iter(arguments.iter().map(|argument| &argument.ty));
+        let types: Vec<_> = arguments.iter().map(|argument| &argument.ty).collect();
         let symbol = self.native_operator(function, &types, ty)?;
         let mut sql = Vec::with_capacity(arguments.len());
         for argument in arguments {

@@ -54,12 +54,11 @@ impl Definition {
     /// Whether [`Definition::alterations`] can lead to another definition.
     pub(super) fn can_become(&self, new: &Definition) -> bool {
         let key = |definition: &Definition| {
-            Vec::from_iter(
-                definition
-                    .key
-                    .iter()
-                    .map(|at| definition.columns.get(*at).map(|own| own.id)),
-            )
+            definition
+                .key
+                .iter()
+                .map(|at| definition.columns.get(*at).map(|own| own.id))
+                .collect::<Vec<_>>()
         };
         self.name == new.name && key(self) == key(new)
     }
@@ -188,7 +187,7 @@ impl Readable {
                 .map(shown);
             let key =
                 (syntax.engine == EngineKind::Mysql).then(|| stored_key(&key_of(&self.table, row)));
-            Row::from_iter(values.chain(key))
+            values.chain(key).collect::<Row>()
         };
         rows.iter().map(convert).collect()
     }

@@ -86,7 +86,11 @@ impl ManagedChange<'_> {
         }
 
         // Columns are matched by id, since their positions may have moved.
-        let positions = Vec::from_iter(new.columns.iter().map(|column| old.position(column.id)));
+        let positions: Vec<_> = new
+            .columns
+            .iter()
+            .map(|column| old.position(column.id))
+            .collect();
         let mut number = 0;
         let mut convert = |row: &Row| -> Result<Row> {
             // All replicas number the rows in the order of the old key.
@@ -134,7 +138,7 @@ impl ManagedChange<'_> {
             ));
         }
         let layouts = self.connection.layouts(&arrived).await?;
-        for table in Vec::from_iter(arrived.tables.values()) {
+        for table in arrived.tables.values().collect::<Vec<_>>() {
             if stores_rows(&arrived, table.id) {
                 self.adopt(table, &layout_of(&layouts, table)?.name).await?;
             }
@@ -160,10 +164,10 @@ impl ManagedChange<'_> {
         while is_keyless(table)
             && let Some(rows) = self.store.page(self.connection, table, &mut pages).await?
         {
-            let puts = Vec::from_iter(
-                rows.into_iter()
-                    .map(|row| KeylessChange::Put(table.id, row)),
-            );
+            let puts: Vec<_> = rows
+                .into_iter()
+                .map(|row| KeylessChange::Put(table.id, row))
+                .collect();
             keyless::change(self.connection, &puts).await?;
         }
         self.store.clear(self.connection, table.id).await

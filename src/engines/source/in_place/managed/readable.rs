@@ -191,12 +191,21 @@ impl ReadableTables {
         let Some((target, rows)) = all.shown(syntax, table.id, rows) else {
             return Ok(());
         };
-        let key =
-            |row: &Row| Row::from_iter(target.key.iter().map(|position| row[*position].clone()));
+        let key = |row: &Row| {
+            target
+                .key
+                .iter()
+                .map(|position| row[*position].clone())
+                .collect::<Row>()
+        };
         let search = [target.with_keys(rows.iter().map(key).collect())];
         let found = unless_damaged(connection.exchange(&search).await)?
             .and_then(|mut results| results.pop());
-        let encoded = |rows: &[Row]| BTreeSet::from_iter(rows.iter().map(|row| encode_key(row)));
+        let encoded = |rows: &[Row]| {
+            rows.iter()
+                .map(|row| encode_key(row))
+                .collect::<BTreeSet<_>>()
+        };
         let mut is_equal = found.is_some_and(|found_rows| encoded(&found_rows) == encoded(&rows));
         if total.is_some() {
             let count =

@@ -60,8 +60,8 @@ fn parts(table: &Table) -> Parts {
     for columns in indexes.chain(keys).chain(table.primary_key()) {
         for length in [1, columns.len()] {
             let ids = columns.iter().take(length);
-            let bytes = Vec::from_iter(ids.clone().flat_map(|id| id.0.to_be_bytes()));
-            let positions = Vec::from_iter(ids.filter_map(|id| table.position(*id)));
+            let bytes: Vec<_> = ids.clone().flat_map(|id| id.0.to_be_bytes()).collect();
+            let positions: Vec<_> = ids.filter_map(|id| table.position(*id)).collect();
             if positions != key {
                 parts.insert((encoded_row_hash(&bytes).0 >> 65) as i64, positions);
             }
@@ -82,9 +82,12 @@ fn entries_of(table: &Table, parts: &Parts, rows: &[Row]) -> Vec<Row> {
             vec![
                 Value::Int(table.id.0.into()),
                 Value::Int(*part),
-                entry(&Row::from_iter(
-                    positions.iter().map(|position| row[*position].clone()),
-                )),
+                entry(
+                    &positions
+                        .iter()
+                        .map(|position| row[*position].clone())
+                        .collect::<Row>(),
+                ),
                 stored_key(&key_of(table, row)),
             ]
         }));
@@ -220,13 +223,16 @@ impl Store {
                     list.get(positions.iter().position(|position| position == at)?)
                         .cloned()
                 };
-                let values = Row::from_iter(
-                    part.iter()
-                        .map(|position| value(position).unwrap_or(Value::Null)),
-                );
+                let values: Row = part
+                    .iter()
+                    .map(|position| value(position).unwrap_or(Value::Null))
+                    .collect();
                 self.syntax.constant(&encode(&values))
             });
-            Vec::from_iter(BTreeSet::from_iter(each))
+            each.into_iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         let key = table.key_positions();
         let rows = self.rows_of(table.id);
@@ -255,8 +261,13 @@ impl Store {
                 self.entries.name, table.id
             )
         };
-        let query =
-            |entries: &[String]| Vec::from_iter(entries.iter().map(&one)).join(" UNION ALL ");
+        let query = |entries: &[String]| {
+            entries
+                .iter()
+                .map(&one)
+                .collect::<Vec<_>>()
+                .join(" UNION ALL ")
+        };
         Some(
             constants(&own, entry)
                 .chunks(SEARCHES_MAX)

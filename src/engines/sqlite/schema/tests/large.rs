@@ -39,11 +39,11 @@ impl File {
         // With any other key than `id`, this makes the table wide.
         table.columns[2].ty = Type::Numeric(Some((1000, 1)));
         if let PrimaryKey::Declared { columns, .. } = &mut table.key {
-            *columns = Vec::from_iter(key.iter().copied().map(ColumnId));
+            *columns = key.iter().copied().map(ColumnId).collect::<Vec<_>>();
         }
         file.change(vec![SchemaChange::DropTable(TABLE)]);
         file.change(vec![SchemaChange::CreateTable(table)]);
-        let rows = Vec::from_iter((1..=rows).map(numbered_row));
+        let rows: Vec<_> = (1..=rows).map(numbered_row).collect();
         assert_eq!(file.write(Write::Insert { table: TABLE, rows }), "ok");
         file
     }
@@ -91,7 +91,10 @@ impl File {
     /// Replaces the row with a number by another one.
     fn replace(&mut self, old: i64, new: Vec<Value>) {
         let key = self.table().key_positions().into_iter();
-        let key = Vec::from_iter(key.map(|at| numbered_row(old)[at].clone()));
+        let key: Vec<_> = key
+            .map(|at| numbered_row(old)[at].clone())
+            .into_iter()
+            .collect();
         assert_eq!(self.write(Write::Delete { table: TABLE, key }), "ok");
         assert_eq!(self.insert(new), "ok");
     }
@@ -173,7 +176,7 @@ fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
                     .iter()
                     .map(|table| file.query(&format!("SELECT * FROM {table}")));
                 let definitions = file.query(&format!("SELECT type, sql {own} ORDER BY name"));
-                (definitions, BTreeSet::from_iter(rows))
+                (definitions, rows.into_iter().collect::<BTreeSet<_>>())
             };
             let built = contents(&file);
             file.change(vec![SchemaChange::DropIndex {
@@ -318,7 +321,7 @@ fn a_table_that_is_built_anew_equals_one_that_is_converted_at_once() {
     };
     for (key, is_written) in [(&[1][..], false), (&[1], true), (&[2, 1], false)] {
         let [mut built, mut plain] = [0, 1].map(|_| File::large(key, ROWS));
-        let indexes = Vec::from_iter(indexes_of_every_kind().iter().map(add));
+        let indexes: Vec<_> = indexes_of_every_kind().iter().map(add).collect();
         built.change(indexes.clone());
         plain.change(indexes);
         built.build(
@@ -351,11 +354,13 @@ fn a_large_delete_leaves_its_inverted_entries_to_the_upkeep() {
         "SELECT count(*) FROM {}",
         Table::storage_name_by_id(TableId(205))
     );
-    let changes = Vec::from_iter((1..=400).map(|id| pyql_types::write::RowChange {
-        key: vec![Value::Int(id)],
-        before: Some(pyql_types::encode::row_hash(&numbered_row(id))),
-        after: None,
-    }));
+    let changes: Vec<_> = (1..=400)
+        .map(|id| pyql_types::write::RowChange {
+            key: vec![Value::Int(id)],
+            before: Some(pyql_types::encode::row_hash(&numbered_row(id))),
+            after: None,
+        })
+        .collect();
     assert_eq!(
         file.write(Write::Rows {
             table: TABLE,

@@ -124,7 +124,7 @@ fn a_table_that_becomes_wide_gets_a_heap_at_once_or_when_its_rows_overflow() {
 #[test]
 fn hashes_and_exported_rows_are_the_same_in_both_formats() {
     let mut file = File::large_in(FileFormat::Portable, &[2, 1], 200);
-    file.change(Vec::from_iter(indexes_of_every_kind().iter().map(add)));
+    file.change(indexes_of_every_kind().iter().map(add).collect::<Vec<_>>());
     let table = file.table();
     let contents = |path: &std::path::Path| {
         let rows = TransferSource::open(path).unwrap().rows(&table, None);
@@ -172,12 +172,11 @@ fn differing_rows_are_found_in_any_order() {
         assert_eq!(own.insert(super::large::numbered_row(7)), "ok");
         let [own, agreed] = [&own, &agreed].map(|replica| replica.writer.path());
         let found = crate::difference::find(own, agreed, &Default::default(), 0).unwrap();
-        let sides = Vec::from_iter(
-            found
-                .rows
-                .iter()
-                .map(|row| [row.held.is_some(), row.agreed.is_some()]),
-        );
+        let sides: Vec<_> = found
+            .rows
+            .iter()
+            .map(|row| [row.held.is_some(), row.agreed.is_some()])
+            .collect();
         let count = |wanted: [bool; 2]| sides.iter().filter(|side| **side == wanted).count();
         assert_eq!(
             [[true, false], [false, true], [true, true]].map(count),

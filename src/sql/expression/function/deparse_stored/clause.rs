@@ -257,7 +257,11 @@ impl Printer<'_> {
             self.column_type(ty);
             self.out.split_off(start)
         });
-        let names = Vec::from_iter(json.names.iter().map(|name| quote_identifier(name)));
+        let names: Vec<_> = json
+            .names
+            .iter()
+            .map(|name| quote_identifier(name))
+            .collect();
         let text = json
             .form
             .print(&parts, &names, returning.as_deref().map(str::trim_start));

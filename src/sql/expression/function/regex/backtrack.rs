@@ -279,9 +279,9 @@ impl Search<'_> {
         alternatives: &[StateID],
     ) -> Result<Option<(StateID, usize)>> {
         let referenced = self.expression.referenced.iter();
-        let groups = Vec::from_iter(
-            referenced.flat_map(|group| [self.slots[2 * group], self.slots[2 * group + 1]]),
-        );
+        let groups: Vec<_> = referenced
+            .flat_map(|group| [self.slots[2 * group], self.slots[2 * group + 1]])
+            .collect();
         let bytes = VISIT_BYTES + size_of_val(groups.as_slice()) + size_of_val(alternatives);
         spend(VISIT_UNITS + groups.len() + alternatives.len())?;
         check_allocation(self.visited.len().saturating_mul(bytes))?;

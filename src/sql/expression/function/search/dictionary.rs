@@ -296,7 +296,7 @@ fn lexize(call: &Call<'_>, oid: i64, token: &str) -> Result<Value> {
     if outcome == Outcome::Unknown {
         return Ok(Value::Null);
     }
-    let lexemes = Vec::from_iter(outcome.lexeme().map(Value::text));
+    let lexemes: Vec<_> = outcome.lexeme().map(Value::text).into_iter().collect();
     Ok(Value::Array(
         Array::one_dimensional(Type::Text, lexemes).into(),
     ))

@@ -58,7 +58,10 @@ fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
                 .iter()
                 .zip(1..)
                 .filter(|entry| !(form.omits_nulls && entry.0.is_null()));
-            let elements = Vec::from_iter(kept.map(|(value, at)| json_of(call, at, value)));
+            let elements: Vec<_> = kept
+                .map(|(value, at)| json_of(call, at, value))
+                .into_iter()
+                .collect();
             format!("[{}]", elements.join(", "))
         }
         (_, [Value::Null]) => return Ok(Value::Null),
@@ -109,7 +112,7 @@ fn checked(form: JsonForm, value: &Value) -> Result<&str> {
         value => text(value)?,
     };
     json::validate(source)?;
-    let mut open = Vec::from_iter(form.has_unique_keys.then_some(source));
+    let mut open: Vec<_> = form.has_unique_keys.then_some(source).into_iter().collect();
     while let Some(part) = open.pop() {
         spend(part.len())?;
         open.extend(navigate::elements(part));

@@ -68,7 +68,7 @@ impl<'a> PathQuery<'a> {
             .iter()
             .map(|name| text(name).map(|string| &**string))
             .collect::<Result<Vec<_>>>()?;
-        let passed = Vec::from_iter(names.into_iter().zip(passed));
+        let passed: Vec<_> = names.into_iter().zip(passed).collect();
         let mut members = Vec::new();
         // Of two variables with one name, the first counts.
         for (at, (name, value)) in passed.iter().enumerate().rev() {

@@ -208,7 +208,13 @@ fn member_gets_a_tombstone_only_after_the_leader_reports_its_removal() {
     run.report(7);
     assert_eq!(tombstones(&run), 1);
     assert_eq!(run.apply(&run.assign(1)), Answer::default());
-    let numbers = Vec::from_iter(run.cluster().group.members().map(|member| member.number));
+    let numbers: Vec<_> = run
+        .cluster()
+        .group
+        .members()
+        .map(|member| member.number)
+        .into_iter()
+        .collect();
     assert_eq!(numbers, [3, 2], "the node returns under a new number");
 }
 

@@ -108,7 +108,7 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
             }
         }
     }
-    let mut clusters = Vec::from_iter(catalog.clusters.values());
+    let mut clusters: Vec<_> = catalog.clusters.values().collect();
     clusters.sort_by_key(|cluster| cluster.created_at);
     for cluster in clusters {
         let name = cluster.name.clone();
@@ -118,7 +118,10 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
             .keys()
             .copied()
             .filter(|user| cluster.admits(*user));
-        let users = BTreeSet::from_iter(admitted.filter(|user| !is_bound(&names, &name, user)));
+        let users: BTreeSet<_> = admitted
+            .filter(|user| !is_bound(&names, &name, user))
+            .into_iter()
+            .collect();
         match names
             .iter_mut()
             .find(|binding| binding.name == name && binding.owner == owner)
