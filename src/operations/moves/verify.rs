@@ -9,7 +9,7 @@ use futures::future::try_join;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::source::{Phase, Verification, VerifiedTable};
+use pyql_catalog::source::{Phase, Source, Verification, VerifiedTable};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
 use pyql_introspection::definitions::{Definitions, Object};
@@ -92,6 +92,18 @@ pub(crate) fn unstreamed(schema: &Schema, definitions: &Definitions) -> BTreeSet
         & &row_tables(schema)
 }
 
+/// The imported views whose definitions were translated from another engine's SQL.
+fn translated_views(adopted: &Schema, source: &Source, engine: EngineKind) -> Vec<Arc<Table>> {
+    let has_translations = engine != EngineKind::Postgres;
+    let views = adopted.view_headings().filter(|view| {
+        has_translations
+            && source
+                .imported
+                .contains_key(&Object::View(&view.name).to_string())
+    });
+    views.cloned().collect()
+}
+
 impl Migration {
     pub(crate) async fn open_comparison(&mut self) -> Result<Comparison> {
         let cluster = self.site.cluster.clone();
@@ -151,19 +163,12 @@ impl Migration {
         let own = self.site.source()?;
         let adopted = statements.schema.adopted_by(own.database);
         let tables = &row_tables(&adopted) - &left_out;
-        let has_translations = agent.0.engine() != EngineKind::Postgres;
-        let views = adopted.view_headings().filter(|view| {
-            has_translations
-                && own
-                    .imported
-                    .contains_key(&Object::View(&view.name).to_string())
-        });
         Ok(Comparison {
             source,
             cluster: statements,
             tables,
             time,
-            translations: views.cloned().collect(),
+            translations: translated_views(&adopted, &own, agent.0.engine()),
             drift,
             runtime: cluster.runtime.clone(),
         })

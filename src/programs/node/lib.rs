@@ -128,11 +128,7 @@ impl Node {
     /// [`Serving::leader`](pyql_manager::Serving::leader).
     pub fn start<'a>(config: &'a NodeConfig, runtime: &'a Runtime) -> BoxFuture<'a, Result<Node>> {
         Box::pin(async move {
-            memory::install();
-            options::check();
-            runtime.disk().fail_at_size_limit();
-            let lock = open_directory(&config.data, runtime)?;
-            directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
+            let lock = claim_directory(config, runtime).await?;
             let client_limits = ClientLimits::start(config, runtime)?;
             let open = |archive: &ArchiveConfig| {
                 ArchiveStore::open(&archive.location, &archive.key, runtime)
@@ -161,11 +157,7 @@ impl Node {
             *parts.metrics.certificate_ends.lock() = tls.ends();
             parts.host.limit_memory(&parts.space.limits);
             memory::limit_page_caches(&parts.space.limits);
-            let own = membership.clone();
-            let groups = Groups::start(parts.clone(), &tasks, move |services| {
-                Box::pin(register(services, own.clone()))
-            });
-            pyql_moves::start(&groups.node_services, &tasks);
+            let groups = start_groups(&parts, &membership, &tasks);
             let leaders = Leaders::start(&groups);
             if let Some((store, config)) = archive.zip(config.archive.as_ref()) {
                 pyql_archive::start(store, config, &leaders, &tasks);
@@ -381,6 +373,30 @@ impl Node {
         self.parts.host.close().await;
         logs.shutdown().await;
     }
+}
+
+/// Prepares the process, locks the data directory and adopts its timeout scale.
+async fn claim_directory(config: &NodeConfig, runtime: &Runtime) -> Result<DirectoryLock> {
+    memory::install();
+    options::check();
+    runtime.disk().fail_at_size_limit();
+    let lock = open_directory(&config.data, runtime)?;
+    directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
+    Ok(lock)
+}
+
+/// Starts the node's members of groups, and the service that moves databases.
+fn start_groups(
+    parts: &Arc<NodeParts>,
+    membership: &Arc<GroupMembership>,
+    tasks: &TaskSet,
+) -> Arc<Groups> {
+    let own = membership.clone();
+    let groups = Groups::start(parts.clone(), tasks, move |services| {
+        Box::pin(register(services, own.clone()))
+    });
+    pyql_moves::start(&groups.node_services, tasks);
+    groups
 }
 
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {

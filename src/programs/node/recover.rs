@@ -131,12 +131,7 @@ impl Survivor<'_> {
                 clusters.push((cluster.name.clone(), source));
                 continue;
             }
-            let member = catalog.member_on(cluster, survivor);
-            let log = match member.filter(|member| self.logs.has(member.number)) {
-                Some(member) => Some(self.logs.load(member.number).await),
-                None => None,
-            };
-            let Ok(log) = log.transpose() else {
+            let Ok(log) = self.member_log(&catalog, cluster).await else {
                 clusters.push((cluster.name.clone(), RecoverySource::Damaged));
                 continue;
             };
@@ -161,16 +156,11 @@ impl Survivor<'_> {
             next_replica += 1;
             groups.push((remains.command(recovery, self.runtime), log));
         }
-        let mut others = catalog.nodes.clone();
-        others.retain(|id, _| *id != survivor && !kept.contains(id));
         let recovery = Recovery {
             survivor,
             epoch,
             end: (state.term, state.applied),
-            removed: others
-                .into_values()
-                .map(|node| (node.id, node.address))
-                .collect(),
+            removed: removed_nodes(&catalog, survivor, &kept),
             kept,
             clusters,
         };
@@ -186,6 +176,15 @@ impl Survivor<'_> {
             self.write(&catalog, groups).await?;
         }
         Ok(recovery)
+    }
+
+    /// Loads the log of the survivor's member of a data cluster, if there is one.
+    async fn member_log(&self, catalog: &Catalog, cluster: &Cluster) -> Result<Option<StoppedLog>> {
+        let member = catalog.member_on(cluster, self.group_file.id);
+        match member.filter(|member| self.logs.has(member.number)) {
+            Some(member) => self.logs.load(member.number).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     async fn write(&self, catalog: &Catalog, groups: Vec<(Command, StoppedLog)>) -> Result<()> {
@@ -239,6 +238,20 @@ impl Survivor<'_> {
         }
         Ok(kept)
     }
+}
+
+/// The nodes that a recovery removes, with their REST addresses.
+fn removed_nodes(
+    catalog: &Catalog,
+    survivor: NodeId,
+    kept: &BTreeSet<NodeId>,
+) -> Vec<(NodeId, String)> {
+    let mut others = catalog.nodes.clone();
+    others.retain(|id, _| *id != survivor && !kept.contains(id));
+    others
+        .into_values()
+        .map(|node| (node.id, node.address))
+        .collect()
 }
 
 /// What remains of a data cluster; `None` if the `kept` nodes have nothing of it.

@@ -52,6 +52,22 @@ pub(crate) struct PointWrite {
 }
 
 impl PointWrite {
+    /// An update of the row with a primary key, which assigns to no key.
+    fn update(table: TableId, key: Vec<Value>, set: Vec<Assignment>, growth: u64) -> PointWrite {
+        // No key changes, so the row's own lock is enough.
+        let locks = vec![
+            (LockKey::table(table), Mode::Intent),
+            (LockKey::primary(table, &key), Mode::Point),
+        ];
+        let write = Write::Update { table, key, set };
+        PointWrite {
+            write,
+            locks,
+            growth,
+            returning: Vec::new(),
+        }
+    }
+
     pub(crate) fn fits_idempotency_record(&self) -> bool {
         WriteResult::fits(0, &self.returning)
     }
@@ -206,17 +222,7 @@ impl PointContext<'_> {
 
             // The locks make the write wait for open transactions that hold one of its keys, or are
             // removing a row that it references.
-            locks.extend(
-                rules
-                    .unique_keys(&row)?
-                    .into_iter()
-                    .map(|key| (key.lock, Mode::PointKey)),
-            );
-            for reference in &rules.parents {
-                if let Some(values) = reference.child_values(&row)? {
-                    locks.push((reference.parent_lock_key(&values), Mode::KeyShare));
-                }
-            }
+            add_key_locks(&rules, &row, &mut locks)?;
 
             // The replicas return only a count, so RETURNING is computed here.
             if let Some(returning) = &insert.returning {
@@ -320,22 +326,7 @@ impl PointContext<'_> {
             set.push(Assignment { column, value });
         }
 
-        // No key changes, so the row's own lock is enough.
-        let locks = vec![
-            (LockKey::table(rules.table.id), Mode::Intent),
-            (LockKey::primary(rules.table.id, &key), Mode::Point),
-        ];
-        let write = Write::Update {
-            table: rules.table.id,
-            key,
-            set,
-        };
-        Ok(Some(PointWrite {
-            write,
-            locks,
-            growth,
-            returning: Vec::new(),
-        }))
+        Ok(Some(PointWrite::update(rules.table.id, key, set, growth)))
     }
 
     /// Whether the growth of the row can be estimated from the parameters of an assignment. A cast
@@ -364,6 +355,22 @@ impl PointContext<'_> {
         // a special case.
         Ok((!values.iter().any(Value::is_null)).then_some(values))
     }
+}
+
+/// Adds the locks on the unique keys of a new row, and on the rows that it references.
+fn add_key_locks(rules: &Rules, row: &Row, locks: &mut Vec<(LockKey, Mode)>) -> Result<()> {
+    locks.extend(
+        rules
+            .unique_keys(row)?
+            .into_iter()
+            .map(|key| (key.lock, Mode::PointKey)),
+    );
+    for reference in &rules.parents {
+        if let Some(values) = reference.child_values(row)? {
+            locks.push((reference.parent_lock_key(&values), Mode::KeyShare));
+        }
+    }
+    Ok(())
 }
 
 /// The text of an assigned value, if all replicas would bind it to the same expression. Otherwise

@@ -42,16 +42,7 @@ pub(super) async fn authenticate(
     let mechanism = reader.string()?;
     let first = reader.value()?.unwrap_or_default();
     reader.end()?;
-    let binds = first.starts_with(b"p=");
-    let offered = mechanism == PLAIN || mechanism == PLUS && scram.supports_channel_binding();
-    if !offered {
-        return Err(protocol_fatal(
-            "client selected an invalid SASL authentication mechanism",
-        ));
-    }
-    if binds != (mechanism == PLUS) {
-        return Err(protocol_fatal("SCRAM channel binding check failed"));
-    }
+    check_mechanism(mechanism, first, scram.supports_channel_binding())?;
     let mock_secret = oldest_key(catalog).map(|key| &*key.0);
     let verifier = user
         .as_ref()
@@ -102,6 +93,21 @@ pub(super) async fn authenticate(
         ))),
         user => Ok(user),
     }
+}
+
+/// Fails unless the chosen mechanism was offered and agrees with the first message.
+fn check_mechanism(mechanism: &str, first: &[u8], can_bind: bool) -> Result<(), Stop> {
+    let binds = first.starts_with(b"p=");
+    let offered = mechanism == PLAIN || mechanism == PLUS && can_bind;
+    if !offered {
+        return Err(protocol_fatal(
+            "client selected an invalid SASL authentication mechanism",
+        ));
+    }
+    if binds != (mechanism == PLUS) {
+        return Err(protocol_fatal("SCRAM channel binding check failed"));
+    }
+    Ok(())
 }
 
 /// The secret for the salts of unknown users, which like real salts should outlast a key rotation.

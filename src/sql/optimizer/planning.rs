@@ -244,18 +244,11 @@ impl Planning<'_> {
         let mut demand = demand(query, select, wanted, &estimator);
         demand.keeps_first = self.sorted.contains(&first.relation);
         let best = order::cheapest(&items, &demand, methods)?;
-        let terms = join.filter.iter().copied();
-        let late: Vec<_> = terms
-            .filter(|term| repeats_subquery(term))
-            .into_iter()
-            .collect();
+        let late = late_terms(&join);
         let estimate = best.estimate();
         let groups = groups(select, estimate.rows * estimator.all(&late), &estimator);
         // Where a correlated subquery has no index, the executor lets SQLite build one.
-        let searches = best.steps.iter().all(|step| {
-            let rows = estimator.sources[&step.relation].whole.rows;
-            step.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
-        });
+        let searches = reads_cheaply(&best, &estimator);
         let is_planned =
             !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches);
         let mut cost = own_cost(&best, &estimator);
@@ -505,6 +498,23 @@ impl Planning<'_> {
                 || !self.methods.nested_loops
                 || !join.items.iter().any(|item| hides_indexes(item.from)))
     }
+}
+
+/// The terms of a join that repeat a subquery, and so are tested last.
+fn late_terms<'s>(join: &Join<'s>) -> Vec<&'s Expression> {
+    let terms = join.filter.iter().copied();
+    terms
+        .filter(|term| repeats_subquery(term))
+        .into_iter()
+        .collect()
+}
+
+/// Whether each item of a plan is cheap enough to be read for every row of an outer query.
+fn reads_cheaply(plan: &PartialPlan, estimator: &Estimator<'_>) -> bool {
+    plan.steps.iter().all(|step| {
+        let rows = estimator.sources[&step.relation].whole.rows;
+        step.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
+    })
 }
 
 /// The cost of a join without that of its subqueries.

@@ -66,17 +66,8 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         | Type::Regprocedure
         | Type::Regrole
         | Type::Regoperator
-        | Type::Regdictionary => match text.trim() {
-            "-" => Ok(Value::Int(0)),
-            number if number.bytes().all(|b| b.is_ascii_digit()) => input_oid(text, "oid"),
-            _ => Err(Error::unsupported(format_args!("a name as {ty} here"))),
-        },
-        Type::Array(element) => {
-            let array = array::parse(text, element, &|text| {
-                input(text, element.keeping_blanks(), io)
-            })?;
-            super::nested::checked(Value::Array(array.into()), ty)
-        }
+        | Type::Regdictionary => input_object_id(text, ty),
+        Type::Array(element) => input_array(text, ty, element, io),
         Type::Int2Vector => input_vector(text, &Type::Int2, io),
         Type::OidVector => input_vector(text, &Type::Oid, io),
         Type::Record | Type::Row(_) => {
@@ -90,6 +81,23 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             fit(value, ty, false)
         }
     }
+}
+
+/// Reads a value of a type like `regclass` that is given as a number or as `-`.
+fn input_object_id(text: &str, ty: &Type) -> Result<Value> {
+    match text.trim() {
+        "-" => Ok(Value::Int(0)),
+        number if number.bytes().all(|b| b.is_ascii_digit()) => input_oid(text, "oid"),
+        _ => Err(Error::unsupported(format_args!("a name as {ty} here"))),
+    }
+}
+
+/// Reads an array of type `ty`, whose elements have the type `element`.
+fn input_array(text: &str, ty: &Type, element: &Type, io: Io<'_>) -> Result<Value> {
+    let array = array::parse(text, element, &|text| {
+        input(text, element.keeping_blanks(), io)
+    })?;
+    super::nested::checked(Value::Array(array.into()), ty)
 }
 
 fn input_defined(text: &str, (ty, defined): (&Type, &Defined), io: Io<'_>) -> Result<Value> {

@@ -23,6 +23,19 @@ fn assigned_name(assignment: &Assignment) -> Translated<String> {
     }
 }
 
+/// Refuses the clauses without a translation. `skips` is set for a plain ON CONFLICT DO NOTHING.
+fn refuse_insert_clauses(insert: &Insert, skips: bool) -> Translated<()> {
+    refuse_clauses(&[
+        (insert.or.is_some(), "INSERT OR"),
+        (insert.ignore, "INSERT IGNORE"),
+        (
+            insert.on.is_some() && !skips,
+            "INSERT with ON CONFLICT or ON DUPLICATE KEY",
+        ),
+        (insert.partitioned.is_some(), "PARTITION"),
+    ])
+}
+
 impl Scope<'_> {
     pub(super) fn insert(self, insert: &Insert) -> Translated<String> {
         let skips = matches!(
@@ -32,15 +45,7 @@ impl Scope<'_> {
                 action: OnConflictAction::DoNothing
             }))
         );
-        refuse_clauses(&[
-            (insert.or.is_some(), "INSERT OR"),
-            (insert.ignore, "INSERT IGNORE"),
-            (
-                insert.on.is_some() && !skips,
-                "INSERT with ON CONFLICT or ON DUPLICATE KEY",
-            ),
-            (insert.partitioned.is_some(), "PARTITION"),
-        ])?;
+        refuse_insert_clauses(insert, skips)?;
         let TableObject::TableName(name) = &insert.table else {
             return differs("this kind of table");
         };

@@ -220,23 +220,29 @@ impl Translator<'_> {
                 left,
                 right,
                 on,
-            } => {
-                let left = self.from(left)?;
-                let right = self.from(right)?;
-                let kind = match kind {
-                    JoinKind::Cross | JoinKind::Inner => "",
-                    JoinKind::Left => "LEFT ",
-                    JoinKind::Right => "RIGHT ",
-                    JoinKind::Full => "FULL ",
-                };
-                let on = on
-                    .as_ref()
-                    .map(|condition| self.expression(condition))
-                    .transpose()?;
-                let on = on.as_deref().unwrap_or("true");
-                Ok(format!("({left} {kind}JOIN {right} ON {on})"))
-            }
+            } => self.join(*kind, left, right, on.as_ref()),
         }
+    }
+
+    /// Translates a join of two items, in parentheses.
+    fn join(
+        &mut self,
+        kind: JoinKind,
+        left: &From,
+        right: &From,
+        on: Option<&Expression>,
+    ) -> Translated {
+        let left = self.from(left)?;
+        let right = self.from(right)?;
+        let kind = match kind {
+            JoinKind::Cross | JoinKind::Inner => "",
+            JoinKind::Left => "LEFT ",
+            JoinKind::Right => "RIGHT ",
+            JoinKind::Full => "FULL ",
+        };
+        let on = on.map(|condition| self.expression(condition)).transpose()?;
+        let on = on.as_deref().unwrap_or("true");
+        Ok(format!("({left} {kind}JOIN {right} ON {on})"))
     }
 
     /// Translates the calls of a function in FROM.

@@ -23,7 +23,7 @@ use pyql_engine::apply::{
 use pyql_engine::position::{LogPosition, check_meaning};
 use pyql_engine::{Reason, StorageError};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
-use pyql_types::write::Outcome;
+use pyql_types::write::{Applied, Outcome};
 use pyql_vfs::{gather, wal_index, work};
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::Wal;
@@ -482,25 +482,35 @@ impl Writer {
                     then,
                     chunks,
                 };
-                if self.database.is_users() {
-                    let connection = self.database.connection();
-                    user_file::make_room_for(connection, &work, schema).map_err(failed)?;
-                }
-                let applied = apply::schema_entry(&work, &self.database, schema, &mut self.builds);
-                self.builds.end_all(&self.database);
-                let (after, applied) = applied.map_err(failed)?;
-                if self.database.is_users() {
-                    self.fence(&after).map_err(failed)?;
-                }
-                let steps: Vec<_> = work.steps().iter().map(|step| step.changes).collect();
-                stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
-                *schema = after;
+                let applied = self.change_schema(&work, schema).map_err(failed)?;
                 Ok(vec![Outcome {
                     id,
                     result: Ok(applied),
                 }])
             }
         }
+    }
+
+    /// Applies and stores the changes of a schema entry, and replaces `schema` with the result.
+    fn change_schema(
+        &mut self,
+        work: &SchemaWork<'_>,
+        schema: &mut Arc<Schema>,
+    ) -> Result<Applied, StorageError> {
+        if self.database.is_users() {
+            let connection = self.database.connection();
+            user_file::make_room_for(connection, work, schema)?;
+        }
+        let applied = apply::schema_entry(work, &self.database, schema, &mut self.builds);
+        self.builds.end_all(&self.database);
+        let (after, applied) = applied?;
+        if self.database.is_users() {
+            self.fence(&after)?;
+        }
+        let steps: Vec<_> = work.steps().iter().map(|step| step.changes).collect();
+        stored_schema::store_changed(&self.database, &steps, &after)?;
+        *schema = after;
+        Ok(applied)
     }
 
     /// Fences the new tables of a user's file. One of the user's foreign keys may have waited for them.

@@ -76,30 +76,8 @@ impl Binder<'_> {
                 is_strict: routine.options.is_strict,
             });
         }
-        let Resolved {
-            function,
-            arguments,
-            result,
-        } = resolve::function_among(&name.text, types, &is_visible)?;
-        if function.changes_state || function.is(Intrinsic::Sleep) || function.extension.is_some() {
-            return Err(Error::unsupported(format!(
-                "the function {} in an aggregate",
-                name.text
-            )));
-        }
-        let parameters = function
-            .arguments
-            .iter()
-            .chain(function.arguments.last().into_iter().cycle());
-        Ok(SupportFunction {
-            callee: Callee::BuiltIn(function.sql_id.clone()),
-            arguments: arguments
-                .into_iter()
-                .zip(parameters.map(|parameter| !matches!(parameter, Parameter::Of(_))))
-                .collect(),
-            result: (result, !matches!(function.result, Returns::Of(_))),
-            is_strict: function.strict,
-        })
+        let resolved = resolve::function_among(&name.text, types, &is_visible)?;
+        built_in_support(&name.text, resolved)
     }
 
     /// Binds a call with the types that the arguments, the state and the result have in it.
@@ -175,6 +153,33 @@ impl Binder<'_> {
         }
         self.called(finish, last, result, location)
     }
+}
+
+/// Makes a support function of a built-in one, or fails if an aggregate cannot use it.
+fn built_in_support(name: &str, resolved: Resolved) -> Result<SupportFunction> {
+    let Resolved {
+        function,
+        arguments,
+        result,
+    } = resolved;
+    if function.changes_state || function.is(Intrinsic::Sleep) || function.extension.is_some() {
+        return Err(Error::unsupported(format!(
+            "the function {name} in an aggregate"
+        )));
+    }
+    let parameters = function
+        .arguments
+        .iter()
+        .chain(function.arguments.last().into_iter().cycle());
+    Ok(SupportFunction {
+        callee: Callee::BuiltIn(function.sql_id.clone()),
+        arguments: arguments
+            .into_iter()
+            .zip(parameters.map(|parameter| !matches!(parameter, Parameter::Of(_))))
+            .collect(),
+        result: (result, !matches!(function.result, Returns::Of(_))),
+        is_strict: function.strict,
+    })
 }
 
 /// The routine, if it needs the session and so cannot run inside a query.

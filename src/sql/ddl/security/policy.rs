@@ -41,15 +41,8 @@ impl DdlPlanner<'_> {
             .policies
             .iter()
             .position(|policy| policy.name == *name);
-        let describe = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
-        let taken = |name| {
-            Error::new(
-                SqlState::DUPLICATE_OBJECT,
-                describe(name) + " already exists",
-            )
-        };
         let tag = match (action, found) {
-            (PolicyAction::Create { .. }, Some(_)) => return Err(taken(name)),
+            (PolicyAction::Create { .. }, Some(_)) => return Err(name_taken(name, &table.name)),
             (
                 PolicyAction::Create {
                     is_permissive,
@@ -68,12 +61,7 @@ impl DdlPlanner<'_> {
                 self.skip_missing(path, missing);
                 "DROP POLICY"
             }
-            (_, None) => {
-                return Err(Error::new(
-                    SqlState::UNDEFINED_OBJECT,
-                    describe(name) + " does not exist",
-                ));
-            }
+            (_, None) => return Err(unknown_policy(name, &table.name)),
             (PolicyAction::Drop { .. }, Some(at)) => {
                 privileges.policies.remove(at);
                 "DROP POLICY"
@@ -84,7 +72,7 @@ impl DdlPlanner<'_> {
                     .iter()
                     .any(|policy| policy.name == new.text)
                 {
-                    return Err(taken(&new.text));
+                    return Err(name_taken(&new.text, &table.name));
                 }
                 privileges.policies[at].name.clone_from(&new.text);
                 "ALTER POLICY"
@@ -279,6 +267,22 @@ impl DdlPlanner<'_> {
         }
         Ok(())
     }
+}
+
+/// The error for a name that another policy of the table has.
+fn name_taken(name: &str, table: &str) -> Error {
+    Error::new(
+        SqlState::DUPLICATE_OBJECT,
+        format!("policy \"{name}\" for table \"{table}\" already exists"),
+    )
+}
+
+/// The error for a policy that a table does not have.
+fn unknown_policy(name: &str, table: &str) -> Error {
+    Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("policy \"{name}\" for table \"{table}\" does not exist"),
+    )
 }
 
 fn columns(uses: &UsedColumns) -> impl Iterator<Item = (TableId, ColumnId)> {

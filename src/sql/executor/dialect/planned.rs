@@ -80,23 +80,9 @@ impl<'a> Renderer<'a> {
                 other => self.item(other, &mut BTreeSet::new())?,
             };
             if step.is_hashed {
-                let source = format!(
-                    "{rows} WHERE {}{}",
-                    self.conjunction(&std::mem::take(&mut matching))?,
-                    self.measuring_term(item.relation, true)?
-                );
-                let (function, mut table, probes) =
-                    self.hash_table(item.relation, &source, &current.keys)?;
-                let probes = probes.join(", ");
-                let name = alias(item.relation);
-                // An empty hash table ends the scan before it begins.
-                if !is_outer && plan.tests_first(step) {
-                    guards += &format!(
-                        "(SELECT t FROM (SELECT {table} AS t LIMIT 1 OFFSET 0) WHERE t NOTNULL LIMIT 1) AS h{name} CROSS JOIN "
-                    );
-                    table = format!("h{name}.t");
-                }
-                rows = format!("{function}({table}, {probes}) AS {name}");
+                let own = std::mem::take(&mut matching);
+                let is_guarded = !is_outer && plan.tests_first(step);
+                rows = self.hash_lookup(current, &rows, &own, is_guarded.then_some(&mut guards))?;
             }
             matching.extend(joining);
             if is_outer {
@@ -131,6 +117,33 @@ impl<'a> Renderer<'a> {
         let terms = self.conjunction(&terms)?;
         let postponed = postponed.concat();
         Ok((from, format!(" WHERE {first}{terms}{postponed}")))
+    }
+
+    /// Renders the lookup in a hash table of `rows`, which is built in `guards` if they are given.
+    fn hash_lookup(
+        &mut self,
+        current: &Loop<'_, '_>,
+        rows: &str,
+        own: &[&Expression],
+        guards: Option<&mut String>,
+    ) -> Result<String> {
+        let relation = current.item.relation;
+        let source = format!(
+            "{rows} WHERE {}{}",
+            self.conjunction(own)?,
+            self.measuring_term(relation, true)?
+        );
+        let (function, mut table, probes) = self.hash_table(relation, &source, &current.keys)?;
+        let probes = probes.join(", ");
+        let name = alias(relation);
+        // An empty hash table ends the scan before it begins.
+        if let Some(guards) = guards {
+            *guards += &format!(
+                "(SELECT t FROM (SELECT {table} AS t LIMIT 1 OFFSET 0) WHERE t NOTNULL LIMIT 1) AS h{name} CROSS JOIN "
+            );
+            table = format!("h{name}.t");
+        }
+        Ok(format!("{function}({table}, {probes}) AS {name}"))
     }
 
     /// Under EXPLAIN ANALYZE, another term that counts the rows of an item. SQLite evaluates a

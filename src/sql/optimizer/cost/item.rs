@@ -400,22 +400,25 @@ pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
                 Vec::new()
             }
         }
-        _ => {
-            let is_plain = |expression: &Expression| {
-                matches!(expression.kind, K::Column { .. }) || !walk::names_column(expression)
-            };
-            let is_native = |comparison: &Comparison<'_>| {
-                !has_collation(&comparison.left.ty)
-                    || is_plain(comparison.left) && is_plain(comparison.right)
-            };
-            return Comparison::native(term)
-                .filter(is_native)
-                .map(|comparison| (comparison.left, comparison.symbol != "="))
-                .collect();
-        }
+        _ => return compared_operands(term),
     };
     operands
         .into_iter()
         .map(|operand| (operand, false))
+        .collect()
+}
+
+/// Like [`searched_operands`], for a term that may be a comparison.
+fn compared_operands(term: &Expression) -> Vec<(&Expression, bool)> {
+    let is_plain = |expression: &Expression| {
+        matches!(expression.kind, ExpressionKind::Column { .. }) || !walk::names_column(expression)
+    };
+    let is_native = |comparison: &Comparison<'_>| {
+        !has_collation(&comparison.left.ty)
+            || is_plain(comparison.left) && is_plain(comparison.right)
+    };
+    Comparison::native(term)
+        .filter(is_native)
+        .map(|comparison| (comparison.left, comparison.symbol != "="))
         .collect()
 }

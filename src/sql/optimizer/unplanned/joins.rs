@@ -132,21 +132,7 @@ impl JoinRewrite<'_> {
                 use_column(condition, &leaves, extended, &mut stored);
             }
         });
-        // A term in ON may guard a computed key too.
-        let mut filters = Vec::new();
-        for item in &mut changed.from {
-            visit::each_item_mut(item, &mut |item| {
-                if let From::Join {
-                    kind: JoinKind::Inner,
-                    on: Some(on),
-                    ..
-                } = item
-                {
-                    filters.extend(conjuncts(on).into_iter().cloned());
-                }
-            });
-        }
-        filters.extend(select.filter.iter().flat_map(conjuncts).cloned());
+        let filters = guarding_terms(&mut changed.from, &select);
         for item in &mut changed.from {
             self.store(item, &leaves, &stored, &filters);
         }
@@ -331,6 +317,26 @@ impl JoinRewrite<'_> {
             lateral: false,
         };
     }
+}
+
+/// The terms of the inner joins in `items`, and those of the WHERE of `select`.
+fn guarding_terms(items: &mut [From], select: &Select) -> Vec<Expression> {
+    // A term in ON may guard a computed key too.
+    let mut filters = Vec::new();
+    for item in items {
+        visit::each_item_mut(item, &mut |item| {
+            if let From::Join {
+                kind: JoinKind::Inner,
+                on: Some(on),
+                ..
+            } = item
+            {
+                filters.extend(conjuncts(on).into_iter().cloned());
+            }
+        });
+    }
+    filters.extend(select.filter.iter().flat_map(conjuncts).cloned());
+    filters
 }
 
 pub(super) fn is_join(select: &Select) -> bool {

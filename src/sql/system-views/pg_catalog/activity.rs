@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use pyql_catalog::UserKind;
+use pyql_catalog::{Cluster, UserKind};
 use pyql_expression::function::monitor;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
@@ -69,21 +69,8 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
         } else {
             None
         };
-        let (kind, event) = match waits.get(&session.id) {
-            Some(WaitTarget::Table(..)) => Some(("Lock", "relation")),
-            Some(WaitTarget::Advisory) => Some(("Lock", "advisory")),
-            Some(WaitTarget::Schema) => Some(("Lock", "object")),
-            Some(WaitTarget::Row) => Some(("Lock", "transactionid")),
-            None => (!activity.is_active).then_some(("Client", "ClientRead")),
-        }
-        .unzip();
-        // Statements have values of rows, which admins see only where they are granted access.
-        let may_read = is_own(view, &session)
-            || session.database == view.cluster.id.oid() && view.is_monitor()
-            || view.may(|user| {
-                session.user == user.name
-                    || database.is_some_and(|database| database.admits(user.id))
-            });
+        let (kind, event) = wait_event(waits.get(&session.id), activity.is_active).unzip();
+        let may_read = may_read_statement(view, &session, database);
         vec![
             database.map_or(Value::Null, |database| oid(database.id.oid())),
             database.map_or(Value::Null, |database| {
@@ -111,6 +98,34 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
         ]
     };
     SparseRows::new(COLUMNS, visible(view).map(row).collect())
+}
+
+/// The type and the name of the event that a session waits for.
+fn wait_event(
+    target: Option<&WaitTarget>,
+    is_active: bool,
+) -> Option<(&'static str, &'static str)> {
+    match target {
+        Some(WaitTarget::Table(..)) => Some(("Lock", "relation")),
+        Some(WaitTarget::Advisory) => Some(("Lock", "advisory")),
+        Some(WaitTarget::Schema) => Some(("Lock", "object")),
+        Some(WaitTarget::Row) => Some(("Lock", "transactionid")),
+        None => (!is_active).then_some(("Client", "ClientRead")),
+    }
+}
+
+/// Whether the user may see the statement of a session, which is connected to `database`.
+fn may_read_statement(
+    view: &CatalogView,
+    session: &SessionView,
+    database: Option<&Cluster>,
+) -> bool {
+    // Statements have values of rows, which admins see only where they are granted access.
+    is_own(view, session)
+        || session.database == view.cluster.id.oid() && view.is_monitor()
+        || view.may(|user| {
+            session.user == user.name || database.is_some_and(|database| database.admits(user.id))
+        })
 }
 
 pub(crate) fn ssl(view: &CatalogView) -> SparseRows {

@@ -26,16 +26,6 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         .iter()
         .flat_map(|parameter| &parameter.default)
         .collect();
-    let settings = options.settings.iter().map(|(name, values)| {
-        let values = values.iter().map(|value| {
-            if name == "search_path" {
-                quote_identifier(value)
-            } else {
-                value.clone()
-            }
-        });
-        Value::text(format!("{name}={}", values.collect::<Vec<_>>().join(", ")))
-    });
     let modes = all.iter().map(|parameter| match parameter.mode {
         Mode::In => 'i',
         Mode::Out => 'o',
@@ -78,13 +68,28 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Value::Bool(options.is_leakproof),
         int(defaults.len() as u64),
         view.node_tree(defaults, None),
-        only_if(!options.settings.is_empty(), list(Type::Text, settings)),
+        only_if(!options.settings.is_empty(), settings(routine)),
         crate::access::object(view, routine.id.0),
         only_if(
             routine.sql_body.is_some(),
             Value::text(stored::body(routine, &view.schema).into_owned()),
         ),
     ]
+}
+
+/// The settings of a routine, as an array of `name=value`.
+fn settings(routine: &Routine) -> Value {
+    let settings = routine.options.settings.iter().map(|(name, values)| {
+        let values = values.iter().map(|value| {
+            if name == "search_path" {
+                quote_identifier(value)
+            } else {
+                value.clone()
+            }
+        });
+        Value::text(format!("{name}={}", values.collect::<Vec<_>>().join(", ")))
+    });
+    list(Type::Text, settings)
 }
 
 pub(super) fn triggers(view: &CatalogView) -> SparseRows {

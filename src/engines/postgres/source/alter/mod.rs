@@ -5,6 +5,8 @@
 pub(super) mod creation;
 mod table;
 
+use std::sync::Arc;
+
 use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::ObjectChange;
@@ -17,7 +19,7 @@ use pyql_expression::context::Context;
 use pyql_expression::function::deparse_stored;
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, SchemaStep, Translation};
-use pyql_types::id::TableId;
+use pyql_types::id::{ObjectId, TableId};
 use pyql_types::label;
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
@@ -95,41 +97,14 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         SchemaChange::CreateSequence(changed) | SchemaChange::AlterSequence(changed) => {
             sequence(changed, step)
         }
-        SchemaChange::DropSequence(id) => {
-            let own = before
-                .sequences
-                .get(id)
-                .filter(|sequence| !sequence.hidden && !release::is_of_identity(sequence, before));
-            own.map(|sequence| format!("DROP SEQUENCE IF EXISTS {}", sequence.qualified()))
-                .into_iter()
-                .collect()
-        }
+        SchemaChange::DropSequence(id) => drop_sequence(*id, before),
         SchemaChange::PutView(changed) => view(changed, step, context)?,
-        SchemaChange::DropView(id) => {
-            let kind = if before.table(*id).is_some() {
-                "MATERIALIZED VIEW"
-            } else {
-                "VIEW"
-            };
-            before
-                .heading(*id)
-                .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified()))
-                .into_iter()
-                .collect()
-        }
+        SchemaChange::DropView(id) => drop_view(*id, before),
         SchemaChange::PutTypes(types) => {
             let each = types.iter().map(|ty| user_type(ty, before, context));
             each.collect::<Translation<Vec<_>>>()?.concat()
         }
-        SchemaChange::DropType(id) => {
-            let own = before
-                .types
-                .get(id)
-                .filter(|user_type| !is_part_of_other(user_type));
-            own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty()))
-                .into_iter()
-                .collect()
-        }
+        SchemaChange::DropType(id) => drop_type(*id, before),
         // The server creates and drops the constructors of a range type with that type.
         SchemaChange::PutRoutine(routine) if routine.is_constructor() => Vec::new(),
         SchemaChange::PutRoutine(routine) => match before.routines.get(&routine.id) {
@@ -145,18 +120,7 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
                 context,
             )],
         },
-        SchemaChange::DropRoutine(id) => before
-            .routines
-            .get(id)
-            .filter(|routine| !routine.is_constructor())
-            .map(|routine| {
-                format!(
-                    "DROP {}",
-                    signature(routine).replacen(' ', " IF EXISTS ", 1)
-                )
-            })
-            .into_iter()
-            .collect(),
+        SchemaChange::DropRoutine(id) => drop_routine(*id, before),
         SchemaChange::PutTriggers {
             table,
             triggers: new,
@@ -173,6 +137,56 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             .collect(),
         _ => Vec::new(),
     })
+}
+
+/// Drops a sequence, unless it is hidden or belongs to an identity column.
+fn drop_sequence(id: ObjectId, before: &Schema) -> Vec<String> {
+    let own = before
+        .sequences
+        .get(&id)
+        .filter(|sequence| !sequence.hidden && !release::is_of_identity(sequence, before));
+    own.map(|sequence| format!("DROP SEQUENCE IF EXISTS {}", sequence.qualified()))
+        .into_iter()
+        .collect()
+}
+
+/// Drops a view, which may be materialized.
+fn drop_view(id: TableId, before: &Schema) -> Vec<String> {
+    let kind = if before.table(id).is_some() {
+        "MATERIALIZED VIEW"
+    } else {
+        "VIEW"
+    };
+    before
+        .heading(id)
+        .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified()))
+        .into_iter()
+        .collect()
+}
+
+/// Drops a type, unless it is part of another.
+fn drop_type(id: ObjectId, before: &Schema) -> Vec<String> {
+    let own = before
+        .types
+        .get(&id)
+        .filter(|user_type| !is_part_of_other(user_type));
+    own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty()))
+        .into_iter()
+        .collect()
+}
+
+/// Drops a routine, unless it is the constructor of a range type.
+fn drop_routine(id: ObjectId, before: &Arc<Schema>) -> Vec<String> {
+    before
+        .routines
+        .get(&id)
+        .filter(|routine| !routine.is_constructor())
+        .map(|routine| {
+            let signature = objects::signature(routine, &constant_context(before));
+            format!("DROP {}", signature.replacen(' ', " IF EXISTS ", 1))
+        })
+        .into_iter()
+        .collect()
 }
 
 fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Vec<String> {
