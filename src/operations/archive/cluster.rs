@@ -25,6 +25,7 @@ use pyql_replication::cluster::DataCluster;
 use pyql_types::id::{ClusterId, Index};
 use tokio::sync::{Notify, watch};
 
+use crate::archive::unless_damaged;
 use crate::archiver::Archiver;
 use crate::generations::{self, Listing};
 use crate::layout::{File, Generation, cluster_folder, pieces_of};
@@ -195,11 +196,17 @@ impl ClusterArchiver {
         };
         let listing = Listing::of(archive, generation).await?;
         let backup = self.backup_in(&listing).await?;
-        if let Some((_, time)) = backup {
-            self.recall_unlogged(&listing, time).await?;
-        }
         let ends = listing.segments().map(|(_, upto)| upto);
         let archived = ends.fold(generation.after, Index::max);
+
+        // A generation without a backup continues the backup of an earlier generation.
+        let mut listings = vec![listing];
+        while listings[0].backups().next().is_none()
+            && let Some(previous) = earlier.pop_if(|previous| previous.epoch == generation.epoch)
+        {
+            listings.insert(0, Listing::of(archive, previous).await?);
+        }
+        self.recall_unlogged(&listings).await?;
         self.update(|position| {
             *position = Some(Position {
                 generation,
@@ -210,13 +217,19 @@ impl ClusterArchiver {
         Ok(())
     }
 
-    /// Finds unlogged rows after the backup of this time, for which an earlier leader has taken no
-    /// backup.
-    async fn recall_unlogged(&self, listing: &Listing, time: i64) -> Result<()> {
+    /// Finds unlogged rows for which an earlier leader has taken no backup. The search begins at the
+    /// last backup of the first generation in `listings`.
+    async fn recall_unlogged(&self, listings: &[Listing]) -> Result<()> {
         let archive = &self.archiver.archive;
-        let folder = listing.generation.folder();
-        let backup: Backup = archive.get(&folder, File::Backup { time }).await?;
-        let chain = SegmentChain::new(std::slice::from_ref(listing), backup.head.index);
+        let Some(time) = listings[0].backups().next_back() else {
+            return Ok(());
+        };
+        let folder = listings[0].generation.folder();
+        let read = archive.get::<Backup>(&folder, File::Backup { time }).await;
+        let Some(backup) = unless_damaged(read)? else {
+            return Ok(());
+        };
+        let chain = SegmentChain::new(listings, backup.head.index);
         let found = unlogged::first_entry(archive, &chain, &backup, Index(u64::MAX)).await?;
         if let Some((index, _)) = found {
             self.note_unlogged(index);
@@ -288,7 +301,7 @@ impl ClusterArchiver {
         loop {
             let listing = Listing::of(archive, generation).await?;
             if let Some(backup) = self.backup_in(&listing).await? {
-                self.recall_unlogged(&listing, backup.1).await?;
+                self.recall_unlogged(&[listing]).await?;
                 self.note_backup(generation, Some(backup));
                 return Ok(());
             }

@@ -275,7 +275,11 @@ async fn verify_cluster(
         let message = period.describe(&name);
         match period.until {
             Some(_) => notes.push(message),
-            None => report(Error::new(SqlState::DATA_CORRUPTED, message)),
+            None if is_named && exists(archive, cluster).await? => {
+                report(Error::new(SqlState::DATA_CORRUPTED, message));
+            }
+            // No further backup of a dropped database can be taken.
+            None => notes.push(format!("{name} has a gap: {}.", period.cause())),
         }
     }
     let fault = match extent.backups.last() {
