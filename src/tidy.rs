@@ -113,6 +113,45 @@ fn no_should_panic() {
     assert!(found.is_empty(), "say what is returned instead: {found:?}");
 }
 
+/// Clippy has no lints for these habits.
+#[test]
+fn conditions_and_bindings_are_plain() {
+    let mut found = Vec::new();
+    for (path, text) in sources().into_iter().chain(sources_in("sql-tests")) {
+        if path.ends_with("tidy.rs") {
+            continue;
+        }
+        for line in text.lines().map(str::trim) {
+            if line.contains(".filter(|_|") || binds_a_tuple_of_values(line) {
+                found.push(format!("{}: {line}", path.display()));
+            }
+        }
+    }
+    assert!(
+        found.is_empty(),
+        "use a plain `if`, and one binding per `let`: {found:#?}"
+    );
+}
+
+/// Whether a line has the form `let (a, b) = (x, y);`.
+fn binds_a_tuple_of_values(line: &str) -> bool {
+    let values = line
+        .strip_prefix("let (")
+        .and_then(|rest| rest.split_once(") = ("))
+        .and_then(|(_, values)| values.strip_suffix(");"));
+    let Some(values) = values else {
+        return false;
+    };
+    // In `(0..n).partition(…)`, the first parenthesis closes before the end.
+    let mut characters = values.chars();
+    let depth = characters.try_fold(0_usize, |depth, character| match character {
+        '(' => Some(depth + 1),
+        ')' => depth.checked_sub(1),
+        _ => Some(depth),
+    });
+    depth.is_some()
+}
+
 #[test]
 fn only_the_platform_module_depends_on_the_operating_system() {
     // `c_char` is `u8` on Arm Linux, so a pointer to `i8` is not portable either.
