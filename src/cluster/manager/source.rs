@@ -14,6 +14,9 @@ use super::joining::Applicant;
 /// The maximum number of orders that wait.
 const ORDERS_MAX: usize = 16;
 
+/// The kind of the notes that say why the changes of a source cannot be followed.
+pub const NO_STREAM: &str = "no stream";
+
 /// A command for the task that moves a database into pyql or out of it.
 pub enum Order {
     /// Makes a database a source, and starts its import. If the data cluster has other tables, the

@@ -13,6 +13,7 @@ use pyql_catalog::source::Source;
 use pyql_engine::source::message::{Position, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Report};
 use pyql_manager::ClusterManager;
+use pyql_manager::source::NO_STREAM;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
@@ -136,7 +137,7 @@ impl Migration {
     pub(crate) fn show_report(&mut self, report: Report) {
         let kinds = [
             ("refused", &report.refusals),
-            ("no stream", &report.stream_obstacles),
+            (NO_STREAM, &report.stream_obstacles),
             ("no cutover", &report.cutover_obstacles),
             ("set aside", &report.set_aside),
             ("note", &report.notes),

@@ -13,7 +13,7 @@ use pyql_catalog::{ClusterState, User};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::rows_of_another;
 use pyql_manager::joining::{Applicant, has_table, known_replica, new_tables};
-use pyql_manager::source::{Attachment, Order};
+use pyql_manager::source::{Attachment, NO_STREAM, Order};
 use pyql_manager::{ClusterManager, GroupServices};
 use pyql_transaction::error::cancelled;
 use tokio_util::sync::CancellationToken;
@@ -232,9 +232,12 @@ async fn await_import(
             return Err(error.map_or_else(cancelled, failed));
         }
         if error.is_some() || source.phase != Phase::Importing && source.automatic.is_none() {
+            // After the cutover, nobody needs to reconfigure the server for a change stream.
+            let is_serving = source.phase == Phase::Serving;
             return Ok(status
                 .notes
                 .into_iter()
+                .filter(|(kind, _)| !is_serving || kind != NO_STREAM)
                 .map(|(_, note)| note)
                 .chain(error)
                 .collect());
