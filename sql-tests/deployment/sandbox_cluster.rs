@@ -1,6 +1,7 @@
 //! `pyql sandbox --nodes 3`, driven by the commands that it prints.
 
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Child, Command};
 
 use crate::harness::sandbox::ServerLog;
@@ -30,22 +31,28 @@ fn shell(command: &str) -> Result<String, String> {
     }
 }
 
-#[tokio::test]
-#[ignore = "run by ./test"]
-async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
-    pyql_fixtures::require("psql");
-    let data = directory();
+/// Starts a sandbox, and waits until it is ready.
+async fn start(data: &Path) -> (Supervisor, ServerLog) {
     let log = ServerLog::create();
     let started = Command::new(program())
         .args(["sandbox", "--nodes=3", "--data"])
-        .arg(data.path())
-        .args(["pg", "http", "peer"].map(|port| format!("--{port}=127.0.0.1:0")))
+        .arg(data)
+        .args(["pg", "http", "peer"].map(|flag| format!("--{flag}=127.0.0.1:0")))
         .stdout(log.writer())
         .stderr(log.writer())
         .spawn();
-    let supervisor = Supervisor(started.unwrap());
+    let supervisor = Supervisor(started.expect("pyql starts"));
+    eventually("the greeting", async || log.text().contains("Press Ctrl-C")).await;
+    (supervisor, log)
+}
+
+#[tokio::test]
+#[ignore = "run by ./test"]
+async fn sandbox_survives_a_killed_node_leaves_no_orphans_and_starts_again() {
+    pyql_fixtures::require("psql");
+    let data = directory();
+    let (supervisor, log) = start(data.path()).await;
     let says = async |text: &str| eventually(text, async || log.text().contains(text)).await;
-    says("Press Ctrl-C").await;
     let greeting = log.text();
     let printed = |start: &str| {
         greeting
@@ -76,4 +83,13 @@ async fn sandbox_survives_a_killed_node_and_leaves_no_orphans() {
         hosts.iter().all(|host| TcpStream::connect(host).is_err())
     })
     .await;
+
+    let (_supervisor, log) = start(data.path()).await;
+    let greeting = log.text();
+    let psql = greeting
+        .lines()
+        .find(|line| line.trim().starts_with("psql"));
+    let read = format!("{} -XAtc 'SELECT name FROM departments'", psql.unwrap());
+    let names = eventually("the second start serves", async || shell(&read)).await;
+    assert!(names.starts_with("new "), "{names}");
 }

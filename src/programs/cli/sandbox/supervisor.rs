@@ -17,7 +17,7 @@ use pyql_rpc::joining::tls_client;
 use pyql_rpc::keys::ExpectedPeer;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::member::{Member, PREPARED, reachable};
+use super::member::{Member, PREPARED, node_path, reachable};
 use super::{UNOPTIMISED, data_notice};
 use crate::run::{print, wait_for_signal};
 
@@ -32,6 +32,9 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 
 /// The number of lines that are shown from the log of a node that fails to start.
 const LOG_LINES: usize = 5;
+
+/// The extension of the file with a node's port for other nodes.
+const PEER_PORT: &str = "peer";
 
 /// The smallest number of nodes that survives the loss of a node.
 const REDUNDANT_NODES: usize = 3;
@@ -78,14 +81,23 @@ pub(super) async fn run(
     }
 }
 
+/// The port for other nodes that the node with this number had at its last start.
+fn earlier_peer_port(directory: &Path, number: usize) -> Option<u16> {
+    let path = node_path(directory, number).with_extension(PEER_PORT);
+    fs::read_to_string(path).ok()?.parse().ok()
+}
+
 /// Assigns consecutive ports to the nodes, or free ports for port 0. Fails if a port is in use.
 fn members(config: &NodeConfig, peer: SocketAddr, count: u16) -> Result<Vec<Member>> {
     // The ports stay bound until all are chosen, so that they differ.
     let mut listeners = Vec::new();
-    let mut reserve = |flag: &str, first: SocketAddr| {
+    let mut reserve = |flag: &str, first: SocketAddr, earlier: &dyn Fn(usize) -> Option<u16>| {
         let reserve_one = |offset: u16| -> Result<SocketAddr> {
-            let offset = if first.port() == 0 { 0 } else { offset };
-            let address = SocketAddr::new(first.ip(), first.port().saturating_add(offset));
+            let port = match first.port() {
+                0 => earlier(usize::from(offset) + 1).unwrap_or(0),
+                port => port.saturating_add(offset),
+            };
+            let address = SocketAddr::new(first.ip(), port);
             let listener = TcpListener::bind(address).map_err(|error| {
                 Error::new(
                     SqlState::IO_ERROR,
@@ -101,9 +113,12 @@ fn members(config: &NodeConfig, peer: SocketAddr, count: u16) -> Result<Vec<Memb
         };
         (0..count).map(reserve_one).collect::<Result<Vec<_>>>()
     };
-    let pg = reserve("--pg", config.pg)?;
-    let http = reserve("--http", config.http)?;
-    let peer = reserve("--peer", peer)?;
+    // The nodes would not find each other again if all of them had new ports.
+    let peer = reserve("--peer", peer, &|number| {
+        earlier_peer_port(&config.data, number)
+    })?;
+    let pg = reserve("--pg", config.pg, &|_| None)?;
+    let http = reserve("--http", config.http, &|_| None)?;
     let member = |index: usize| {
         let others = http.iter().filter(|address| **address != http[index]);
         Member {
@@ -307,6 +322,8 @@ struct Process {
 
 impl Process {
     fn start(member: &Member) -> io::Result<Process> {
+        let peer_port = member.peer.port().to_string();
+        fs::write(member.data().with_extension(PEER_PORT), peer_port)?;
         let log = member.data().with_extension("log");
         let child = Command::new(std::env::current_exe()?)
             .args(std::env::args_os().skip(1))
