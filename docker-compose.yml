@@ -17,12 +17,20 @@ x-node: &node
     PYQL_USER: admin
     PYQL_PASSWORD_FILE: /run/pyql/admin
 
+x-setup: &setup
+  image: postgres:15
+  volumes: ["passwords:/run/pyql:ro", "./packaging/demo/setup:/setup:ro"]
+  entrypoint: ["sh", "/setup"]
+
 services:
   # Keeps the passwords at the first start. Those that the environment does not have
   # are random.
   passwords:
     <<: *pyql
-    build: .
+    build:
+      context: .
+      # It builds faster than the profile of the published image.
+      args: {PROFILE: release}
     restart: "no"
     environment:
       PYQL_ADMIN_PASSWORD:
@@ -50,13 +58,14 @@ services:
     depends_on:
       passwords: {condition: service_completed_successfully}
 
+  # The other nodes must not wait until node1 is healthy: after a restart, it needs one of them for that.
   node2:
     <<: *node
     command: ["node", "--join", "node1:8080", "--advertise", "node2"]
     ports: ["127.0.0.1:5434:5433", "127.0.0.1:8081:8080"]
     volumes: ["node2:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
-      node1: {condition: service_healthy}
+      node1: {condition: service_started}
 
   node3:
     <<: *node
@@ -64,25 +73,16 @@ services:
     ports: ["127.0.0.1:5435:5433", "127.0.0.1:8082:8080"]
     volumes: ["node3:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
-      node1: {condition: service_healthy}
+      node1: {condition: service_started}
 
   # Creates the user demo.
   users:
-    image: postgres:15
-    volumes: ["passwords:/run/pyql:ro"]
-    entrypoint: ["sh", "-euc"]
-    command:
-      - |
-        export PGPASSWORD="$$(cat /run/pyql/admin)"
-        psql -v ON_ERROR_STOP=1 "host=node1 port=5433 user=admin dbname=pyql" <<'SQL'
-        \set password `cat /run/pyql/demo`
-        SELECT count(*) = 0 AS is_new FROM pyql.users WHERE name = 'demo' \gset
-        \if :is_new
-          CREATE USER demo PASSWORD :'password';
-        \endif
-        SQL
+    <<: *setup
+    command: ["users"]
     depends_on:
       node1: {condition: service_healthy}
+      node2: {condition: service_started}
+      node3: {condition: service_started}
 
   company-db:
     image: mariadb:10.11
@@ -134,6 +134,10 @@ services:
       - company-postgres-db:/var/lib/postgresql/data
       - passwords:/run/pyql:ro
       - ./packaging/demo/postgres.sql:/docker-entrypoint-initdb.d/tables.sql:ro
+    healthcheck:
+      test: pg_isready --host 127.0.0.1
+      interval: 5s
+      start_period: 5m
     depends_on:
       passwords: {condition: service_completed_successfully}
 
@@ -152,8 +156,9 @@ services:
       DB_PASSWORD_FILE: /run/pyql/company-postgres-db
     volumes: ["company-postgres:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
-      company-postgres-db: {condition: service_started}
-      company: {condition: service_healthy}
+      company-postgres-db: {condition: service_healthy}
+      # The agents start in turn, since a data cluster imports one database at a time.
+      company-file: {condition: service_healthy}
 
   # Creates the SQLite file at the first start, and gives it to the user of the image pyql.
   company-file-db:
@@ -181,6 +186,13 @@ services:
     depends_on:
       company-file-db: {condition: service_completed_successfully}
       company: {condition: service_healthy}
+
+  # Lets the three databases answer reads, and prints how to connect.
+  welcome:
+    <<: *setup
+    command: ["welcome"]
+    depends_on:
+      company-postgres: {condition: service_healthy}
 
 volumes:
   passwords:
