@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from manifests import K8S, ROOT, SEED, generate, load
@@ -181,6 +182,12 @@ class Rehearsal:
             again = self.cluster.start(seed)
             within(seed, lambda: "It joined" in again.logs())
             self.cluster.apply(load(self.directory / "pyql-rest-cluster-seed-ss-join-cluster-data1-sitea.yaml"))
+        with self.step("all nodes and agents stop, and start again", may_fail=True, databases=3):
+            owners = sorted({name.rpartition("-")[0] for name in self.cluster.pods})
+            for pod in list(self.cluster.pods.values()):
+                pod.delete(graceful=False)
+            with ThreadPoolExecutor() as controllers:
+                list(controllers.map(self.cluster.reconcile, owners))
         query = "SELECT id FROM brought; SELECT count(*) FROM written"
         sidecar = self.cluster.pods["pyql-rest-replica-ss-cluster-data1-1"].containers[1][1]
         for container, user, name in [(database, "ann", "company"), (sidecar, "pyql", "pyql_rest_data1_replica")]:
