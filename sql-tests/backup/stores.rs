@@ -100,7 +100,6 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     });
     let mut names: Vec<_> = below
         .filter(|name| after.is_none_or(|after| *name > after.as_str()))
-        .into_iter()
         .collect();
     names.dedup();
     let mut xml =

@@ -234,7 +234,7 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
             .extension()
             .is_some_and(|extension| extension == "db")
     });
-    let mut kept: Vec<_> = kept.map(|entry| entry.path()).into_iter().collect();
+    let mut kept: Vec<_> = kept.map(|entry| entry.path()).collect();
     assert_eq!(kept.len(), 3, "both logs, and the dropped replica");
 
     // The replica has the rows that the backup lacks.

@@ -106,7 +106,7 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
     let names = select.column_names().enumerate();
     let names =
         names.filter(|(_, name)| !name.starts_with("_pyql_dropped_") && *name != "_pyql_rowid");
-    let positions: Vec<_> = names.map(|column| column.0).into_iter().collect();
+    let positions: Vec<_> = names.map(|column| column.0).collect();
     let line = |row: &rusqlite::Row<'_>| {
         let values = positions
             .iter()

@@ -100,7 +100,7 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             run(client, &sql.replace('#', &id.to_string())).await;
             let all = requests.lock();
             let writers = all.values().filter(|trips| has(trips, "marked"));
-            let found: Vec<_> = writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))).into_iter().collect();
+            let found: Vec<_> = writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))).collect();
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
         .await;

@@ -111,10 +111,7 @@ async fn flip_bits(node: usize) -> Result<(), String> {
     };
     let text = "ab".repeat(9);
     let inode = |path: &std::path::Path| path.metadata().map(|metadata| metadata.ino()).ok();
-    let mut damaged: Vec<_> = files()
-        .map(|path| (inode(&path), path))
-        .into_iter()
-        .collect();
+    let mut damaged: Vec<_> = files().map(|path| (inode(&path), path)).collect();
     damaged.retain(|file| crate::harness::replicas::flip_bits(&file.1, text.as_bytes()) > 0);
     until("the damaged replica is replaced", async || {
         let read = ask(node, DATABASE, "TABLE flipped").await?;

@@ -12,10 +12,7 @@ use crate::harness::tests;
 /// The parts that a report lacks, followed by the report if there are any.
 fn missing(report: &str, parts: &[&str]) -> Vec<String> {
     let absent = parts.iter().filter(|part| !report.contains(**part));
-    let mut wrong: Vec<_> = absent
-        .map(|part| format!("not named: {part}"))
-        .into_iter()
-        .collect();
+    let mut wrong: Vec<_> = absent.map(|part| format!("not named: {part}")).collect();
     if !wrong.is_empty() {
         wrong.push(report.to_owned());
     }

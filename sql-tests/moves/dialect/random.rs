@@ -130,7 +130,7 @@ pub(super) async fn expressions(kind: Kind, seed: u64) -> Vec<String> {
     let unplanned = report.lines().filter(|line| {
         line.contains("Its text:") && !line.contains("may differ") && !line.contains("its syntax")
     });
-    let mut wrong: Vec<_> = unplanned.map(str::to_owned).into_iter().collect();
+    let mut wrong: Vec<_> = unplanned.map(str::to_owned).collect();
     for case in cases {
         let fault = match failure(&client, case.write.as_deref().unwrap_or_default()).await {
             Ok(_) => difference(kind, &client, &case.query, &case.expected).await,

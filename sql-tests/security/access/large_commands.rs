@@ -32,7 +32,6 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
 fn roles(numbers: Range<usize>) -> String {
     numbers
         .map(|number| format!("r{number}"))
-        .into_iter()
         .collect::<Vec<_>>()
         .join(",")
 }

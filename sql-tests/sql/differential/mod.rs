@@ -148,7 +148,7 @@ fn unexcused(mut reduced: Vec<Reduced>, cases: u64) -> Vec<(u64, String)> {
     let mut wrong = Vec::new();
     for known in known::read() {
         let hits = reduced.extract_if(.., |case| known.covers(&case.text, &case.difference));
-        let hits: Vec<_> = hits.map(|case| shown(&case)).into_iter().collect();
+        let hits: Vec<_> = hits.map(|case| shown(&case)).collect();
         let limit = known.hits_max(cases);
         let summary = format!(
             "known.txt: {} of at most {limit}: {}",

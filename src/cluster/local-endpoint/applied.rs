@@ -46,7 +46,7 @@ fn applied_by_each(directory: &Path) -> Vec<(ClusterId, Option<Index>)> {
     }
     std::thread::scope(|scope| {
         let start = |part| std::thread::Builder::new().spawn_scoped(scope, move || read(part));
-        let readers: Vec<_> = parts.map(|part| (part, start(part))).into_iter().collect();
+        let readers: Vec<_> = parts.map(|part| (part, start(part))).collect();
         let found = readers.into_iter().map(|(part, reader)| match reader {
             Ok(reader) => reader.join().expect("reading does not panic"),
             Err(_) => read(part),

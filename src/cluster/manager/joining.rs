@@ -133,7 +133,6 @@ impl JoinManager {
             .schema
             .sources()
             .map(|source| source.database)
-            .into_iter()
             .collect::<Vec<_>>()
         {
             let is_away = cluster.schema.is_shared()

@@ -280,7 +280,7 @@ impl Membership {
         let unwanted = log.members().into_iter().filter(|(member, role)| {
             *role == MemberRole::Voter && assigned.get(member) != Some(role)
         });
-        let unwanted: Vec<_> = unwanted.map(|entry| entry.0).into_iter().collect();
+        let unwanted: Vec<_> = unwanted.map(|entry| entry.0).collect();
         if !unwanted.is_empty()
             && !unwanted
                 .iter()

@@ -255,7 +255,7 @@ impl Log {
             .voters()
             .into_iter()
             .filter(|voter| neighbours.has_full_disk(*voter));
-        let full: Vec<_> = full.map(|node| node.0).into_iter().collect();
+        let full: Vec<_> = full.map(|node| node.0).collect();
         Err(Error::new(
             SqlState::DISK_FULL,
             format!("the disks of the nodes {full:?} are full"),

@@ -168,10 +168,7 @@ impl Logs {
             loop {
                 runtime.tick(PROBE_EVERY).await;
                 let others = node.neighbours.health().into_values();
-                let others: Vec<_> = others
-                    .map(|health| health.disk_latency)
-                    .into_iter()
-                    .collect();
+                let others: Vec<_> = others.map(|health| health.disk_latency).collect();
                 let is_due = probe
                     .lock()
                     .is_due(runtime.now(), node.file.write_time(), &others);

@@ -243,7 +243,7 @@ impl Logs {
     pub async fn seek_leader(&self, cluster: ClusterId) -> Option<(NodeId, LogPosition)> {
         let members = self.node.with_catalog(|catalog| {
             let entry = catalog.cluster(cluster)?;
-            Some(entry.group.members().into_iter().collect::<Vec<_>>())
+            Some(entry.group.members().collect::<Vec<_>>())
         });
         let others = members?
             .into_iter()

@@ -94,10 +94,7 @@ enum Failure {
 /// refuses, or if all addresses are wrong.
 pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> Result<Vec<u8>> {
     let urls = request.url.split(',');
-    let mut urls: VecDeque<_> = urls
-        .map(|url| url.trim().trim_end_matches('/'))
-        .into_iter()
-        .collect();
+    let mut urls: VecDeque<_> = urls.map(|url| url.trim().trim_end_matches('/')).collect();
     let deadline = runtime.now() + request.attempts_max;
     loop {
         let url = urls.pop_front().unwrap_or_default();

@@ -364,7 +364,6 @@ mod tests {
             let members = old.iter().filter(is_in);
             let members: HashSet<_> = members
                 .map(|row| LockKey::primary(TABLE, &row[..1]))
-                .into_iter()
                 .collect();
             let known = reads
                 .tables

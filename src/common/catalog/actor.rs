@@ -101,10 +101,7 @@ impl User {
         let options = own
             .flat_map(|user| &user.options.member_of)
             .filter(|membership| *membership.1);
-        let options: BTreeSet<_> = options
-            .map(|membership| *membership.0)
-            .into_iter()
-            .collect();
+        let options: BTreeSet<_> = options.map(|membership| *membership.0).collect();
         let near_privileges = LazyCell::new(|| {
             let privileged = users.values().filter(|user| user.is_privileged());
             RoleGraph::new(users, false).members(privileged.map(|user| user.id))

@@ -255,7 +255,6 @@ impl Schema {
         let tables = self.tables.values().chain(self.view_headings());
         let mut all: Vec<_> = tables
             .map(|table| (table.id.0, table.flat_name().into_owned()))
-            .into_iter()
             .collect();
         all.extend(
             self.sequences
@@ -293,11 +292,7 @@ impl Schema {
     /// The change that adds or replaces the source in a database, or with `None` removes it. A source
     /// that is left with all objects gets the future ones, too.
     pub fn source_change(&self, database: Uuid, new: Option<&Source>) -> SchemaChange {
-        let mut all: Vec<_> = self
-            .sources()
-            .map(|source| Source::clone(source))
-            .into_iter()
-            .collect();
+        let mut all: Vec<_> = self.sources().map(|source| Source::clone(source)).collect();
         match (
             all.iter().position(|source| source.database == database),
             new,

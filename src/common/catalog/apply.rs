@@ -357,11 +357,7 @@ impl Schema {
         let dropped = self
             .sequences_of(table)
             .filter(|sequence| is_dropped(sequence));
-        for id in dropped
-            .map(|sequence| sequence.id)
-            .into_iter()
-            .collect::<Vec<_>>()
-        {
+        for id in dropped.map(|sequence| sequence.id).collect::<Vec<_>>() {
             self.sequences.remove(&id);
         }
     }

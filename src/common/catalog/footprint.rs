@@ -69,7 +69,7 @@ impl<'a> Footprint<'a> {
         let is_own = |user| catalog.quota_holder(Limit::CatalogBytesPerUser, user) == holder;
         let users = catalog.users.values();
         let related = users.filter(|user| user.kind == UserKind::Admin || is_own(user.id));
-        let related: BTreeSet<_> = related.map(|user| user.id).into_iter().collect();
+        let related: BTreeSet<_> = related.map(|user| user.id).collect();
         let guests = catalog
             .clusters
             .values()

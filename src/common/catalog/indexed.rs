@@ -102,7 +102,7 @@ impl<T: Searchable> Indexed<T> {
 
     pub fn retain(&mut self, keep: impl Fn(&T::Id) -> bool) {
         let ids = self.objects.keys().copied();
-        for id in ids.filter(|id| !keep(id)).into_iter().collect::<Vec<_>>() {
+        for id in ids.filter(|id| !keep(id)).collect::<Vec<_>>() {
             self.remove(&id);
         }
     }

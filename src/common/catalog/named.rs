@@ -251,11 +251,7 @@ impl Schema {
         };
         let all = self.objects.values();
         let orphans = all.filter(|object| !object.statistics().is_none_or(is_whole));
-        for id in orphans
-            .map(|object| object.id)
-            .into_iter()
-            .collect::<Vec<_>>()
-        {
+        for id in orphans.map(|object| object.id).collect::<Vec<_>>() {
             self.objects.remove(&id);
         }
     }

@@ -255,10 +255,7 @@ impl<'a> BindingIndex<'a> {
     /// Binds the name of a data cluster for those of these users who have no binding for it.
     fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
         let name = self.by_name.entry(cluster.name.clone()).or_default();
-        let users: BTreeSet<_> = users
-            .filter(|user| name.bound.insert(*user))
-            .into_iter()
-            .collect();
+        let users: BTreeSet<_> = users.filter(|user| name.bound.insert(*user)).collect();
         if let Some(position) = name.by_owner.get(&cluster.owner) {
             self.bindings[*position].users.extend(users);
         } else if !users.is_empty() {

@@ -227,7 +227,6 @@ impl Kind {
         Grants(
             holders
                 .map(|holder| Grant::by_owner(holder, self.privileges()))
-                .into_iter()
                 .collect::<Vec<_>>(),
         )
     }

@@ -134,7 +134,7 @@ pub enum Sharing {
 impl Sharing {
     /// Returns who shares a data cluster after the change. The result never lists the `owner`.
     pub fn apply(self, before: &[UserId], users: &[UserId], owner: UserId) -> Vec<UserId> {
-        let mut named: BTreeSet<_> = users.into_iter().collect();
+        let mut named: BTreeSet<_> = users.iter().collect();
         let mut after = Vec::new();
         if self != Sharing::Replace {
             after.extend(before.iter().filter(|role| !named.contains(role)));

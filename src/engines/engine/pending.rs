@@ -45,7 +45,7 @@ impl PendingRows {
                 _ => return Err(TOO_MANY),
             };
             // A query without ORDER BY gets the rows in the same order each time.
-            let mut sorted: Vec<_> = written.rows().into_iter().collect();
+            let mut sorted: Vec<_> = written.rows().iter().collect();
             sorted.sort_unstable_by_key(|entry| entry.0);
             let keys: Vec<_> = sorted.iter().map(|entry| entry.1.key.clone()).collect();
             let rows: Vec<_> = sorted

@@ -160,12 +160,10 @@ impl Switch {
             .filter(|table_move| !table_move.from.starts_with(SPARE));
         let altered: Vec<_> = altered
             .map(|table_move| ObjectName::flat(&table_move.from))
-            .into_iter()
             .collect();
         let needed: Vec<_> = self
             .renamed()
             .map(|table_move| ObjectName::flat(&table_move.to))
-            .into_iter()
             .collect();
         let dropped: Vec<_> = self
             .dropped

@@ -290,7 +290,7 @@ impl WriteConnection for MysqlWriter {
         }
 
         // One statement cannot give many rows different values, so they are deleted and inserted.
-        let replaced: Vec<_> = changes.old_keys().into_iter().collect();
+        let replaced: Vec<_> = changes.old_keys().collect();
         for keys in replaced.chunks(VALUES_MAX) {
             session.queue(&layout.delete(keys)).await?;
         }

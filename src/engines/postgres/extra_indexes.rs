@@ -73,7 +73,6 @@ pub(super) fn drop_all(table: &Table) -> String {
         .map(|index| index.id)
         .chain(key_id(table));
     ids.map(|id| drop_one(table, id))
-        .into_iter()
         .collect::<Vec<_>>()
         .join("; ")
 }

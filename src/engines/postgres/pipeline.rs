@@ -99,9 +99,7 @@ fn split_execution<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 impl Rewriter {
     /// Writes requests as a pipeline. Returns `false` unless they are several executions.
     fn join(&mut self, mut requests: &[u8], out: &mut BytesMut) -> bool {
-        let executions: Vec<_> = std::iter::from_fn(|| split_execution(&mut requests))
-            .into_iter()
-            .collect();
+        let executions: Vec<_> = std::iter::from_fn(|| split_execution(&mut requests)).collect();
         if executions.len() < 2 || !requests.is_empty() {
             return false;
         }

@@ -24,7 +24,6 @@ pub(super) async fn avoid_clashes(
     let mut names: Vec<_> = schema
         .relations()
         .map(|relation| ObjectName::relation(*relation.namespace, relation.name))
-        .into_iter()
         .collect();
     names.extend(
         schema

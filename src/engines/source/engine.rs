@@ -291,7 +291,6 @@ impl ForeignKey {
             parent: pair(&rows[0], 4),
             columns: rows.iter().map(|row| pair(row, 6)).collect(),
         })
-        .into_iter()
         .collect()
     }
 }

@@ -193,7 +193,6 @@ impl Target {
         let columns = self.columns.iter().enumerate();
         let columns: Vec<_> = columns
             .filter(|(_, column)| column.assignment != Assignment::Never)
-            .into_iter()
             .collect();
         if columns.is_empty() {
             let sql = format!("INSERT INTO {} DEFAULT VALUES", self.name);

@@ -338,7 +338,6 @@ impl Switch<'_> {
         let syntax = self.connection.syntax();
         let statements: Vec<_> = changed
             .map(|((counter, value), _)| (syntax.set_counter)(counter, *value))
-            .into_iter()
             .collect();
         Ok(run_each(self.connection, &statements, self.runtime).await?)
     }

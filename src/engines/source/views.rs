@@ -22,7 +22,6 @@ pub fn summarize(view: &ComparedView, rows: &[Row], summary: &mut ViewSummary) {
         let typed = || row.iter().zip(&view.heading.columns);
         let compared: Row = typed()
             .map(|(value, column)| comparable(view, value, &column.ty))
-            .into_iter()
             .collect();
         summary.digest.add(std::slice::from_ref(&compared));
         let hash = row_hash(&compared).0 as u64;

@@ -34,7 +34,6 @@ impl Projection {
         let columns = self.table.columns.iter();
         columns
             .map(|column| value(column.id).unwrap_or(Value::Null))
-            .into_iter()
             .collect()
     }
 

@@ -412,11 +412,7 @@ impl ClusterArchiver {
             .iter()
             .filter_map(Entry::chunks)
             .flat_map(|list| &list.chunks);
-        for index in chunks
-            .map(|chunk| chunk.index)
-            .into_iter()
-            .collect::<Vec<_>>()
-        {
+        for index in chunks.map(|chunk| chunk.index).collect::<Vec<_>>() {
             let command = self
                 .log
                 .entries(index, 1)

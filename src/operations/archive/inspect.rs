@@ -312,7 +312,6 @@ async fn verify_cluster(
 async fn resumed_after_recovery(archive: &Archive, listings: &[Listing]) -> Result<Option<i64>> {
     let epochs: Vec<_> = listings
         .chunk_by(|a, b| a.generation.epoch == b.generation.epoch)
-        .into_iter()
         .collect();
     let mut resumed = None;
     for epoch in epochs {

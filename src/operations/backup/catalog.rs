@@ -245,7 +245,6 @@ impl Run<'_> {
             .collect();
         let mut waiting: Vec<_> = users
             .filter(|user| user.kind != UserKind::Service)
-            .into_iter()
             .collect();
         let mut done = BTreeSet::new();
         while !waiting.is_empty() {

@@ -345,7 +345,6 @@ pub(super) fn access_notes(definitions: &Definitions, name: &str) -> Vec<String>
             privileges
                 .each()
                 .map(|privilege| privilege.2)
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(", "),
         )

@@ -411,7 +411,6 @@ fn content(table: &Table, row: &Row) -> u128 {
     row_hash(
         &stored
             .map(|(position, _)| row[position].clone())
-            .into_iter()
             .collect::<Row>(),
     )
     .0

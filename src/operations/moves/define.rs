@@ -100,7 +100,6 @@ pub(crate) async fn drop_outdated(
     let present: BTreeMap<_, _> = definitions
         .all()
         .map(|definition| (&definition.object, definition))
-        .into_iter()
         .collect();
     for (object, old) in &work.source.clone().imported {
         if present
@@ -127,7 +126,7 @@ pub(crate) async fn drop_outdated(
         .cascades
         .iter()
         .filter(|cascade| !names.contains(&*cascade.parent));
-    let orphans: BTreeSet<_> = orphans.map(|cascade| &*cascade.child).into_iter().collect();
+    let orphans: BTreeSet<_> = orphans.map(|cascade| &*cascade.child).collect();
     stale.extend(
         before
             .tables

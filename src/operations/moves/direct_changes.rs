@@ -148,7 +148,6 @@ impl Migration {
         let stale: BTreeSet<_> = tables(&schema)
             .filter(is_stale)
             .map(|table| root(&schema, table.id))
-            .into_iter()
             .collect();
         let mut definitions = None;
         if !stale.is_empty() || named.is_some() {

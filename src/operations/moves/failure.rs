@@ -20,7 +20,6 @@ pub(crate) fn refuse_any<'a>(title: &str, reasons: impl Iterator<Item = &'a Stri
     match reasons
         .take(NAMED_MAX)
         .map(String::as_str)
-        .into_iter()
         .collect::<Vec<_>>()
         .join("\n")
     {

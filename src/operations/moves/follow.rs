@@ -45,7 +45,7 @@ impl Follower {
             .tables
             .keys()
             .filter(|id| stores_rows(&schema, **id) && !work.progress.unloaded.contains(id));
-        let tables: BTreeSet<_> = loaded.copied().into_iter().collect();
+        let tables: BTreeSet<_> = loaded.copied().collect();
         let mut links = Link::all(&schema, &definitions.cascades);
         links.retain(|link| tables.contains(&link.child));
         let landmark = work.progress.landmark;

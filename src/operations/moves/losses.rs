@@ -37,7 +37,6 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         "only PostgreSQL can take partitioned tables. Move their rows to plain tables first",
         partitioned
             .map(|table| table.flat_name().into_owned())
-            .into_iter()
             .collect::<Vec<_>>()
             .iter(),
     )?;
@@ -114,7 +113,6 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
                 table.flat_name()
             )
         })
-        .into_iter()
         .collect();
     if schema
         .locale
@@ -171,7 +169,6 @@ fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String>
     let triggers = schema.triggers.get(&table.id).into_iter().flatten();
     let mut lost: Vec<_> = triggers
         .map(|trigger| format!("trigger {}", trigger.name))
-        .into_iter()
         .collect();
     let policies = schema
         .privileges

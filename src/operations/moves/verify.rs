@@ -85,11 +85,7 @@ pub(crate) fn unstreamed(schema: &Schema, definitions: &Definitions) -> BTreeSet
         .tables
         .values()
         .filter(|table| names.contains(&(table.namespace.name(), &*table.name)));
-    &tables
-        .map(|table| table.id)
-        .into_iter()
-        .collect::<BTreeSet<_>>()
-        & &row_tables(schema)
+    &tables.map(|table| table.id).collect::<BTreeSet<_>>() & &row_tables(schema)
 }
 
 /// The imported views whose definitions were translated from another engine's SQL.
@@ -271,11 +267,7 @@ fn total(buckets: &BTreeMap<u32, Digest>) -> Digest {
 
 /// Describes the result in a sentence, as an error if tables differ.
 fn verdict(verification: &Verification) -> Result<String> {
-    let unequal: Vec<_> = verification
-        .unequal()
-        .map(|table| &*table.name)
-        .into_iter()
-        .collect();
+    let unequal: Vec<_> = verification.unequal().map(|table| &*table.name).collect();
     if unequal.is_empty() {
         let rows = verification.tables.iter().fold(0, |sum: u64, table| {
             sum.saturating_add(table.in_cluster.rows)

@@ -68,7 +68,6 @@ impl ViewResults {
             .filter(|view| view.in_source != view.in_cluster);
         let unequal = unequal
             .map(|view| &*view.name)
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         let differ = format!(

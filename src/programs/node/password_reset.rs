@@ -161,7 +161,6 @@ async fn change(groups: &Groups, request: &Request) -> Result<()> {
             .filter(|user| account::is_admin(user));
         let names = admins
             .map(|admin| admin.name.as_str())
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ");
         return Err(refused(format!(

@@ -33,7 +33,6 @@ impl DatabaseLoad {
         let reads = parts.metrics.reads.of_this_node().into_iter();
         let reads: BTreeMap<_, _> = reads
             .map(|(id, reads)| (id, reads.whole + reads.fetched))
-            .into_iter()
             .collect();
         let rows: BTreeMap<_, _> = parts
             .all_led()

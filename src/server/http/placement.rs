@@ -89,7 +89,7 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
         "voters": placement.voters,
         "read_replicas": placement.read_replicas.number(),
         "max_read_replicas": placement.read_replicas.maximum(),
-        "labels": label_texts(&placement.labels).into_iter().collect::<Vec<_>>(),
+        "labels": label_texts(&placement.labels).collect::<Vec<_>>(),
         "members": members.into_iter().collect::<Vec<_>>(),
         "leader": group.report.leader.filter(|leader| is_led && answers(*leader)),
         "is_moving": group.is_moving(),

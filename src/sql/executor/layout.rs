@@ -85,7 +85,6 @@ impl Layout {
         let columns = table.columns.iter();
         let mut columns: Vec<_> = columns
             .map(|column| column_definition(table, column, filled))
-            .into_iter()
             .collect();
         columns.extend((self == Layout::Heap).then(row_number_definition));
         create_table_with(table, schema, name, &columns)

@@ -85,13 +85,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
         for ((position, _), argument) in used().zip(2..) {
             info.constraint_usage(*position).set_argv_index(argument);
         }
-        info.set_idx_str(
-            &used()
-                .map(|entry| &*entry.1)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(","),
-        );
+        info.set_idx_str(&used().map(|entry| &*entry.1).collect::<Vec<_>>().join(","));
         let rows = if equal.is_empty() {
             ESTIMATED_ROWS >> bounds.len().min(2)
         } else {

@@ -100,7 +100,6 @@ impl EntryTable {
             index
                 .classes(table)
                 .map(|class| TokenClass::of(class?))
-                .into_iter()
                 .collect::<Vec<_>>()
         });
         let (keys, predicate) = bind(index, table, schema, binder)?;

@@ -367,7 +367,6 @@ mod tests {
             let tokens = pattern_tokens(pattern).into_iter();
             tokens
                 .map(|token| String::from_utf8(token).unwrap())
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         assert_eq!(demanded("Ab"), ["  a", " ab", "ab "]);

@@ -233,7 +233,6 @@ impl PlanTree<'_> {
                 .map(|(expression, key)| {
                     self.printer.expression(expression) + if key.descending { " DESC" } else { "" }
                 })
-                .into_iter()
                 .collect();
             node = PlanNode::new(
                 if presorted > 0 {

@@ -503,10 +503,7 @@ impl Planning<'_> {
 /// The terms of a join that repeat a subquery, and so are tested last.
 fn late_terms<'s>(join: &Join<'s>) -> Vec<&'s Expression> {
     let terms = join.filter.iter().copied();
-    terms
-        .filter(|term| repeats_subquery(term))
-        .into_iter()
-        .collect()
+    terms.filter(|term| repeats_subquery(term)).collect()
 }
 
 /// Whether each item of a plan is cheap enough to be read for every row of an outer query.
@@ -560,7 +557,7 @@ fn demand(
     wanted: Option<f64>,
     estimator: &Estimator<'_>,
 ) -> Demand {
-    let mut keys: Vec<_> = sort_keys(query, select).into_iter().collect();
+    let mut keys: Vec<_> = sort_keys(query, select).collect();
     let mut rows = wanted;
     let is_group_key = |expression: &&Expression| {
         select.group_by.contains(expression) && is_never_null(expression, select)

@@ -100,7 +100,6 @@ impl Distribution<'_, '_> {
                     },
                 )
             })
-            .into_iter()
             .collect();
         for (relation, wanted) in wanted {
             self.narrow(query, relation, &wanted);

@@ -31,10 +31,7 @@ impl Scan {
         Scan {
             table: table.clone(),
             relation,
-            terms: own
-                .map(|term| Expression::clone(term))
-                .into_iter()
-                .collect(),
+            terms: own.map(|term| Expression::clone(term)).collect(),
         }
     }
 }

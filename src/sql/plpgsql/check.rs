@@ -78,7 +78,6 @@ pub fn check(
         let arguments: Vec<_> = routine
             .inputs()
             .map(|parameter| (Value::Null, ty(parameter.ty)))
-            .into_iter()
             .collect();
         script.declare_parameters(routine, &arguments);
     }

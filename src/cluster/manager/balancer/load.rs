@@ -56,9 +56,7 @@ pub(super) fn added_for_load(cluster: &Cluster, roles: &Roles) -> Vec<NodeId> {
         return Vec::new();
     };
     let assignment = &cluster.group.assignment;
-    let mut nodes: Vec<_> = nodes_with(roles, MemberRole::ReadReplica)
-        .into_iter()
-        .collect();
+    let mut nodes: Vec<_> = nodes_with(roles, MemberRole::ReadReplica).collect();
     nodes.sort_by_key(|node| {
         assignment
             .on(*node)

@@ -234,7 +234,6 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         .filter(|member| !loads.catalog.is_usable(**member) && roles.contains_key(&member.node));
     let barred: Vec<_> = barred
         .map(|member| format!("node {} has lost state", member.node))
-        .into_iter()
         .collect();
     if current.is_empty() || roles == current && barred.is_empty() {
         return None;

@@ -41,10 +41,7 @@ pub(crate) async fn read_states<T>(
     let logs = &parts.logs;
     let catalog = logs.node.catalog();
     let mut found = Vec::new();
-    for (cluster, closure) in answered_here(parts, &catalog)
-        .into_iter()
-        .collect::<Vec<_>>()
-    {
+    for (cluster, closure) in answered_here(parts, &catalog).collect::<Vec<_>>() {
         if let Some(member) = catalog.member_on(cluster, logs.node.id())
             && let Ok(log) = logs.stopped().load(member.number).await
             && log.state().applied >= closure.index

@@ -483,7 +483,6 @@ impl Groups {
                 .map(|tombstone| tombstone.number)
                 .filter(|number| logs.was_deleted(*number))
                 .take(FORGOTTEN_MAX)
-                .into_iter()
                 .collect();
             if !numbers.is_empty() {
                 let command = CatalogCommand::ForgetMembers { node, numbers };

@@ -204,7 +204,7 @@ fn log_fetch(read: &Read, reason: &dyn Display) {
     let stored = tables(&read.query)
         .into_iter()
         .filter_map(|id| schema.table(id));
-    let names: Vec<_> = stored.map(|table| table.flat_name()).into_iter().collect();
+    let names: Vec<_> = stored.map(|table| table.flat_name()).collect();
     if !names.is_empty() {
         tracing::debug!(target: "pyql::fetch", tables = ?names, %reason, "not pushed down");
     }

@@ -282,7 +282,6 @@ impl Verifier<'_> {
         Some(
             columns
                 .map(|column| (column.id, column.ty.clone()))
-                .into_iter()
                 .collect(),
         )
     }

@@ -202,7 +202,7 @@ impl LockManager {
             .get(&key)
             .into_iter()
             .flat_map(|slot| &slot.holders);
-        holders.map(|holder| holder.0).into_iter().collect()
+        holders.map(|holder| holder.0).collect()
     }
 
     /// Whether a session or its transaction has locked a key.

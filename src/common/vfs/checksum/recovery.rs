@@ -191,7 +191,7 @@ fn corrected_header(
     is_valid: impl Fn(&[u8]) -> bool,
     is_continued: impl Fn(&[u8]) -> bool,
 ) -> Option<Vec<u8>> {
-    let mut found: Vec<_> = corrections(header, is_valid).into_iter().collect();
+    let mut found: Vec<_> = corrections(header, is_valid).collect();
     if found.len() > 1 {
         found.retain(|header| is_continued(header));
     }

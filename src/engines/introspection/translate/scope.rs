@@ -315,10 +315,7 @@ impl<'a> Scope<'a> {
                 .sources
                 .iter()
                 .filter_map(|source| source.field(&name.value));
-            let fields: Vec<_> = fields
-                .filter(|field| !field.is_hidden)
-                .into_iter()
-                .collect();
+            let fields: Vec<_> = fields.filter(|field| !field.is_hidden).collect();
             let is_alias = |field: &Field| {
                 alias.is_none_or(|alias| {
                     field

@@ -194,7 +194,6 @@ impl Translator<'_> {
                 let pairs = key.columns.iter().zip(&key.parent_columns);
                 pairs
                     .map(|(own, parent)| test(quote(own), quote(parent)))
-                    .into_iter()
                     .collect::<Vec<_>>()
                     .join(operator)
             };

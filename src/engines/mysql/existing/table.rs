@@ -211,7 +211,6 @@ fn report_texts(listed: &ListedTable, table: &Table, found: &mut Existing) {
     for collation in loose
         .clone()
         .map(|field| &field.collation)
-        .into_iter()
         .collect::<BTreeSet<_>>()
     {
         let names = joined(

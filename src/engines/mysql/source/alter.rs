@@ -144,7 +144,6 @@ impl Translator<'_> {
         let mut columns: Vec<_> = after
             .visible()
             .map(|(_, column)| (is_new(column), &column.name))
-            .into_iter()
             .collect();
         // Existing columns take their names first.
         columns.sort();

@@ -89,7 +89,7 @@ fn string(text: &str) -> String {
 fn in_lines(opaque: &str) -> String {
     let (kind, encoded) = opaque.rsplit_once(':').unwrap_or_default();
     let lines = encoded.as_bytes().chunks(LINE_CHARACTERS);
-    let lines: Vec<_> = lines.map(String::from_utf8_lossy).into_iter().collect();
+    let lines: Vec<_> = lines.map(String::from_utf8_lossy).collect();
     format!("{kind}:{}", lines.join("\n"))
 }
 

@@ -205,7 +205,6 @@ async fn check_written_tables(
     let tables = catalog.tables.values().filter(|table| table.is_table());
     let tables: Vec<_> = tables
         .map(|table| (table.name.clone(), names.contains(&table.name)))
-        .into_iter()
         .collect();
     let triggers = fence::user_triggers(connection).await?;
     let triggers: Vec<_> = triggers

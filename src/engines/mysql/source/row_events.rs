@@ -240,7 +240,6 @@ impl RowDecoder {
                     .iter()
                     .by_vals()
                     .take(map.columns_count() as usize)
-                    .into_iter()
                     .collect::<Vec<_>>()
             })
         });
@@ -471,7 +470,6 @@ impl LoggedField {
                     .filter(|(bit, _)| little_endian(raw) >> bit & 1 == 1);
                 members
                     .map(|(_, label)| label.as_str())
-                    .into_iter()
                     .collect::<Vec<_>>()
                     .join(",")
             }

@@ -141,7 +141,7 @@ pub(super) async fn run(
     let mut answers = session.send_pipeline().await?.into_iter();
     let mut results = Vec::new();
     for (count, table) in counts.into_iter().zip(tables) {
-        let rows: Vec<_> = answers.by_ref().take(count).flatten().into_iter().collect();
+        let rows: Vec<_> = answers.by_ref().take(count).flatten().collect();
         results.push(match (table, rows.first()) {
             (Some(table), _) => table.receive(&rows)?,
             (None, Some(row)) => vec![vec![receive(row, 0, &Type::Int8)?]],

@@ -261,7 +261,6 @@ impl<'a> Decoder<'a> {
             .filter(|attribute| !attribute.is_generated);
         let is_beginning = stored
             .map(|attribute| &attribute.name)
-            .into_iter()
             .collect::<Vec<_>>()
             .starts_with(&sent);
         if is_beginning && sent.iter().all(|name| table.column_named(name).is_some()) {

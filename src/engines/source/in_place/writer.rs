@@ -214,7 +214,6 @@ impl Writer {
         let added: Vec<_> = changes
             .new_rows()
             .map(|row| keyless::encoded(id, row))
-            .into_iter()
             .collect();
         let connection = &mut *self.tables.connection;
         let copies = &self.own.copies;
@@ -237,7 +236,7 @@ impl Writer {
         self.readable
             .prepare(connection, table, changes.emptied)
             .await?;
-        let new: Vec<_> = changes.new_rows().cloned().into_iter().collect();
+        let new: Vec<_> = changes.new_rows().cloned().collect();
         for (action, rows) in [(Action::Delete, old), (Action::Insert, new)] {
             let shown = self.readable.shown(connection.syntax(), table.id, &rows);
             for (target, rows) in store.stored(table, &rows).into_iter().chain(shown) {

@@ -76,7 +76,6 @@ impl<'a> Translator<'a> {
         let list = columns.iter().enumerate();
         let mut list: Vec<_> = list
             .map(|(at, column)| format!("{} AS c{at}", column.name))
-            .into_iter()
             .collect();
         if list.is_empty() {
             list.push("1".to_owned());

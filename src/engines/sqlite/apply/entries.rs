@@ -86,7 +86,6 @@ impl StoredEntries {
                 .map(|position| quote(&table.columns[*position].storage_name()));
             names
                 .map(|name| format!("{name} IS ?"))
-                .into_iter()
                 .collect::<Vec<_>>()
                 .join(" AND ")
         };

@@ -42,7 +42,7 @@ impl BuildGoal {
         let all = format!("SELECT * FROM {}", quote(&table.storage_name()));
         let mut select = database.connection().prepare(&all)?;
         // After ALTER TABLE, the stored records may have other fields than those of a build.
-        let names: Vec<_> = select.column_names().into_iter().collect();
+        let names: Vec<_> = select.column_names().collect();
         let names = names.strip_suffix(&[ROW_NUMBER]).unwrap_or(&names[..]);
         let expected: Vec<_> = table
             .columns

@@ -241,7 +241,7 @@ impl Build {
         let mut trees = self.trees.iter_mut();
         let mut count = 0;
         for part in &*self.parts {
-            let mut trees: Vec<_> = trees.by_ref().take(part.trees.len()).into_iter().collect();
+            let mut trees: Vec<_> = trees.by_ref().take(part.trees.len()).collect();
             let mut change = |record: &Row| {
                 trees.iter_mut().try_fold(false, |_, growing| {
                     count += 1;

@@ -94,11 +94,7 @@ impl Tree {
                 table: name.clone(),
                 name,
             },
-            types: positions
-                .clone()
-                .map(|at| type_at(table, at))
-                .into_iter()
-                .collect(),
+            types: positions.clone().map(|at| type_at(table, at)).collect(),
             positions: positions.into_iter().collect(),
             key: ascending(row_address(table, layout)),
             has_rowid: is_heap || rowid_column(table).is_some(),
@@ -142,7 +138,6 @@ impl Tree {
         let columns = self.types.iter().enumerate();
         columns
             .map(|(at, ty)| format!("c{at} {ty}"))
-            .into_iter()
             .collect::<Vec<_>>()
             .join(", ")
     }

@@ -75,10 +75,7 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
             .flat_map(|table| &table.columns);
         let trigger = parts(
             &tokens(&sql),
-            &columns
-                .map(|column| &*column.name)
-                .into_iter()
-                .collect::<Vec<_>>(),
+            &columns.map(|column| &*column.name).collect::<Vec<_>>(),
         )
         .unwrap_or_default();
         found.triggers.push(ForeignTrigger {

@@ -37,7 +37,6 @@ fn tables_are_defined_for_a_data_cluster() {
         let types: Vec<_> = table
             .visible()
             .map(|(_, column)| column.ty.to_string())
-            .into_iter()
             .collect();
         format!(
             "{} ({}) {} {}",

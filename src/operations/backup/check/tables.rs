@@ -109,7 +109,7 @@ fn has_key(table: &Table, schema: &Schema) -> bool {
                     .column(*id)
                     .is_some_and(|column| column.not_null && !column.ty.lacks_order())
             };
-            let distinct = columns.into_iter().collect::<HashSet<&ColumnId>>().len();
+            let distinct = columns.iter().collect::<HashSet<&ColumnId>>().len();
             distinct == columns.len().max(1)
                 && columns.iter().all(is_fit)
                 && has_all(table, include)

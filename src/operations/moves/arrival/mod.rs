@@ -214,7 +214,6 @@ impl Migration {
             definitions
                 .all()
                 .map(|definition| definition.hash())
-                .into_iter()
                 .collect::<BTreeSet<_>>()
         });
         let is_arriving = |object: &str| {

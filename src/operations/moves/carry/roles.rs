@@ -130,7 +130,6 @@ impl Importer<'_> {
         let users = catalog.users.keys().copied();
         let mut created: BTreeSet<_> = users
             .filter(|id| id.0.as_u128() & ORIGIN_BITS == origin)
-            .into_iter()
             .collect();
         for role in &access.roles {
             let name = &role.name;

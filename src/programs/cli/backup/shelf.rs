@@ -220,7 +220,7 @@ fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Re
     // Only clocks could tell which of two databases with the same name is the newer one.
     let heads = || all.iter().filter_map(StoredBackup::head);
     let earlier = heads().filter(|head| at.is_none_or(|at| head.time <= at));
-    let databases: BTreeSet<_> = earlier.map(|head| head.cluster).into_iter().collect();
+    let databases: BTreeSet<_> = earlier.map(|head| head.cluster).collect();
     if databases.len() > 1 && (restore.replace || at.is_some()) {
         let message =
             "the backups are of several databases that had the same name; choose one with --backup";

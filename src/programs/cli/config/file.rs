@@ -56,7 +56,6 @@ impl ConfigFile {
             let others = settings(command).map(|setting| setting.1);
             let alternatives: Vec<_> = others
                 .filter(|other| replaces(command, flag, other) || replaces(command, other, flag))
-                .into_iter()
                 .collect();
             if is_given(flag, given)
                 || alternatives

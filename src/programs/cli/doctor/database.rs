@@ -37,7 +37,6 @@ pub(super) async fn examine(
         let names: Vec<_> = schema
             .visible_tables()
             .map(|table| table.flat_name().into_owned())
-            .into_iter()
             .collect();
         print(
             &(section("In its data cluster already", &names)
@@ -122,7 +121,7 @@ pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> 
     let tables = schema
         .visible_tables()
         .filter(|table| !schema.views.contains_key(&table.id));
-    let mut carried: Vec<_> = tables.map(|table| describe(table)).into_iter().collect();
+    let mut carried: Vec<_> = tables.map(|table| describe(table)).collect();
     // The import makes triggers of its own, and a function for each that it translates.
     let triggers = schema.triggers.values().flat_map(|trigger| trigger.iter());
     let triggers = triggers

@@ -142,7 +142,6 @@ fn database_tables(answer: &Json, selection: &Selection) -> Vec<String> {
     let missing: Vec<_> = rows("replicas")
         .filter(|replica| is_missing(replica))
         .map(|replica| &replica["id"])
-        .into_iter()
         .collect();
     let jobs = choose("jobs", "jobs", &|row| {
         let is_routine = row["kind"] == "compare" || row["kind"] == "compact_log";

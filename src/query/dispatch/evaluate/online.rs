@@ -78,7 +78,7 @@ impl WriteExecutor<'_> {
             built.push((*table, self.transaction.builds().len() - 1));
             // These will probably fail, and can do so without the lock.
             let is_due = |change: &&_| !is_valid && subject(change) == Some((*table, &*index.name));
-            for check in checks().filter(is_due).into_iter().collect::<Vec<_>>() {
+            for check in checks().filter(is_due).collect::<Vec<_>>() {
                 self.check_rows(check).await?;
             }
         }
@@ -86,7 +86,7 @@ impl WriteExecutor<'_> {
         if changes.any(|change| matches!(change, SchemaChange::Validate { .. })) {
             // A constraint that is NOT VALID already holds for the rows that are written meanwhile.
             let cluster = self.transaction.cluster.clone();
-            for check in checks().into_iter().collect::<Vec<_>>() {
+            for check in checks().collect::<Vec<_>>() {
                 if let Some((table, name)) = subject(check) {
                     let _job = cluster.schema_job.begin("validate_constraint", name);
                     self.check_rows(check).await?;

@@ -64,11 +64,7 @@ impl WriteExecutor<'_> {
         let Some(mut reads) = self.transaction.reads().map(std::mem::take) else {
             return;
         };
-        let ranges: Vec<_> = reads
-            .indexed_ranges()
-            .take(LOOKED_UP_RANGES_MAX)
-            .into_iter()
-            .collect();
+        let ranges: Vec<_> = reads.indexed_ranges().take(LOOKED_UP_RANGES_MAX).collect();
         for (table, range) in ranges {
             // A range without known members only has more conflicts.
             range.members = self.members(table, &range.conditions).await.ok().flatten();

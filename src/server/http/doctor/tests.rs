@@ -50,7 +50,6 @@ fn findings(checkup: &Checkup, state: &str) -> Vec<Finding> {
 fn found(checkup: &Checkup, state: &str) -> String {
     let all = findings(checkup, state).into_iter();
     all.map(|finding| format!("{:?}: {}", finding.severity, finding.text))
-        .into_iter()
         .collect::<Vec<_>>()
         .join("\n")
 }

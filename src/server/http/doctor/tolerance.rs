@@ -44,7 +44,6 @@ pub(super) fn tolerance(checkup: &Checkup) -> Vec<Finding> {
         .filter(|database| database.losses() < possible);
     let mut findings: Vec<_> = weaker
         .map(|tolerance| database(tolerance, possible))
-        .into_iter()
         .collect();
     let count: usize = checkup
         .tolerance

@@ -43,7 +43,7 @@ impl Binder<'_> {
             ExpressionKind::Call {
                 function,
                 arguments,
-            } => (function, arguments.into_iter().collect::<Vec<_>>()),
+            } => (function, arguments.iter_mut().collect::<Vec<_>>()),
             ExpressionKind::AnyArray {
                 operand,
                 array,

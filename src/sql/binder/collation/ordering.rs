@@ -114,7 +114,6 @@ impl Binder<'_> {
                     Some(collator) => collator.key(value),
                     None => value,
                 })
-                .into_iter()
                 .collect::<Vec<_>>()
         };
         let mut order_by = std::mem::take(&mut query.order_by);

@@ -112,7 +112,6 @@ impl DdlPlanner<'_> {
                 });
                 case(vec![(is_null, truth())])
             })
-            .into_iter()
             .collect();
         if let Some(filter) = &entries.predicate {
             tests.push(truth());

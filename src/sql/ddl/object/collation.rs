@@ -151,7 +151,6 @@ impl DdlPlanner<'_> {
         let domains = before.types.values().map(|user_type| user_type.ty());
         let domains: Vec<_> = domains
             .filter(|domain| before.type_collation(domain) == Some(collation))
-            .into_iter()
             .collect();
         if let (Some(domain), false) = (domains.first(), cascade) {
             return self.report_dropped(&[format!("type {domain}")], what, cascade);

@@ -107,7 +107,7 @@ impl DdlPlanner<'_> {
             .values()
             .filter(|routine| routine.result == ty.oid() && routine.is_constructor());
         let mut dropped = Vec::new();
-        for routine in all.cloned().into_iter().collect::<Vec<_>>() {
+        for routine in all.cloned().collect::<Vec<_>>() {
             dropped.extend(self.drop_callers(CallTarget::Object(ObjectRef::Routine(routine.id)))?);
             self.remove_routine(&routine)?;
         }

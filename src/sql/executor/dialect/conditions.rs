@@ -56,7 +56,6 @@ impl Renderer<'_> {
             .filter_map(relation_of);
         let own: BTreeSet<_> = own
             .filter(|relation| !self.side_by_side.contains_key(relation))
-            .into_iter()
             .collect();
         let terms = by_cost(condition);
         self.joined(&terms, "AND", &|this, term| {

@@ -310,7 +310,6 @@ fn lateral_group(loops: &Loops, lateral: usize) -> Positions {
         .map(|term| loops.with_required(loops.used_by(term)));
     let used: Vec<_> = used
         .filter(|positions| !positions.contains(&lateral))
-        .into_iter()
         .collect();
     let may_precede =
         |position: &usize| *position < lateral || used.contains(&Positions::from([*position]));

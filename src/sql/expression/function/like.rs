@@ -265,7 +265,7 @@ mod tests {
         for pattern in words("aäö%_") {
             let written: String = pattern.iter().collect();
             for source in &sources {
-                let text: String = source.into_iter().collect();
+                let text: String = source.iter().collect();
                 let found = matches(text.as_bytes(), written.as_bytes(), true);
                 let expected = by_definition(source, &pattern);
                 assert_eq!(found.ok(), Some(expected), "{text} LIKE {written}");

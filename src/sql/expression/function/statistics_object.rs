@@ -41,7 +41,7 @@ pub fn statement(oid: i64, context: &Context) -> Option<String> {
         let chosen = Statistics::KINDS
             .iter()
             .filter(|kind| statistics.kinds.contains(kind.1));
-        let chosen: Vec<_> = chosen.map(|kind| kind.0).into_iter().collect();
+        let chosen: Vec<_> = chosen.map(|kind| kind.0).collect();
         let kinds = if chosen.is_empty() || chosen.len() == Statistics::KINDS.len() {
             String::new()
         } else {

@@ -64,7 +64,7 @@ fn within(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let row = match function.intrinsic {
             Some(Intrinsic::FirstValue) => rows.next(),
             Some(Intrinsic::LastValue) => rows.next_back(),
-            _ => nth(rows.into_iter().collect::<Vec<_>>())?,
+            _ => nth(rows.collect::<Vec<_>>())?,
         };
         return Ok(row
             .and_then(<[Value]>::first)

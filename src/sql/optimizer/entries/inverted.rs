@@ -237,7 +237,10 @@ impl Counting<'_> {
                 return smallest(tests.iter().flat_map(|test| self.sets(key, test)).collect());
             }
             TokenTest::AtLeast(least, tests) => {
-                return self.union(key, *least, tests).into_iter().collect::<Vec<_>>();
+                return self
+                    .union(key, *least, tests)
+                    .into_iter()
+                    .collect::<Vec<_>>();
             }
         };
         let Some(left) = self.tokens_left.checked_sub(1) else {

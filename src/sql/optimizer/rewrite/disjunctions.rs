@@ -19,7 +19,7 @@ pub(super) fn rewrite(arms: &[Expression], values: &KnownValues<'_>) -> Option<E
         arms.iter()
             .all(|arm| arm.iter().any(|other| is_same(other, term, values)))
     };
-    let mut terms: Vec<_> = candidates.filter(is_common).cloned().into_iter().collect();
+    let mut terms: Vec<_> = candidates.filter(is_common).cloned().collect();
     for arm in &mut arms {
         arm.retain(|term| !terms.iter().any(|common| is_same(term, common, values)));
     }

@@ -26,7 +26,6 @@ pub(super) fn add_implied(select: &mut Select, values: &KnownValues<'_>) {
     let written: Vec<_> = written
         .filter(|pair| pair.iter().all(is_member))
         .take(EQUALITIES_MAX)
-        .into_iter()
         .collect();
     let item_of = |member: &Expression| {
         let (relation, _) = as_column(member)?;
@@ -64,11 +63,7 @@ fn classes<'e>(equalities: &[[&'e Expression; 2]]) -> Vec<Vec<&'e Expression>> {
             pair.iter()
                 .any(|side| as_column(side).is_some() && class.contains(side))
         };
-        let mut merged: Vec<_> = classes
-            .extract_if(.., is_linked)
-            .flatten()
-            .into_iter()
-            .collect();
+        let mut merged: Vec<_> = classes.extract_if(.., is_linked).flatten().collect();
         merged.retain(|member| !pair.contains(member));
         merged.extend(pair);
         classes.push(merged);

@@ -94,7 +94,6 @@ fn convert_subquery(
     let columns = query.columns.iter().enumerate();
     let mut columns: Vec<_> = columns
         .map(|(at, column)| Expression::column(relation, at, column.ty.clone()))
-        .into_iter()
         .collect();
     for ((operator, left), right) in operators.iter_mut().zip(operands).zip(&mut columns) {
         if is_mixed(*operator, &left.ty, &right.ty) {

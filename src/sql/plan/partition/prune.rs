@@ -74,7 +74,7 @@ impl Pruning<'_> {
         let is_single = router.parts.len() == 1;
         let values: Vec<Value> = match &term.kind {
             ExpressionKind::And(terms) => {
-                return self.all(router, &terms.into_iter().collect::<Vec<_>>());
+                return self.all(router, &terms.iter().collect::<Vec<_>>());
             }
             ExpressionKind::Or(ways) => {
                 return any(router, ways.iter().map(|way| self.all(router, &[way])));

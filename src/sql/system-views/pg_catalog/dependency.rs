@@ -411,7 +411,7 @@ impl Dependencies<'_> {
                 self.on_columns(
                     own,
                     statistics.table.0,
-                    &statistics.used_columns().into_iter().collect::<Vec<_>>(),
+                    &statistics.used_columns().collect::<Vec<_>>(),
                     AUTOMATIC,
                 );
                 statistics

@@ -317,7 +317,6 @@ pub(super) fn objects(view: &CatalogView) -> SparseRows {
         let statistics = object.statistics()?;
         let expressions: Vec<_> = statistics_object::expressions(statistics, &view.context, false)
             .map(|expression| expression.0)
-            .into_iter()
             .collect();
         let kinds = statistics
             .kinds

@@ -229,10 +229,7 @@ impl Facts<'_> {
         }
         let loads = Loads::empty(self.catalog, self.health);
         let open = loads.open_nodes(&cluster.placement);
-        let mut nodes: Vec<_> = open
-            .filter(|node| self.has_room(cluster, *node))
-            .into_iter()
-            .collect();
+        let mut nodes: Vec<_> = open.filter(|node| self.has_room(cluster, *node)).collect();
         if nodes.is_empty() {
             return hold("no other node qualifies and has spare CPU time, memory and disk space");
         }
@@ -303,7 +300,6 @@ impl Facts<'_> {
         let clusters = self.catalog.clusters.values();
         let hosted: Vec<_> = clusters
             .filter(|cluster| cluster.group.assignment.on(id).is_some())
-            .into_iter()
             .collect();
         // The copies of moving data clusters may still be on their way.
         let arriving = hosted.iter().filter(|cluster| cluster.group.is_moving());

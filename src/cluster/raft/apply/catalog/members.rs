@@ -55,7 +55,7 @@ impl CatalogMachine {
                 cluster.joined.remove(joined);
             }
             CatalogCommand::ForgetMembers { node, numbers } => {
-                let numbers: BTreeSet<_> = numbers.into_iter().collect();
+                let numbers: BTreeSet<_> = numbers.iter().collect();
                 let tombstones = &mut self.node_mut(*node)?.tombstones;
                 tombstones.retain(|tombstone| !numbers.contains(&tombstone.number));
             }
@@ -174,7 +174,7 @@ impl CatalogMachine {
     }
 
     fn recover_cluster(&mut self, version: Index, id: ClusterId, survivor: MemberId) -> Result<()> {
-        let mut others: BTreeSet<_> = self.cluster(id)?.group.members().into_iter().collect();
+        let mut others: BTreeSet<_> = self.cluster(id)?.group.members().collect();
         if !others.remove(&survivor) || !self.catalog.is_usable(survivor) {
             let node = survivor.node;
             return Err(refused(format!("the database is not on node {node}")));

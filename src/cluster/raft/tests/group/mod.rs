@@ -160,7 +160,6 @@ impl Group {
             .map(|entry| entry.path());
         let saved: Vec<_> = paths
             .map(|path| (std::fs::read(&path).expect("it is a file"), path))
-            .into_iter()
             .collect();
         self.links.lock().isolated.insert(node);
         self.stop(node).await;

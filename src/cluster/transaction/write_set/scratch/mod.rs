@@ -294,7 +294,7 @@ impl Scratch {
         let appended = self.appended.get_mut();
         appended.retain(|table, _| has(*table));
         let undone = appended.iter().filter(|entry| entry.1.last > number);
-        for table in undone.map(|entry| *entry.0).into_iter().collect::<Vec<_>>() {
+        for table in undone.map(|entry| *entry.0).collect::<Vec<_>>() {
             self.unpack(table, number)?;
         }
         self.tables.retain(|table, _| has(*table));

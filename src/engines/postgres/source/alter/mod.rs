@@ -371,7 +371,6 @@ fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<
             .defined
             .attributes()
             .map(|(_, name, ty)| (name.to_owned(), ty.oid()))
-            .into_iter()
             .collect::<Vec<_>>()
     };
     if fields(old) != fields(new) || (old.not_null, &old.default) != (new.not_null, &new.default) {
@@ -441,7 +440,6 @@ fn triggers(
                 table.qualified()
             )
         })
-        .into_iter()
         .collect();
     for added in new
         .iter()
@@ -480,7 +478,6 @@ fn policies(
                 table.qualified()
             )
         })
-        .into_iter()
         .collect();
     for added in new
         .policies

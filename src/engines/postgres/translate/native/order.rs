@@ -134,7 +134,7 @@ impl Translator<'_> {
 
     /// Translates values that are both sorted and returned, as by `min` or GREATEST.
     pub(in crate::translate) fn extreme_arguments(&mut self, values: &[Expression]) -> Translated {
-        let collation = self.collation_of(&values.into_iter().collect::<Vec<_>>())?;
+        let collation = self.collation_of(&values.iter().collect::<Vec<_>>())?;
         let mut all = Vec::with_capacity(values.len());
         for value in values {
             if !is_built_in(&value.ty) {

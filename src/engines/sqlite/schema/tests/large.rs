@@ -91,10 +91,7 @@ impl File {
     /// Replaces the row with a number by another one.
     fn replace(&mut self, old: i64, new: Vec<Value>) {
         let key = self.table().key_positions().into_iter();
-        let key: Vec<_> = key
-            .map(|at| numbered_row(old)[at].clone())
-            .into_iter()
-            .collect();
+        let key: Vec<_> = key.map(|at| numbered_row(old)[at].clone()).collect();
         assert_eq!(self.write(Write::Delete { table: TABLE, key }), "ok");
         assert_eq!(self.insert(new), "ok");
     }

@@ -58,10 +58,7 @@ fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
                 .iter()
                 .zip(1..)
                 .filter(|entry| !(form.omits_nulls && entry.0.is_null()));
-            let elements: Vec<_> = kept
-                .map(|(value, at)| json_of(call, at, value))
-                .into_iter()
-                .collect();
+            let elements: Vec<_> = kept.map(|(value, at)| json_of(call, at, value)).collect();
             format!("[{}]", elements.join(", "))
         }
         (_, [Value::Null]) => return Ok(Value::Null),

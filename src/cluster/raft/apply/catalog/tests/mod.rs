@@ -213,7 +213,6 @@ fn member_gets_a_tombstone_only_after_the_leader_reports_its_removal() {
         .group
         .members()
         .map(|member| member.number)
-        .into_iter()
         .collect();
     assert_eq!(numbers, [3, 2], "the node returns under a new number");
 }

@@ -120,7 +120,6 @@ fn expected_names(catalog: &Catalog, mut names: Vec<NameBinding>) -> Vec<NameBin
             .filter(|user| cluster.admits(*user));
         let users: BTreeSet<_> = admitted
             .filter(|user| !is_bound(&names, &name, user))
-            .into_iter()
             .collect();
         match names
             .iter_mut()
