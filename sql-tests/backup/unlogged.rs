@@ -21,27 +21,30 @@ const LACKS_ROWS: &str = "its log lacks the rows of a source";
 /// Starts a proxy with an archive for a SQLite file that has 10 rows.
 async fn archived_proxy(directory: &Path) -> Proxied {
     let path = directory.join("shop.db");
-    let file = rusqlite::Connection::open(&path).unwrap();
+    let file = rusqlite::Connection::open(&path).expect("it can be created");
     file.execute_batch(
         "CREATE TABLE items (id integer PRIMARY KEY);
          INSERT INTO items VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)",
     )
-    .unwrap();
+    .expect("it can be filled");
     drop(file);
     let flags = flags(directory, &[]);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let url = format!("sqlite:{}", path.display());
-    Proxied::try_start(&url, &[], &flags).await.unwrap()
+    Proxied::try_start(&url, &[], &flags)
+        .await
+        .expect("it starts")
 }
 
 /// Restores the archive until it has caught up with this number of rows.
 async fn restores_rows(tool: &Tool, proxy: &Proxied, node: &Sandbox, expected: &str) {
-    let url = reqwest::Url::parse(&proxy.url()).unwrap();
+    let url = reqwest::Url::parse(&proxy.url()).expect("it is a URL");
+    let password = url.password().expect("it has a password");
     eventually("the restore has all rows", async || {
         tool.run(&format!(
             "archive restore {ARCHIVE} --cluster app/shop --replace"
         ))?;
-        let client = node.client_as("app", url.password().unwrap(), "shop").await;
+        let client = node.client_as("app", password, "shop").await;
         let client = client.map_err(|error| format!("{error:?}"))?;
         let found = answer(&client, "SELECT count(*) FROM items").await;
         if found == expected {

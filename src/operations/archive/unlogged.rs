@@ -7,7 +7,7 @@ use pyql_types::id::Index;
 use crate::archive::{Archive, unless_damaged};
 use crate::generations::Listing;
 use crate::layout::File;
-use crate::records::{Backup, Segment};
+use crate::records::{Backup, Entry, Segment};
 use crate::segment_chain::SegmentChain;
 
 /// A period that cannot be restored, because the log lacks rows. Times are in microseconds since 1970.
@@ -74,8 +74,8 @@ pub(crate) async fn first_entry(
             .map(|entry| (entry.index, entry.time.unwrap_or(backup.head.time)));
         first = first.into_iter().chain(found).min();
 
-        let first_version = entries.iter().find_map(|entry| entry.schema_before());
-        let last_version = entries.iter().rev().find_map(|entry| entry.schema_before());
+        let first_version = entries.iter().find_map(Entry::schema_before);
+        let last_version = entries.iter().rev().find_map(Entry::schema_before);
         let earlier = range.start..middle;
         let later = middle + 1..range.end;
         pending.push((earlier, version_before, first_version.or(version_after)));
