@@ -282,7 +282,7 @@ async fn tables_outside_public_are_imported() {
 #[tokio::test]
 #[ignore = "run by ./test"]
 async fn databases_with_another_layout_are_refused() {
-    const REFUSAL: &str = "has layout 1, but this version reads only";
+    const REFUSAL: &str = "but this version reads only layout 3";
     for (engine, table) in [
         (Engine::Postgres, "pyql.position"),
         (Engine::Mysql, "_pyql_position"),

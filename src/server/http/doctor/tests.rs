@@ -41,7 +41,9 @@ fn findings(checkup: &Checkup, state: &str) -> Vec<Finding> {
         let cluster = format!("d{id:02}");
         json!({"id": id, "cluster": cluster, "endpoint": "e", "address": "n3:8080", "state": state})
     }).collect();
-    let status = serde_json::from_value(json!({"replicas": replicas, "transactions": []})).unwrap();
+    let status =
+        serde_json::from_value(json!({"replicas": replicas, "transactions": [], "source": []}))
+            .unwrap();
     let mut findings = diagnose(checkup, Some(&status));
     findings.retain(|finding| finding.severity != Severity::Ok);
     findings
@@ -211,7 +213,8 @@ fn replicas_of_a_node_share_a_finding() {
 fn similar_findings_are_merged() {
     let open =
         |pid: u32| json!({"cluster": "a\nb", "pid": pid, "state": "idle", "seconds": pid * 100});
-    let status = json!({"replicas": [], "transactions": (1..9).map(open).collect::<Vec<_>>()});
+    let status =
+        json!({"replicas": [], "source": [], "transactions": (1..9).map(open).collect::<Vec<_>>()});
     let findings = replicas::transactions(&serde_json::from_value(status).unwrap());
     let expected = "\
 WARNING  transactions  a transaction in database a b has been open for 400 s (idle)

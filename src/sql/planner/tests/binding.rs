@@ -115,10 +115,6 @@ fn unmarked_definitions_with_another_meaning_are_refused() {
             "CREATE INDEX named ON t (n) WHERE j @? '$.a.datetime()'",
             true,
         ),
-        (
-            "ALTER TABLE t ADD CONSTRAINT named CHECK (r IN (0.1))",
-            true,
-        ),
     ] {
         let schema = Setup::new(&format!("{TABLE}; {definition}")).schema;
         old_meaning::check(&schema).unwrap();
@@ -136,6 +132,17 @@ fn unmarked_definitions_with_another_meaning_are_refused() {
             refusal.is_none_or(|error| error.message().contains("\"named\" was created before"))
         );
     }
+}
+
+/// This version stores a list of one value as `=`, so the test writes the old text itself.
+#[test]
+fn unmarked_list_with_another_meaning_is_refused() {
+    let schema = Setup::new("CREATE TABLE t (r real CHECK (r > 0))").schema;
+    let mut table = Table::clone(schema.tables.values().next().unwrap());
+    table.checks[0].expression = StoredSql::verbatim("r IN (0.1)");
+    let mut old = Schema::clone(&schema);
+    old.tables.insert(table.id, Arc::new(table));
+    assert!(old_meaning::check(&Arc::new(old)).is_err());
 }
 
 fn description(plan: &Plan) -> String {
