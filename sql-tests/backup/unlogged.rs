@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Tool;
-use super::archive::{ARCHIVE, as_admin, directory, files, flags, founder, tool};
+use super::archive::{ARCHIVE, as_admin, directory, files, flags, founder, is_archived, tool};
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, run};
 use crate::harness::sandbox::Sandbox;
@@ -94,4 +94,24 @@ async fn archive_that_lacks_the_imported_rows_is_refused() {
     tool.fails(&format!("archive verify {ARCHIVE}"), LACKS_ROWS);
     let listed = tool.says(&format!("archive list {ARCHIVE}"), LACKS_ROWS);
     assert!(listed.trim_end().ends_with("some"), "{listed}");
+}
+
+/// A proxy that is killed just before its import leaves such an archive.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn restore_of_an_empty_database_warns() {
+    const WARNING: &str = "had no rows at that time";
+    let directory = directory();
+    let flags = flags(directory.path(), &[]);
+    let nodes = [founder(&directory.path().join("data"), &flags)];
+    let tool = tool(&directory, &nodes[0]);
+    let restore = format!("archive restore {ARCHIVE} --cluster shop --as copy --dry-run");
+    run(&as_admin(&nodes[0], "pyql").await, "CREATE DATABASE shop").await;
+    is_archived(&nodes).await;
+    tool.says(&restore, WARNING);
+
+    let shop = as_admin(&nodes[0], "shop").await;
+    run(&shop, "CREATE TABLE items AS SELECT 1 AS id").await;
+    is_archived(&nodes).await;
+    assert!(!tool.says(&restore, "will create").contains(WARNING));
 }

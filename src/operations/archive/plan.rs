@@ -83,6 +83,11 @@ impl RestorePlan {
         })
     }
 
+    /// Whether the plan restores a backup without rows, and no later write.
+    pub fn restores_no_rows(&self) -> bool {
+        self.backup.head.rows == 0 && self.time == self.backup.head.time
+    }
+
     /// Stops assuming that the log of a dropped database is whole, because no leader may have marked
     /// its gap. `seen` is the last time at which the archive has recorded the database.
     pub fn distrust_end(&mut self, seen: i64) {

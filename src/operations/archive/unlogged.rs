@@ -10,6 +10,9 @@ use crate::layout::File;
 use crate::records::{Backup, Entry, Segment};
 use crate::segment_chain::SegmentChain;
 
+const EARLIER_TIMES: &str =
+    "An earlier time gives the database as it was before, which is empty before a first import.";
+
 /// A period that cannot be restored, because the log lacks rows. Times are in microseconds since 1970.
 pub struct UnloggedPeriod {
     /// The time of the entry with which the period begins.
@@ -35,10 +38,11 @@ impl UnloggedPeriod {
     /// Says what the user can do.
     pub(crate) fn advice(&self) -> String {
         match self.until.map(shown_time) {
-            Some(until) => format!("Restore to an earlier time, or to a time from {until} on."),
-            None => "No backup has these rows yet, so keep the source. Run the database with --archive in this \
-                version of pyql, which takes a new backup by itself. Until then, you can only restore to an earlier time."
-                .to_owned(),
+            Some(until) => format!("Restore to a time from {until} on. {EARLIER_TIMES}"),
+            None => format!(
+                "No backup has these rows yet, so keep the source. Run the database with --archive in this \
+                 version of pyql, which takes a new backup by itself. {EARLIER_TIMES}"
+            ),
         }
     }
 }

@@ -271,6 +271,11 @@ impl Restoring<'_> {
                 ),
                 Err(error) => format!("cannot restore {name}: {}", error.message()),
             });
+            if plan.as_ref().is_ok_and(RestorePlan::restores_no_rows) {
+                say(&format!(
+                    "warning: {name} had no rows at that time. If it was about to import a source, keep the source, because the result lacks its rows."
+                ));
+            }
             // With --at, an archive that ends too early has been refused.
             if let Ok(plan) = &plan
                 && self.flags.at.is_none()
