@@ -120,17 +120,7 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
         &values(&first, "SELECT pg_try_advisory_lock(1)").await,
         "f",
     );
-    for (writer, written) in written.into_iter().enumerate() {
-        let sql = format!(
-            "SELECT count(*), count(DISTINCT number) FROM answered WHERE number >> 32 = {writer}"
-        );
-        let expected = written.map_or_else(|error| error, |count| format!("{count} {count}"));
-        wrong.check(
-            &format!("{signal}: writer {writer}"),
-            &values(&first, &sql).await,
-            &expected,
-        );
-    }
+    check_writers(&first, written, signal, &mut wrong).await;
     check_sessions(&sessions, signal, &mut wrong).await;
     wrong.check("a request id", &values(&first, &once).await, &named);
     if signal == "-STOP" {
@@ -147,6 +137,26 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
         group.is_whole().await;
     }
     wrong.0
+}
+
+/// Checks that each writer has stored each of its acknowledged rows exactly once.
+async fn check_writers(
+    client: &Client,
+    written: Vec<Result<i64, String>>,
+    signal: &str,
+    wrong: &mut Differences,
+) {
+    for (writer, written) in written.into_iter().enumerate() {
+        let sql = format!(
+            "SELECT count(*), count(DISTINCT number) FROM answered WHERE number >> 32 = {writer}"
+        );
+        let expected = written.map_or_else(|error| error, |count| format!("{count} {count}"));
+        wrong.check(
+            &format!("{signal}: writer {writer}"),
+            &values(client, &sql).await,
+            &expected,
+        );
+    }
 }
 
 async fn check_sessions(sessions: &[Client], signal: &str, wrong: &mut Differences) {

@@ -2,6 +2,31 @@
 
 use super::*;
 
+/// Schema changes of all kinds, for [`tables_change_in_the_same_way`].
+const CHANGES: &str = "ALTER TABLE t ADD COLUMN note text NOT NULL DEFAULT 'it''s';
+    ALTER TABLE t ADD COLUMN span interval DEFAULT '1 mon -3 days';
+    ALTER TABLE t ADD COLUMN empty date;
+    ALTER TABLE t RENAME COLUMN note TO \"Note\";
+    ALTER TABLE t ALTER COLUMN amount TYPE int USING amount * 2;
+    ALTER TABLE t ALTER COLUMN id TYPE numeric(8,2);
+    ALTER TABLE t ALTER COLUMN name TYPE char(25);
+    ALTER TABLE t ALTER COLUMN at TYPE text;
+    ALTER TABLE t RENAME TO \"Items\";
+    ALTER INDEX t_amount RENAME TO t_pkey2;
+    ALTER TABLE \"Items\" DROP CONSTRAINT t_pkey;
+    ALTER TABLE \"Items\" ADD CONSTRAINT named PRIMARY KEY (amount, id);
+    ALTER TABLE \"Items\" RENAME CONSTRAINT named TO renamed;
+    ALTER TABLE \"Items\" ALTER COLUMN empty SET DEFAULT '2000-01-01';
+    ALTER TABLE \"Items\" ALTER COLUMN \"Note\" DROP NOT NULL;
+    ALTER TABLE \"Items\" DROP COLUMN span;
+    DROP INDEX t_lower;
+    CREATE UNIQUE INDEX partial ON \"Items\" (name) WHERE amount > 0;
+    ALTER TABLE loose ADD COLUMN c int8 CHECK (c > 0);
+    ALTER TABLE loose ADD UNIQUE NULLS NOT DISTINCT (b);
+    ALTER TABLE loose ALTER COLUMN a SET NOT NULL;
+    CREATE TABLE refers (a numeric, b int, FOREIGN KEY (b, a) REFERENCES \"Items\");
+    COMMENT ON TABLE loose IS 'c'";
+
 /// The same statements change both replicas, and each is followed by a
 /// comparison of all rows.
 pub async fn tables_change_in_the_same_way<R: TestServer>() {
@@ -24,32 +49,7 @@ pub async fn tables_change_in_the_same_way<R: TestServer>() {
     writes.push(insert(&loose, &["x", "\\N", "2"]));
     let first = [pair.transaction(writes)];
     assert!(pair.apply(&first).await[0].result.is_ok());
-    pair.define(
-        "ALTER TABLE t ADD COLUMN note text NOT NULL DEFAULT 'it''s';
-         ALTER TABLE t ADD COLUMN span interval DEFAULT '1 mon -3 days';
-         ALTER TABLE t ADD COLUMN empty date;
-         ALTER TABLE t RENAME COLUMN note TO \"Note\";
-         ALTER TABLE t ALTER COLUMN amount TYPE int USING amount * 2;
-         ALTER TABLE t ALTER COLUMN id TYPE numeric(8,2);
-         ALTER TABLE t ALTER COLUMN name TYPE char(25);
-         ALTER TABLE t ALTER COLUMN at TYPE text;
-         ALTER TABLE t RENAME TO \"Items\";
-         ALTER INDEX t_amount RENAME TO t_pkey2;
-         ALTER TABLE \"Items\" DROP CONSTRAINT t_pkey;
-         ALTER TABLE \"Items\" ADD CONSTRAINT named PRIMARY KEY (amount, id);
-         ALTER TABLE \"Items\" RENAME CONSTRAINT named TO renamed;
-         ALTER TABLE \"Items\" ALTER COLUMN empty SET DEFAULT '2000-01-01';
-         ALTER TABLE \"Items\" ALTER COLUMN \"Note\" DROP NOT NULL;
-         ALTER TABLE \"Items\" DROP COLUMN span;
-         DROP INDEX t_lower;
-         CREATE UNIQUE INDEX partial ON \"Items\" (name) WHERE amount > 0;
-         ALTER TABLE loose ADD COLUMN c int8 CHECK (c > 0);
-         ALTER TABLE loose ADD UNIQUE NULLS NOT DISTINCT (b);
-         ALTER TABLE loose ALTER COLUMN a SET NOT NULL;
-         CREATE TABLE refers (a numeric, b int, FOREIGN KEY (b, a) REFERENCES \"Items\");
-         COMMENT ON TABLE loose IS 'c'",
-    )
-    .await;
+    pair.define(CHANGES).await;
     let items = pair.table("Items");
     let last = [
         // The partial index applies to the new rows and the old ones.

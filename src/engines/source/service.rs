@@ -142,10 +142,8 @@ impl SourceService {
                 *current = None;
                 let (snapshot, position) =
                     Snapshot::open(&*self.engine, &request, &self.runtime).await?;
-                Ok(SourceAnswer::Snapshot(
-                    current.insert(snapshot).id,
-                    position,
-                ))
+                let id = current.insert(snapshot).id;
+                Ok(SourceAnswer::Snapshot(id, position))
             }
             SourceRequest::OpenViewSnapshot(schema) => self.open_view_snapshot(schema).await,
             SourceRequest::Snapshot(id, step) => {
@@ -189,12 +187,11 @@ impl SourceService {
             SourceRequest::CheckRepair(schema) => {
                 let mut connection = self.connection().await?;
                 expect_claim(&mut *connection, cluster).await?;
-                let obstacle =
-                    ownership::repair_obstacle(&mut *connection, &schema.adopted_by(self.database))
-                        .await?;
-                obstacle.map_or(Ok(SourceAnswer::Done), |obstacle| {
-                    Err(SourceError::Refused(obstacle))
-                })
+                let adopted = schema.adopted_by(self.database);
+                match ownership::repair_obstacle(&mut *connection, &adopted).await? {
+                    Some(obstacle) => Err(SourceError::Refused(obstacle)),
+                    None => Ok(SourceAnswer::Done),
+                }
             }
             request => {
                 let mut connection = self.connection().await?;

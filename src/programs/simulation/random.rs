@@ -113,10 +113,9 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             world.start(at).await;
         }
         Fault::RestartAll => {
-            world
-                .machines()
-                .into_iter()
-                .for_each(|machine| world.crash(machine));
+            for machine in world.machines() {
+                world.crash(machine);
+            }
             world.start(at).await;
             world.sleep(world.below(300)).await;
             world.calm().await;
@@ -147,12 +146,7 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
         Fault::LoseLargeMessages => {
             world.cut(move |message| message.touches(at) && message.bytes > MTU_BYTES)
         }
-        Fault::BadNetwork => {
-            let mut network = world.network.lock();
-            network.lost_percent = world.below(15);
-            network.delayed_percent = world.below(30);
-            network.repeated_percent = world.below(30);
-        }
+        Fault::BadNetwork => degrade_network(world),
         Fault::FailReplica => pid.fail(),
         Fault::FailAllReplicas => world
             .machines()
@@ -172,6 +166,13 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             .for_each(|services| services.group.leaving(false).cancel()),
         Fault::Move => move_a_member(shard),
     }
+}
+
+fn degrade_network(world: &World) {
+    let mut network = world.network.lock();
+    network.lost_percent = world.below(15);
+    network.delayed_percent = world.below(30);
+    network.repeated_percent = world.below(30);
 }
 
 fn move_a_member(world: &Arc<World>) {

@@ -67,6 +67,14 @@ impl OpenTransaction {
         Box::pin(self.log_and_wait(cancel))
     }
 
+    /// Returns the idempotency record, if the log needs it. `logged` tells whether there are changes.
+    fn take_idempotency_record(&mut self, logged: bool) -> Option<Arc<IdempotencyRecord>> {
+        let record = self.at_commit.idempotency_record.take()?;
+        // A write that found no rows uses up its request id, since a repetition might find some.
+        let has_answer = record.client.is_some() && !record.results.is_empty();
+        (logged || record.signal.is_some() || has_answer).then_some(record)
+    }
+
     async fn log_and_wait(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
         // A large transaction has spilled its rows, which are logged in chunks before its last
         // entry.
@@ -78,12 +86,7 @@ impl OpenTransaction {
         let writes = write_set.into_writes();
         let logged = !writes.is_empty() || !self.draft.changes().is_empty() || bulk.is_some();
 
-        // A write that found no rows uses up its request id, since a repetition might find some.
-        let idempotency_record = self.at_commit.idempotency_record.take().filter(|record| {
-            logged
-                || record.signal.is_some()
-                || record.client.is_some() && !record.results.is_empty()
-        });
+        let idempotency_record = self.take_idempotency_record(logged);
 
         // There is nothing to make durable, so releasing the locks is the whole commit.
         if !logged
