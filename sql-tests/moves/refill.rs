@@ -34,6 +34,8 @@ async fn empty(moved: &mut Move, flags: &[&str]) {
     match moved.kind {
         Kind::Postgres => {
             let server = moved.bed.database("postgres").await;
+            // The import drops its slot just after the join, and an active slot prevents the drop.
+            becomes(&server, "SELECT count(*) FROM pg_replication_slots", "0").await;
             run(&server, "DROP DATABASE shop WITH (FORCE)").await;
             run(&server, "CREATE DATABASE shop OWNER app").await;
         }
