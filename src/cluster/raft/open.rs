@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::{TaskSet, chained};
+use pyql_base::runtime::TaskSet;
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::{ClusterId, Index};
 use tokio::sync::watch;
@@ -174,7 +174,7 @@ impl Log {
             }
             leaders.send_replace(Leadership::default());
         });
-        self.tasks.spawn("log-leadership", chained(task));
+        self.tasks.spawn("log-leadership", task);
     }
 
     /// Deletes entries on this node when the replicated truncation index has passed them.

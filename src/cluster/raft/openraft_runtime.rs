@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::Either;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioWatch};
-use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout, chained};
+use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
 
 /// Shorter pauses are skipped. openraft pauses for a microsecond between two completed appends,
 /// which a timer would round up to a millisecond or two.
@@ -46,7 +46,6 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        let future = chained(Box::pin(future));
         #[cfg(debug_assertions)]
         let future = pyql_base::runtime::scheduler::scheduled("openraft", Box::pin(future));
         tokio::spawn(future)

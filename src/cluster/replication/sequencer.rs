@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{Instant, TaskSet, chained};
+use pyql_base::runtime::{Instant, TaskSet};
 use pyql_catalog::ReplicaLocation;
 use pyql_catalog::change::SchemaChange;
 use pyql_raft::Log;
@@ -104,7 +104,7 @@ impl Sequencer {
             cluster,
         };
         let running = worker.run(receiver, GroupCommitDelay::new(locks.blocked()), stop);
-        tasks.spawn("sequence", chained(Box::pin(running)));
+        tasks.spawn("sequence", Box::pin(running));
         Sequencer {
             queue: sender,
             ordering,

@@ -53,9 +53,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::metrics::{Metrics, ReadCounter};
-use pyql_base::runtime::{Instant, Runtime, TaskSet, chained};
+use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::{ClusterState, Replica, ReplicaState, SequenceValues};
-use pyql_endpoint::{Endpoint, QueryMode};
+use pyql_endpoint::Endpoint;
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
 use pyql_raft::Log;
@@ -232,15 +232,9 @@ impl Replicas {
     /// Adds a replica's endpoint and starts its task.
     pub fn add(self: &Arc<Self>, id: ReplicaId, endpoint: Arc<dyn Endpoint>) {
         let replicas = self.clone();
-        let is_on_other_node = endpoint.queries() == QueryMode::OnItsNode;
         let handle = self.insert(id, endpoint, false);
         let sending = Box::pin(Sender { replicas, handle }.run());
-        // The other senders may apply entries themselves, and so must not precede these calls.
-        if is_on_other_node {
-            self.tasks.spawn("deliver", chained(sending));
-        } else {
-            self.tasks.spawn("deliver", sending);
-        }
+        self.tasks.spawn("deliver", sending);
     }
 
     /// Whether this node leads. Otherwise it only reads.

@@ -13,7 +13,6 @@
 //! independently of the seed; code that runs in simulations must use `biased`.
 
 mod access;
-mod chain;
 mod disk;
 mod instant;
 mod keyed_locks;
@@ -39,7 +38,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rand::RngCore;
 
 pub use access::Unprotected;
-pub use chain::chained;
 pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
 pub use keyed_locks::KeyedLocks;

@@ -20,7 +20,7 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::limits::{ClientId, watchdog};
 use pyql_base::msgpack;
-use pyql_base::runtime::{Scaled, Threads, chained};
+use pyql_base::runtime::{Scaled, Threads};
 use pyql_http::admission::{Admission, HttpLimits};
 use pyql_http::error::Failure;
 use pyql_http::server::until_shutdown;
@@ -167,8 +167,7 @@ impl PeerServer {
                 tracing::debug!(%peer, %error, "a connection stays on the threads for calls");
             }
             if has_commits {
-                let calls = async move { server.calls(*stream, caller, &slot).await };
-                return chained(Box::pin(calls)).await;
+                return server.calls(*stream, caller, &slot).await;
             }
             tokio::select! {
                 biased;
