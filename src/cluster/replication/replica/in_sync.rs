@@ -18,9 +18,6 @@ use super::{Leaving, ReplicaHandle, ReplicaStatus, Replicas};
 /// starts a repair.
 const DIVERGENCES_MAX: usize = 3;
 
-/// The reason for taking out a replica that is not at fault.
-const MOVES_AWAY: &str = "the data cluster leaves its node";
-
 /// The maximum time for comparing the replicas before one of them is replaced
 /// by a new copy.
 const COMPARE_MAX: Duration = Duration::from_secs(20);
@@ -99,7 +96,7 @@ impl InSyncSet<'_> {
         };
         if quarantined {
             tracing::error!(database = replicas.log.database(), replica = %handle.id, reason, "a replica diverged for the third time within an hour, and is quarantined until an operator has it repaired");
-        } else if reason == MOVES_AWAY {
+        } else if self.is_retiring(handle.id) && !has_diverged {
             tracing::info!(database = replicas.log.database(), replica = %handle.id, "a replica moves away");
         } else {
             replicas.warn(handle, "out of sync", &reason);
@@ -180,6 +177,12 @@ impl InSyncSet<'_> {
         lost + 1 >= DIVERGENCES_MAX
     }
 
+    fn is_retiring(self, id: ReplicaId) -> bool {
+        let definition = self.replicas.definition();
+        let found = definition.zip(self.replicas.replica(id));
+        found.is_some_and(|(definition, replica)| definition.is_retiring(&replica.location))
+    }
+
     /// Begins to take out a replica of a member that retires. Returns whether it is out and has no
     /// lease. Until then it must stay in the catalog, so that any leader's writes wait for it.
     pub fn withdraw(self, id: ReplicaId) -> bool {
@@ -188,7 +191,7 @@ impl InSyncSet<'_> {
             .replica(id)
             .is_some_and(|replica| replica.state == ReplicaState::InSync)
         {
-            self.start_taking_out(id, MOVES_AWAY, false);
+            self.start_taking_out(id, "the data cluster leaves its node", false);
             return false;
         }
         let is_out = replicas
@@ -205,7 +208,7 @@ impl InSyncSet<'_> {
         let Some(source) = self.replicas.handle(replica) else {
             return reason;
         };
-        if !self.replicas.is_source(replica) || reason == PUBLIC_REASON {
+        if !self.replicas.is_source(replica) {
             return reason;
         }
         source.update(|status| status.private_reason = Some(reason));

@@ -220,7 +220,8 @@ impl Repair<'_> {
 
     /// Why the replica is repaired. It is shown until the replica is in sync again.
     fn reason_of(self) -> Option<String> {
-        self.replicas.replica(self.handle.id)?.reason
+        let logged = self.replicas.replica(self.handle.id)?.reason?;
+        Some(self.handle.status().private_reason.unwrap_or(logged))
     }
 
     async fn copy(self) -> Result<ReplicaPosition, Fault> {
