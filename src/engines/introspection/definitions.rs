@@ -14,6 +14,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::access::{Access, Setting};
 
+/// What a [`Report`] says between an object that is left out and the reason.
+const NOT_CARRIED: &str = "is not carried: ";
+
 /// All that an import needs to know of a database, apart from its rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Definitions {
@@ -203,6 +206,9 @@ pub struct Cascade {
 }
 
 /// What stands in the way of each step, in sentences for the database's owner.
+///
+/// An agent sends only these sentences. Each begins with its [object](Definition::object), and only
+/// the methods of this type rely on that.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Report {
     /// What keeps the database, or some of its tables, from being imported.
@@ -256,6 +262,12 @@ impl Definition {
         Object::decode(&self.object)
     }
 
+    /// Whether this is the `object`, or a part of it, as `index i of table t` is of `table t`.
+    pub fn belongs_to(&self, object: &str) -> bool {
+        let rest = self.object.strip_suffix(object);
+        rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(" of "))
+    }
+
     /// The definition in the source's own dialect.
     pub fn text(&self) -> &str {
         self.original.as_ref().unwrap_or(&self.create)
@@ -283,6 +295,33 @@ impl Definitions {
 }
 
 impl Report {
+    /// The reason for refusing a chosen table that does not exist.
+    pub const NO_SUCH_TABLE: &str = "the database has none";
+
+    /// The first refusal of a table or of one of its columns. `table` is its [object](Definition::object).
+    pub fn refusal_of(&self, table: &str) -> Option<&String> {
+        let whole = format!("{table}: ");
+        let part = format!(" of {table}: ");
+        self.refusals.iter().find(|line| {
+            line.starts_with(&whole) || line.starts_with("column ") && line.contains(&part)
+        })
+    }
+
+    /// Withdraws the refusal of a table that does not exist. Returns whether there was one.
+    pub fn forgive_missing_table(&mut self, name: &str) -> bool {
+        let missing = format!("{}: {}", Object::Table(name), Self::NO_SUCH_TABLE);
+        let before = self.refusals.len();
+        self.refusals.retain(|line| !line.starts_with(&missing));
+        self.refusals.len() < before
+    }
+
+    /// What [`Report::leave_out`] has recorded about an object.
+    pub fn omission_of(&self, object: &str) -> Option<&String> {
+        let start = format!("{object} {NOT_CARRIED}");
+        let mut lines = self.notes.iter().chain(&self.set_aside);
+        lines.find(|line| line.starts_with(&start))
+    }
+
     /// Records a foreign key of which only one table is imported. With `is_refused` that prevents the
     /// import, and otherwise only the cutover.
     pub fn add_crossing_key(&mut self, object: &str, is_refused: bool) {
@@ -312,7 +351,7 @@ impl Report {
         const TEXT_CHARACTERS_MAX: usize = 2000;
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let text: String = words.chars().take(TEXT_CHARACTERS_MAX).collect();
-        let mut line = format!("{object} is not carried: {}", reason.trim_end_matches('.'));
+        let mut line = format!("{object} {NOT_CARRIED}{}", reason.trim_end_matches('.'));
         if !text.is_empty() {
             line += &format!(". Its text: {text}");
         }
@@ -342,5 +381,22 @@ mod tests {
             assert_eq!(Object::decode(text), object);
             assert_eq!(object.to_string(), text);
         }
+    }
+
+    #[test]
+    fn report_tells_objects_with_a_common_prefix_apart() {
+        let mut report = Report::default();
+        report.leave_out("table ab", Importance::Usable, "one", "");
+        report.leave_out("table a", Importance::Usable, "two", "");
+        assert_eq!(report.omission_of("table a"), report.notes.last());
+
+        report.refusals = vec![
+            format!("table ab: {}", Report::NO_SUCH_TABLE),
+            "column c of table a: it has no type".to_owned(),
+        ];
+        assert_eq!(report.refusal_of("table a"), report.refusals.last());
+        assert!(!report.forgive_missing_table("a"));
+        assert!(report.forgive_missing_table("ab"));
+        assert_eq!(report.refusal_of("table ab"), None);
     }
 }

@@ -65,7 +65,7 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
     {
         found.refuse(
             format!("table {name}"),
-            "the database has none",
+            Report::NO_SUCH_TABLE,
             "Choose another.",
         );
     }

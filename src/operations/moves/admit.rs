@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use pyql_introspection::definitions::Definitions;
+use pyql_introspection::definitions::{Definition, Definitions};
 
 use crate::failure::{Result, refuse_any};
 use crate::work::ImportTransaction;
@@ -17,12 +17,7 @@ pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> 
     refuse_any(title, report.stream_obstacles.iter())?;
     let mut left_out = BTreeSet::new();
     for table in &definitions.tables {
-        let whole = format!("{}: ", table.object);
-        let part = format!(" of {}: ", table.object);
-        let is_own = |line: &&String| {
-            line.starts_with(&whole) || line.starts_with("column ") && line.contains(&part)
-        };
-        let Some(refusal) = report.refusals.iter().find(is_own) else {
+        let Some(refusal) = report.refusal_of(&table.object) else {
             continue;
         };
         let is_part_of_imported = definitions.before_rows.iter().any(|row| {
@@ -38,17 +33,9 @@ pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> 
     definitions
         .tables
         .retain(|table| !left_out.contains(&table.object));
-    let is_kept = |object: &str| {
-        let owner = object
-            .rfind(" of table ")
-            .map_or(object, |at| &object[at + " of ".len()..]);
-        !left_out.contains(object) && !left_out.contains(owner)
-    };
-    definitions
-        .before_rows
-        .retain(|definition| is_kept(&definition.object));
-    definitions
-        .after_rows
-        .retain(|definition| is_kept(&definition.object));
+    let is_kept =
+        |definition: &Definition| !left_out.iter().any(|table| definition.belongs_to(table));
+    definitions.before_rows.retain(is_kept);
+    definitions.after_rows.retain(is_kept);
     Ok(())
 }

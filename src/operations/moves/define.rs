@@ -323,12 +323,8 @@ pub(crate) fn expect_tables(
     let Some(lost) = tables.find(|table| !work.source.imported.contains_key(&table.object)) else {
         return Ok(());
     };
-    let mut lines = report.notes.iter().chain(&report.set_aside);
-    Err(Failure::refused(
-        lines
-            .find(|line| line.starts_with(&lost.object))
-            .unwrap_or(&lost.object),
-    ))
+    let omission = report.omission_of(&lost.object);
+    Err(Failure::refused(omission.unwrap_or(&lost.object)))
 }
 
 async fn create_one(

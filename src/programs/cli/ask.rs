@@ -162,7 +162,8 @@ impl Nodes {
     }
 }
 
-/// Explains the two refusals whose wording the REST API keeps for the original's clients.
+/// Explains the two refusals whose body the REST API keeps for the original's clients. That body
+/// has no code, so only the text identifies them.
 fn reworded(reason: String) -> String {
     if reason == "un-authorized access" {
         return "permission denied: run this command as an admin".to_owned();

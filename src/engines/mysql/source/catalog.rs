@@ -7,6 +7,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
+use pyql_introspection::definitions::Report;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
@@ -164,7 +165,7 @@ impl Catalog for SourceConnection {
         let missing = scope.chosen.iter().filter(|name| !names.contains(name));
         report
             .refusals
-            .extend(missing.map(|name| format!("table {name}: the database has none")));
+            .extend(missing.map(|name| format!("table {name}: {}", Report::NO_SUCH_TABLE)));
         requirements::check(self, &catalog, &names, report).await?;
         remainder::add(self, &catalog, &names, &mut examined.definitions).await?;
         Ok(examined)

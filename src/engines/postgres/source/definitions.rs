@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_introspection::definitions::{
-    Definition, Growth, Importance, ImportedTable, MaterializedView,
+    Definition, Growth, Importance, ImportedTable, MaterializedView, Report,
 };
 use pyql_plan::Planner;
 use pyql_source::import::Draft;
@@ -62,7 +62,7 @@ pub(super) async fn read(
         .await?;
     for name in chosen.0 {
         let reason = match tables.iter().find(|table| table[2] == *name) {
-            None => "the database has none".to_owned(),
+            None => Report::NO_SUCH_TABLE.to_owned(),
             Some([_, root, ..]) if !chosen.has(root) => {
                 format!("it is a partition of table {root}. Import that table.")
             }

@@ -60,7 +60,8 @@ impl Migration {
         }
         let mut definitions = self.examine_new(&agent, database, &tables).await?;
         if attachment.chosen.is_empty() {
-            drop_views(&mut tables, &mut definitions.report.refusals);
+            // The description of a database also lists its views.
+            tables.retain(|name| !definitions.report.forgive_missing_table(name));
             if tables.is_empty() {
                 return Ok(false);
             }
@@ -197,17 +198,6 @@ impl Migration {
             .await
             .map_err(|_| Error::unavailable("the mirror is still being copied"))?)
     }
-}
-
-/// Removes the names that are not those of tables. The description of a database also lists its views.
-fn drop_views(tables: &mut Vec<String>, refusals: &mut Vec<String>) {
-    tables.retain(|name| {
-        let none = format!("table {name}: the database has none");
-        let at = refusals
-            .iter()
-            .position(|refusal| refusal.starts_with(&none));
-        at.map(|at| refusals.remove(at)).is_none()
-    });
 }
 
 /// Fails if the state of the data cluster rules out that a database brings tables.

@@ -8,7 +8,7 @@ use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_catalog::source::Carried;
 use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, Target};
-use pyql_introspection::definitions::{Definitions, Report};
+use pyql_introspection::definitions::{Definitions, Object, Report};
 use pyql_source::import::catalog_of_roles;
 use pyql_types::id::{ObjectId, TableId, UserId};
 
@@ -104,11 +104,8 @@ fn unprotected_tables(definitions: &Definitions, work: &ImportTransaction) -> Ve
         if policy.create.contains(" AS RESTRICTIVE ") && work.statements.plan(&policy.drop).is_err()
         {
             let tables = schema.tables.values();
-            let meant = tables.filter(|table| {
-                policy
-                    .object
-                    .ends_with(&format!(" of table {}", table.flat_name()))
-            });
+            let meant = tables
+                .filter(|table| policy.belongs_to(&Object::Table(&table.flat_name()).to_string()));
             found.extend(meant.map(|table| table.id.0));
         }
     }
