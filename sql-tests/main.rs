@@ -20,6 +20,7 @@ mod protocol;
 mod rest;
 mod security;
 mod sql;
+mod transparency;
 
 use harness::{directory, program, report, seed};
 use pyql_fixtures::left_out;

@@ -3,14 +3,14 @@
 use mysql_async::prelude::Queryable;
 use rusqlite::types::ValueRef;
 
-pub(super) enum Direct {
+pub(crate) enum Direct {
     Postgres(tokio_postgres::Client),
     Mysql(mysql_async::Conn),
     File(parking_lot::Mutex<rusqlite::Connection>),
 }
 
 impl Direct {
-    pub(super) async fn open(url: &str) -> Result<Direct, String> {
+    pub(crate) async fn open(url: &str) -> Result<Direct, String> {
         if let Some(path) = url.strip_prefix("sqlite:") {
             let connection = rusqlite::Connection::open(path).map_err(|error| error.to_string())?;
             connection
@@ -32,8 +32,13 @@ impl Direct {
     }
 
     /// Runs statements, and returns all values separated by blanks, or the message of an error.
-    pub(super) async fn answer(&mut self, sql: &str) -> Result<String, String> {
-        let values = match self {
+    pub(crate) async fn answer(&mut self, sql: &str) -> Result<String, String> {
+        self.values(sql).await.map(|values| values.join(" "))
+    }
+
+    /// Runs statements, and returns the values of all rows, or the message of an error.
+    pub(crate) async fn values(&mut self, sql: &str) -> Result<Vec<String>, String> {
+        match self {
             Direct::Postgres(client) => client
                 .simple_query(sql)
                 .await
@@ -45,12 +50,11 @@ impl Direct {
             Direct::File(connection) => {
                 of_file(&connection.lock(), sql).map_err(|error| error.to_string())
             }
-        };
-        values.map(|values| values.join(" "))
+        }
     }
 
     /// Runs statements that must succeed.
-    pub(super) async fn run(&mut self, sql: &str) -> String {
+    pub(crate) async fn run(&mut self, sql: &str) -> String {
         self.answer(sql)
             .await
             .unwrap_or_else(|error| panic!("{sql:.300}: {error}"))
@@ -77,7 +81,7 @@ async fn of_mysql(
 }
 
 fn of_file(connection: &rusqlite::Connection, sql: &str) -> rusqlite::Result<Vec<String>> {
-    if !sql.starts_with("SELECT") {
+    if !sql.starts_with("SELECT") && !sql.starts_with("select") {
         return connection.execute_batch(sql).map(|()| Vec::new());
     }
     let mut statement = connection.prepare(sql)?;

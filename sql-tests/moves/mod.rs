@@ -8,7 +8,7 @@ mod bank;
 mod catalog;
 mod collations;
 mod dialect;
-mod direct;
+pub(crate) mod direct;
 mod endings;
 mod filled;
 mod following;

@@ -1,0 +1,335 @@
+//! Runs each case in `cases` through `pyql proxy` and directly on PostgreSQL 17, and compares the
+//! answers, the states of the replicas, and the source's rows after the release.
+//!
+//! `CASE=prefix,prefix` selects cases by their names or files. `case_file.rs` describes the format.
+
+use std::panic::AssertUnwindSafe;
+
+use futures::{FutureExt, StreamExt};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::case_file::{self, Case, Engine, Step};
+use super::case_servers::{Servers, connect, differing_rows};
+use crate::harness::proxied::Proxied;
+use crate::harness::query::{answer, rows, run, values};
+use crate::harness::sampling::sample;
+use crate::harness::tests;
+use crate::moves::direct::Direct;
+
+/// The number of cases that run at the same time.
+const CONCURRENT: usize = 3;
+
+/// `./test` runs one in so many cases.
+const STRIDE: usize = 5;
+
+/// The rows of a page, and the number of pages that are read.
+const PAGE_ROWS: usize = 20;
+const PAGES: usize = 20;
+
+const SETTINGS: &str = "SET timezone = 'UTC'; SET statement_timeout = '60s'";
+
+/// What a request returns: its rows and the row counts of its statements, or a SQLSTATE.
+#[derive(Debug, PartialEq)]
+enum Answer {
+    Rows(Vec<Vec<String>>, Vec<u64>),
+    Error(String),
+}
+
+impl Answer {
+    /// Whether this is an error that pyql gives on purpose. A syntax error is not, since
+    /// PostgreSQL has accepted the request.
+    fn is_refusal(&self) -> bool {
+        let classes = ["0A", "22", "23", "2B", "42", "54", "55"];
+        matches!(self, Answer::Error(state)
+            if state != "42601" && classes.iter().any(|class| state.starts_with(class)))
+    }
+}
+
+/// Returns the answer, and the message if it is an error.
+async fn ask(client: &Client, sql: &str) -> (Answer, String) {
+    let lowercase = sql.to_lowercase();
+    match client.simple_query(sql).await {
+        Ok(messages) => {
+            let counts = messages.iter().filter_map(|message| match message {
+                SimpleQueryMessage::CommandComplete(count) => Some(*count),
+                _ => None,
+            });
+            let counts = counts.collect();
+            let mut rows = values(messages);
+            if !lowercase.contains("order by") {
+                rows.sort_unstable();
+            }
+            (Answer::Rows(rows, counts), String::new())
+        }
+        Err(error) => {
+            // The error has skipped the request's own end of its transaction.
+            if lowercase.trim_end_matches(';').ends_with("commit") {
+                answer(client, "ROLLBACK").await;
+            }
+            match error.as_db_error() {
+                Some(error) => (
+                    Answer::Error(error.code().code().to_owned()),
+                    error.to_string(),
+                ),
+                None => (Answer::Error(String::new()), error.to_string()),
+            }
+        }
+    }
+}
+
+/// Whether a request only reads, so that each replica can answer it. Use VALUES to call a function
+/// that writes.
+fn is_read(sql: &str) -> bool {
+    let sql = sql.to_lowercase();
+    let writes = ["insert ", "update ", "delete ", " into "];
+    (sql.starts_with("select") || sql.starts_with("with"))
+        && !writes.iter().any(|word| sql.contains(word))
+}
+
+async fn read_pages(client: &Client, query: &str) -> Vec<Vec<String>> {
+    let mut template = query.trim_end_matches(';').to_owned();
+    if !template.contains("{offset}") {
+        template += &format!(" LIMIT {PAGE_ROWS} OFFSET {{offset}}");
+    }
+    let mut all = Vec::new();
+    for page in 0..PAGES {
+        let sql = template.replace("{offset}", &(page * PAGE_ROWS).to_string());
+        all.extend(rows(client, &sql).await);
+    }
+    all.sort_unstable();
+    all
+}
+
+/// A case while its proxy serves.
+struct Comparison<'a> {
+    case: &'a Case,
+    proxy: Proxied,
+    client: Client,
+    reference: Client,
+    source_url: String,
+    /// The values of `pyql.replica` under which a read must be right.
+    replicas: Vec<String>,
+    wrong: Vec<String>,
+}
+
+impl Comparison<'_> {
+    async fn step(&mut self, step: &Step) {
+        match step {
+            Step::Request(sql) => self.request(sql).await,
+            Step::Direct(sql) => self.direct(sql).await,
+            Step::Pages(query) => self.pages(query).await,
+            Step::Fails { state, sql } => {
+                let (found, message) = ask(&self.client, sql).await;
+                if found != Answer::Error(state.clone()) {
+                    self.wrong
+                        .push(format!("{sql}\n    {found:?} {message}\n    not {state}"));
+                }
+            }
+            Step::Restart => {
+                self.check_replicas().await;
+                self.proxy.restart().await;
+                self.proxy.await_sync().await;
+                self.client = self.proxy.client().await;
+                run(&self.client, SETTINGS).await;
+            }
+        }
+    }
+
+    async fn request(&mut self, sql: &str) {
+        let mut answers = vec![("DEFAULT", ask(&self.client, sql).await)];
+        let may_refuse = self.case.may_refuse;
+        if is_read(sql) {
+            for replica in &self.replicas {
+                // This fails in a transaction that has failed, and then so does the query.
+                answer(&self.client, &format!("SET pyql.replica = {replica}")).await;
+                answers.push((replica.as_str(), ask(&self.client, sql).await));
+            }
+            answer(&self.client, "RESET pyql.replica").await;
+        }
+        answers.retain(|(_, (found, _))| !(may_refuse && found.is_refusal()));
+        if answers.is_empty() {
+            // The reference must not have what pyql has refused.
+            return;
+        }
+
+        let (expected, cause) = ask(&self.reference, sql).await;
+        let differing = answers.iter().find(|(_, (found, _))| *found != expected);
+        if let Some((replica, (found, message))) = differing {
+            self.wrong.push(format!(
+                "{sql}\n    replica {replica}: {found:?} {message}\n    PostgreSQL: {expected:?} {cause}"
+            ));
+        }
+    }
+
+    async fn direct(&mut self, sql: &str) {
+        let mut source = Direct::open(&self.source_url)
+            .await
+            .expect("the source serves");
+        let found = source.answer(sql).await.unwrap_or_else(|error| error);
+        let expected = answer(&self.reference, sql).await;
+        if found != expected {
+            self.wrong.push(format!(
+                "{sql}\n    source: {found}\n    PostgreSQL: {expected}"
+            ));
+        }
+    }
+
+    async fn pages(&mut self, query: &str) {
+        let expected = read_pages(&self.reference, query).await;
+        for replica in self.replicas.iter().map(String::as_str).chain(["DEFAULT"]) {
+            run(&self.client, &format!("SET pyql.replica = {replica}")).await;
+            let found = read_pages(&self.client, query).await;
+            if found != expected {
+                let missing = expected.iter().filter(|row| !found.contains(row)).count();
+                self.wrong.push(format!(
+                    "{query}\n    replica {replica}: the pages miss {missing} of {} rows, and begin with {:?}",
+                    expected.len(),
+                    found.first()
+                ));
+            }
+        }
+    }
+
+    /// Checks that all replicas are in sync, and that none has been repaired.
+    async fn check_replicas(&mut self) {
+        let others = "SELECT engine, state, reason FROM pyql.replicas WHERE state <> 'in_sync'";
+        let others = answer(&self.proxy.client().await, others).await;
+        let log = self.proxy.log.text();
+        let mut lines = log.lines();
+        let taken_out =
+            lines.find(|line| line.contains("out of sync") && line.contains("replica="));
+        if !others.is_empty() || taken_out.is_some() {
+            let line = taken_out.unwrap_or_default();
+            self.wrong.push(format!(
+                "a replica has left the in-sync set: {others} {line}"
+            ));
+        }
+    }
+
+    async fn finish(mut self) -> Vec<String> {
+        self.check_replicas().await;
+        let data = format!("--data={}", self.proxy.data().display());
+        if let Err(said) = self.proxy.release(&[&data]) {
+            self.wrong.push(format!("the release fails: {said}"));
+        }
+        let rows = differing_rows(&self.reference, self.case.source, &self.source_url).await;
+        self.wrong.extend(rows);
+        self.wrong
+    }
+}
+
+/// Returns how pyql differs from a direct run.
+async fn differences(servers: &Servers, case: &Case) -> Vec<String> {
+    let source_url = servers.create(case.source, case.source).await;
+    let mut source = Direct::open(&source_url).await.expect("the source serves");
+    if case.source == Engine::Postgres {
+        source.run(SETTINGS).await;
+    }
+    for sql in &case.before {
+        source.run(sql).await;
+    }
+    drop(source);
+    let reference = connect(&servers.create(Engine::Postgres, case.source).await).await;
+    run(&reference, SETTINGS).await;
+    let setup = if case.reference.is_empty() {
+        &case.before
+    } else {
+        &case.reference
+    };
+    for sql in setup {
+        run(&reference, sql).await;
+    }
+
+    let mirror = match case.mirror {
+        Some(engine) => Some(servers.create(engine, case.source).await),
+        None => None,
+    };
+    let mirrors: Vec<&str> = mirror.iter().map(String::as_str).collect();
+    let flags: Vec<&str> = case.flags.iter().map(String::as_str).collect();
+    let started = Proxied::try_start(&source_url, &mirrors, &flags).await;
+    let said = started
+        .as_ref()
+        .map_or_else(Clone::clone, |proxy| proxy.log.text());
+    let unsaid = case
+        .says
+        .iter()
+        .filter(|text| !said.contains(text.as_str()));
+    let mut wrong: Vec<_> = unsaid
+        .map(|text| format!("{text:?} is not in: {said}"))
+        .collect();
+    let Ok(proxy) = started else {
+        if !case.may_refuse {
+            wrong.push(format!("the proxy has ended: {said}"));
+        }
+        return wrong;
+    };
+
+    let client = proxy.client().await;
+    run(&client, SETTINGS).await;
+    let replicas = rows(&client, "SELECT id FROM pyql.replicas ORDER BY 1")
+        .await
+        .concat();
+    let mut comparison = Comparison {
+        case,
+        proxy,
+        client,
+        reference,
+        source_url,
+        replicas,
+        wrong,
+    };
+    for step in &case.steps {
+        comparison.step(step).await;
+    }
+    comparison.finish().await
+}
+
+/// Returns the cases that this run tries. A case belongs to the test of its source, or to the test
+/// of MySQL 8 if it needs that server.
+fn chosen(engine: Engine) -> Vec<Case> {
+    let mut cases = case_file::read_all();
+    cases.retain(|case| match case.mirror {
+        Some(Engine::Mysql) => engine == Engine::Mysql,
+        _ => engine == case.source,
+    });
+    let Ok(prefixes) = std::env::var("CASE") else {
+        return sample(cases, STRIDE).collect();
+    };
+    cases.retain(|case| {
+        let mut prefixes = prefixes.split(',');
+        prefixes.any(|prefix| case.file.starts_with(prefix) || case.title().starts_with(prefix))
+    });
+    cases
+}
+
+async fn run_cases(engine: Engine) -> Vec<String> {
+    let servers = &Servers::default();
+    let runs = chosen(engine).into_iter().map(|case| async move {
+        // One case that cannot go on must not hide the results of the others.
+        let outcome = AssertUnwindSafe(Box::pin(differences(servers, &case)))
+            .catch_unwind()
+            .await;
+        let wrong = outcome.unwrap_or_else(|_| vec!["it has panicked, see above".to_owned()]);
+        let title = case.title();
+        wrong
+            .iter()
+            .map(|text| format!("{title}: {text}"))
+            .collect::<Vec<_>>()
+    });
+    futures::stream::iter(runs)
+        .buffer_unordered(CONCURRENT)
+        .concat()
+        .await
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    postgres_source_matches_a_direct_run: run_cases(Engine::Postgres).await,
+    mariadb_source_matches_a_direct_run: run_cases(Engine::MariaDb).await,
+    sqlite_source_matches_a_direct_run: run_cases(Engine::Sqlite).await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    mysql_8_source_matches_a_direct_run_nightly: run_cases(Engine::Mysql).await,
+}

@@ -1,0 +1,5 @@
+//! A database behind `pyql proxy` behaves like an equal database that is used directly.
+
+mod case_file;
+mod case_servers;
+mod cases;
