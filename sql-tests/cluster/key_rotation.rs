@@ -120,7 +120,7 @@ impl Mirror {
     async fn restart(&mut self, group: &Group) {
         self.agent = None;
         let data = data(group, self.name);
-        let login = ["--user=demo", "--password=demo1234"];
+        let login = ["--local-user=demo", "--local-password=demo1234"];
         let mut agent = Agent::start(&format!("sqlite:{}.db", data.display()), &data, &login);
         agent.says("is ready").await.expect("it starts");
         let said = agent.log.text();

@@ -82,7 +82,7 @@ impl Testbed {
     /// name.
     async fn join_file(&self, name: &str, extra: &[&str]) -> Result<Agent, String> {
         let url = format!("sqlite:{}", self.file(name).display());
-        let user = ["--user", "demo", "--password", "demo1234"];
+        let user = ["--local-user", "demo", "--local-password", "demo1234"];
         let extra = [&user, extra].concat();
         self.join_at(&url, name, name, &extra).await
     }
@@ -124,7 +124,7 @@ pub(crate) async fn ask(
 }
 
 /// The address of an agent.
-pub(super) fn address(agent: &Agent) -> String {
+pub(crate) fn address(agent: &Agent) -> String {
     let said = agent.log.text();
     let address = said
         .split_once("http://")

@@ -229,8 +229,8 @@ pub(crate) async fn one_agent() {
         &other,
         "--cluster=stocks",
         "--tables=ALL",
-        "--user=ann",
-        "--password=secret",
+        "--local-user=ann",
+        "--local-password=secret",
     ];
     let mut agent = moved.give("orders", "orders", &more);
     agent

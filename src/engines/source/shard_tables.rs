@@ -170,7 +170,8 @@ pub(crate) async fn check_sequences(
         })
 }
 
-async fn own(connection: &mut dyn Queries) -> Result<Option<Holding>> {
+/// Returns what the connection's shard holds, if it is reserved or claimed.
+pub async fn own(connection: &mut dyn Queries) -> Result<Option<Holding>> {
     let own = connection.syntax().shard;
     Ok(read(connection)
         .await?

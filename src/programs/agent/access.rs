@@ -1,5 +1,6 @@
 //! Who may use the agent: one local user with a password, and the holders of
-//! tokens that this agent has signed.
+//! tokens that this agent has signed. Once the agent has joined, neither has access unless the
+//! operator has asked for a local user, because nothing that changes in the cluster reaches them.
 //!
 //! The key that signs tokens never leaves the data directory. Without the file,
 //! a new key is made, and all earlier tokens are invalid.
@@ -25,7 +26,8 @@ use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::config::Config;
+use super::config::{Config, LocalLogin};
+use super::identity::ENDPOINTS_FILE;
 use super::pairing::{PAIRING_FILE, Pairing};
 
 /// The file in the data directory with the key that signs tokens.
@@ -38,6 +40,8 @@ const SERVICE: UserId = UserId(Uuid::nil());
 pub(super) struct Access {
     key: [u8; KEY_BYTES],
     user: Option<User>,
+    /// Whether the user keeps its access after a join.
+    is_requested: bool,
     passwords: Passwords,
     pub(super) logins: Logins,
     pub(super) pairing: Pairing,
@@ -49,6 +53,9 @@ struct User {
     id: UserId,
     name: String,
     verifier: ScramVerifier,
+    /// Whether the user is from [`LocalLogin::Requested`], which each start must repeat.
+    #[serde(default)]
+    is_requested: bool,
 }
 
 impl Access {
@@ -68,30 +75,13 @@ impl Access {
                 key
             }
         };
-        let user_file = config.data.join(USER_FILE);
-        let stored = read(runtime, &user_file)?;
-        let stored = stored.map(|bytes| serde_json::from_slice::<User>(&bytes));
-        let stored = stored.transpose().map_err(|_| damaged(&user_file))?;
-        let user = match (&config.user, stored) {
-            (None, stored) => stored,
-            (Some((name, password)), Some(stored))
-                if *name == stored.name && password::check(password, &stored.verifier) =>
-            {
-                Some(stored)
-            }
-            (Some((name, password)), _) => {
-                let user = new_user(name, password, runtime)?;
-                let bytes = serde_json::to_vec(&user);
-                let bytes = bytes.map_err(|error| Error::internal(error.to_string()))?;
-                keep(runtime, &user_file, &bytes)?;
-                Some(user)
-            }
-        };
         let token = token_of(&key).ok_or_else(|| Error::internal("the token cannot be signed"))?;
+        let pairing = Pairing::load(&config.data, &key, &token, runtime)?;
         Ok(Access {
-            pairing: Pairing::load(&config.data, &key, &token, runtime)?,
+            user: load_user(config, &pairing, runtime)?,
+            is_requested: matches!(config.login, LocalLogin::Requested(..)),
+            pairing,
             key,
-            user,
             logins: Logins::default(),
             passwords: Passwords::new(rand::random()),
         })
@@ -99,7 +89,13 @@ impl Access {
 
     /// The name of the local user.
     pub(super) fn user_name(&self) -> Option<String> {
-        self.user.as_ref().map(|user| user.name.clone())
+        self.user().map(|user| user.name.clone())
+    }
+
+    /// The user who can log in now.
+    fn user(&self) -> Option<&User> {
+        let has_access = self.is_requested || !self.pairing.is_paired();
+        if has_access { self.user.as_ref() } else { None }
     }
 
     pub(super) async fn check(
@@ -107,10 +103,13 @@ impl Access {
         client: Option<SocketAddr>,
         credentials: Credentials,
     ) -> Result<(), Failure> {
+        let Some(own) = self.user() else {
+            let text = "this agent has no local user: send the request to a node, or start the agent with --local-user";
+            return Err(Failure::error(StatusCode::UNAUTHORIZED, text));
+        };
         match credentials {
             Credentials::Password { user, password } => {
-                let known = self.user.as_ref().filter(|known| known.name == user);
-                let known = known.map(|known| (known.id, &known.verifier));
+                let known = (own.name == user).then_some((own.id, &own.verifier));
                 let attempt = self.logins.attempt(client, &user);
                 self.passwords.check(attempt, known, password).await
             }
@@ -132,6 +131,55 @@ impl Access {
             }
         }
     }
+}
+
+/// Returns the user that the configuration asks for, and stores it. If that ends an earlier login,
+/// the token that the login could fetch ends too.
+fn load_user(config: &Config, pairing: &Pairing, runtime: &Runtime) -> Result<Option<User>> {
+    let file = config.data.join(USER_FILE);
+    let stored = read(runtime, &file)?.map(|bytes| serde_json::from_slice::<User>(&bytes));
+    let stored = stored.transpose().map_err(|_| damaged(&file))?;
+    let wanted = match &config.login {
+        LocalLogin::Requested(name, password) => Some((name, password, true)),
+        LocalLogin::Refused => None,
+        LocalLogin::UntilJoined(_) if pairing.is_paired() => None,
+        LocalLogin::UntilJoined(Some((name, password))) => Some((name, password, false)),
+        // Version 0.5.0 has stored the login with which an agent joined.
+        LocalLogin::UntilJoined(None)
+            if runtime.disk().exists(&config.data.join(ENDPOINTS_FILE))
+                || stored.as_ref().is_some_and(|user| user.is_requested) =>
+        {
+            None
+        }
+        LocalLogin::UntilJoined(None) => return Ok(stored),
+    };
+    let user = wanted
+        .map(|(name, password, is_requested)| new_user(name, password, is_requested, runtime))
+        .transpose()?;
+    if let Some(stored) = stored {
+        let is_same = wanted.is_some_and(|(name, password, _)| {
+            *name == stored.name && password::check(password, &stored.verifier)
+        });
+        if !is_same {
+            pairing.renew_token(&config.data, runtime)?;
+            tracing::warn!(
+                user = stored.name,
+                "the agent's earlier login and its token have ended; after a join, only --local-user gives a login"
+            );
+        }
+    }
+    match &user {
+        Some(user) => {
+            let bytes = serde_json::to_vec(user);
+            let bytes = bytes.map_err(|error| Error::internal(error.to_string()))?;
+            keep(runtime, &file, &bytes)?;
+        }
+        None => {
+            let removed = runtime.disk().remove(&file);
+            removed.map_err(|error| failed("remove", &file, &error))?;
+        }
+    }
+    Ok(user)
 }
 
 fn split_suffix(token: &str) -> (&str, &str) {
@@ -162,7 +210,7 @@ fn damaged(path: &Path) -> Error {
     Error::new(SqlState::DATA_CORRUPTED, message).hint(hint)
 }
 
-fn new_user(name: &str, password: &str, runtime: &Runtime) -> Result<User> {
+fn new_user(name: &str, password: &str, is_requested: bool, runtime: &Runtime) -> Result<User> {
     let wrong = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     if name.is_empty() || name.contains(':') {
         return wrong("the user's name must not be empty or contain ':'");
@@ -176,5 +224,6 @@ fn new_user(name: &str, password: &str, runtime: &Runtime) -> Result<User> {
         id: UserId(runtime.random_uuid()),
         name: name.to_owned(),
         verifier: password::verifier(password, &salt),
+        is_requested,
     })
 }

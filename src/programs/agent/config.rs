@@ -31,10 +31,21 @@ pub struct Config {
     pub tls: TlsConfig,
     /// The directory for the key that signs tokens, and the user.
     pub data: PathBuf,
-    /// The name and password of the local user. If unset, the user of an earlier start is kept.
-    pub user: Option<(String, String)>,
+    /// Who may use the agent's REST API.
+    pub login: LocalLogin,
     /// What the owner permits pyql to do with the database.
     pub options: AgentOptions,
+}
+
+/// The name and password of the one user of an agent's REST API.
+pub enum LocalLogin {
+    /// The operator has asked for this login, so it also works after a join.
+    Requested(String, String),
+    /// The login of a standalone agent, which ends with a join. `None` keeps the login of an
+    /// earlier start.
+    UntilJoined(Option<(String, String)>),
+    /// Nobody can use the REST API.
+    Refused,
 }
 
 /// A database to serve, with what decides which of its shards the agent takes.
@@ -45,6 +56,8 @@ pub struct DatabaseConfig {
     pub cluster: Option<String>,
     /// The tables that the database is going to give, if they are listed.
     pub tables: Vec<String>,
+    /// The only tables that the REST API serves; `None` if the operator has not listed any.
+    pub served_tables: Option<Vec<String>>,
     /// Whether the agent is going to release the tables.
     pub is_released: bool,
 }
@@ -55,6 +68,7 @@ impl From<DatabaseLocation> for DatabaseConfig {
             location,
             cluster: None,
             tables: Vec::new(),
+            served_tables: None,
             is_released: false,
         }
     }

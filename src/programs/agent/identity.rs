@@ -23,7 +23,7 @@ use crate::pairing::PAIRING_FILE;
 const DATABASE_FILE: &str = "database";
 
 /// The file with the endpoints that the agent has joined by itself.
-const ENDPOINTS_FILE: &str = "endpoints";
+pub(super) const ENDPOINTS_FILE: &str = "endpoints";
 
 /// A database's part in one data cluster.
 #[derive(Clone, Serialize, Deserialize)]
@@ -32,6 +32,13 @@ pub(super) struct Identity {
     cluster: Option<String>,
     pub(super) shard: Shard,
     pub(super) uuid: Uuid,
+}
+
+impl Identity {
+    /// Whether both are shards of one database.
+    pub(super) fn is_beside(&self, other: &Identity) -> bool {
+        self.location == other.location
+    }
 }
 
 /// What the data directory remembers.

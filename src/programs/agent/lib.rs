@@ -60,7 +60,7 @@ use local::Local;
 use served::{CHANNELS_MAX, ServedDatabase};
 
 pub use cluster::{JoinConfig, TablesToImport};
-pub use config::{Config, DatabaseConfig, DatabaseLocation, DatabaseLogin};
+pub use config::{Config, DatabaseConfig, DatabaseLocation, DatabaseLogin, LocalLogin};
 pub use replica::{AgentOptions, AgentReplica};
 pub use review::review;
 pub use user_database::{DatabaseContents, Sizes, SqliteFile, UserDatabase};
@@ -284,6 +284,7 @@ async fn open_all(
             identity,
             access.clone(),
             replica,
+            wanted.served_tables.clone(),
             tasks,
         )));
     }

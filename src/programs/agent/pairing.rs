@@ -23,7 +23,7 @@ use tokio_rustls::TlsAcceptor;
 /// and the number of rotations follow.
 pub(super) const PAIRING_FILE: &str = "pairing_key";
 
-/// The file with the suffix of the token. It exists from the first key rotation on.
+/// The file with the suffix of the token. It exists once the token has been replaced.
 const SUFFIX_FILE: &str = "token_suffix";
 
 pub(super) struct Pairing {
@@ -145,6 +145,11 @@ impl Pairing {
         Ok(())
     }
 
+    /// Whether the nodes of a cluster have called the agent, and have not given it back.
+    pub(super) fn is_paired(&self) -> bool {
+        self.paired.load().is_some()
+    }
+
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         match self.paired.load().as_deref() {
             Some(nodes) => nodes.acceptor.clone(),
@@ -201,19 +206,21 @@ impl Pairing {
     /// blocks for two small writes, since a call that is dropped must not interrupt it.
     fn rotate(&self, file: &Path, nodes: Accepted) -> Result<()> {
         let runtime = Runtime::current();
+        self.renew_token(file.parent().unwrap_or(file), &runtime)?;
+        keep(&runtime, file, nodes.file_content().as_bytes())?;
+        self.paired.store(Some(Arc::new(nodes)));
+        Ok(())
+    }
+
+    /// Replaces the token. Nodes that have paired the agent keep their access.
+    pub(super) fn renew_token(&self, data: &Path, runtime: &Runtime) -> Result<()> {
         let mut random = [0; 16];
         runtime.random_bytes(&mut random);
         let suffix = format!("{:032x}", u128::from_le_bytes(random));
         let token = format!("{}{TOKEN_SUFFIX_SEPARATOR}{suffix}", self.signed_token);
         let token = Accepted::token(&self.own, token)?;
-        keep(
-            &runtime,
-            &file.with_file_name(SUFFIX_FILE),
-            suffix.as_bytes(),
-        )?;
+        keep(runtime, &data.join(SUFFIX_FILE), suffix.as_bytes())?;
         self.unpaired.store(Arc::new(token));
-        keep(&runtime, file, nodes.file_content().as_bytes())?;
-        self.paired.store(Some(Arc::new(nodes)));
         Ok(())
     }
 

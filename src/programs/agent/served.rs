@@ -48,6 +48,8 @@ pub(super) struct ServedDatabase {
     /// Has one permit for each channel of a leader.
     pub(super) channels: Arc<Semaphore>,
     pub(super) tasks: TaskSet,
+    /// See [`crate::DatabaseConfig::served_tables`].
+    served_tables: Option<Vec<String>>,
     /// The cached schema. It is locked while a new one is read, so that concurrent requests wait
     /// for the same one.
     schema: Mutex<Option<CachedSchema>>,
@@ -66,6 +68,7 @@ impl ServedDatabase {
         identity: Identity,
         access: Arc<Access>,
         replica: Arc<AgentReplica>,
+        served_tables: Option<Vec<String>>,
         tasks: &TaskSet,
     ) -> ServedDatabase {
         ServedDatabase {
@@ -78,6 +81,7 @@ impl ServedDatabase {
             replica,
             channels: Arc::new(Semaphore::new(CHANNELS_MAX)),
             tasks: tasks.clone(),
+            served_tables,
             schema: Mutex::default(),
         }
     }
@@ -157,14 +161,7 @@ impl ServedDatabase {
             }
         }
         let began = Instant::now();
-        let schema = match self.replica.schema().await {
-            Ok(None) => {
-                let found = self.database.existing().await;
-                found.map(|found| Arc::new(found.schema()))
-            }
-            Ok(Some(schema)) => Ok(schema),
-            Err(error) => Err(error),
-        };
+        let schema = self.read_schema().await;
         let at = if schema.is_ok() {
             began
         } else {
@@ -172,6 +169,32 @@ impl ServedDatabase {
         };
         let read = CachedSchema { at, schema };
         known.insert(read).schema.clone()
+    }
+
+    /// Reads the tables that requests may use. No request can name or join another table.
+    async fn read_schema(&self) -> Result<Arc<Schema>> {
+        let whole = match self.replica.schema().await? {
+            Some(schema) => schema,
+            None => Arc::new(self.database.existing().await?.schema()),
+        };
+        // Requests reach only the first of the shards that the agent serves in one database.
+        let mut shards = self.all();
+        shards.retain(|served| served.identity.is_beside(&self.identity));
+        let mut listed: Vec<String> = Vec::new();
+        for served in shards {
+            let tables = match &served.served_tables {
+                Some(tables) => Some(tables.clone()),
+                None => served.replica.held_tables(&whole).await?,
+            };
+            match tables {
+                Some(tables) => listed.extend(tables),
+                None => return Ok(whole),
+            }
+        }
+        let is_listed = |table: &Arc<Table>| listed.iter().any(|name| *name == table.flat_name());
+        let mut schema = Schema::clone(&whole);
+        schema.tables.retain(|id| whole.tables.get(id).is_some_and(is_listed));
+        Ok(Arc::new(schema))
     }
 
     /// Makes the next request read the tables again.

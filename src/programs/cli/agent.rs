@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use pyql_agent::{
-    AgentOptions, Config, DatabaseConfig, DatabaseLocation, JoinConfig, RunningAgent,
+    AgentOptions, Config, DatabaseConfig, DatabaseLocation, JoinConfig, LocalLogin, RunningAgent,
     TablesToImport,
 };
 use pyql_base::error::{Error, Result, SqlState};
@@ -92,7 +92,48 @@ pub(super) struct Agent {
     #[command(flatten)]
     login: User,
     #[command(flatten)]
+    local: LocalUser,
+    #[command(flatten)]
     cluster: Cluster,
+}
+
+/// A user of the agent's own REST API.
+#[derive(Args)]
+struct LocalUser {
+    /// Gives the agent's own REST API a user, who can read the tables of --tables without asking
+    /// a node. Without this flag, --user is that user only until the agent joins a cluster
+    #[arg(long, env = "PYQL_LOCAL_USER", value_name = "NAME", help_heading = "Login")]
+    local_user: Option<String>,
+    /// The password of --local-user
+    #[arg(long, env = "PYQL_LOCAL_PASSWORD", value_name = "PASSWORD", requires = "local_user",
+        hide_env_values = true, help_heading = "Login")]
+    local_password: Option<String>,
+    /// Reads the password of --local-user from a file
+    #[arg(long, env = "PYQL_LOCAL_PASSWORD_FILE", value_name = "FILE", requires = "local_user",
+        help_heading = "Login")]
+    local_password_file: Option<PathBuf>,
+}
+
+impl LocalUser {
+    /// `user` is from --user. If the agent `joins`, that is a user of the cluster.
+    fn login(self, user: Option<(String, String)>, joins: bool) -> Result<LocalLogin> {
+        let password = secret(self.local_password, self.local_password_file.as_deref())?;
+        Ok(match (self.local_user, password, user) {
+            (Some(name), Some(password), _) => LocalLogin::Requested(name, password),
+            (Some(_), None, _) => {
+                let message = "--local-user needs --local-password or --local-password-file";
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            (None, ..) if joins => LocalLogin::Refused,
+            // This is how the original asks for a local user.
+            (None, _, Some((name, password)))
+                if variable("PYQL_TYPE").as_deref() == Some("STANDALONE") =>
+            {
+                LocalLogin::Requested(name, password)
+            }
+            (None, _, user) => LocalLogin::UntilJoined(user),
+        })
+    }
 }
 
 /// The data cluster that the database joins.
@@ -110,8 +151,9 @@ struct Cluster {
     cluster_svc: Option<Vec<String>>,
     #[command(flatten)]
     trust: ClientFlags,
-    /// The name of the pyql database, which is created if it does not exist. Repeat it to give each
-    /// --db, or each --tables of one --db, to another pyql database
+    /// The name of your pyql database, which is created if it does not exist. Admins name another
+    /// user's as OWNER/NAME. Repeat it to give each --db, or each --tables of one --db, to another
+    /// pyql database
     #[arg(
         long,
         env = "PYQL_CLUSTER_NAME",
@@ -183,6 +225,11 @@ fn value_at(values: &[String], position: usize) -> Option<String> {
     values.get(position).or(values.first()).cloned()
 }
 
+/// Splits a value of --tables.
+fn table_names(listed: &str) -> Vec<String> {
+    listed.split(',').map(|name| name.trim().to_owned()).collect()
+}
+
 impl Cluster {
     /// Pairs the databases with the values of --cluster and --tables. `user` is used without a join token.
     fn databases(
@@ -214,6 +261,9 @@ impl Cluster {
                     Some(TablesToImport::Some(names)) => names.clone(),
                     _ => Vec::new(),
                 },
+                served_tables: value_at(&self.tables, position)
+                    .filter(|listed| !["ALL", ""].contains(&listed.as_str()))
+                    .map(|listed| table_names(&listed)),
                 is_released,
             });
             joins.extend(joining);
@@ -245,12 +295,9 @@ impl Cluster {
         let tables = match (self.action, listed.as_str()) {
             (Action::Join, "ALL" | "") | (Action::Test, _) => TablesToImport::None,
             (Action::Init | Action::Follow, "ALL") => TablesToImport::All,
-            (Action::Join | Action::Init | Action::Follow, names) => TablesToImport::Some(
-                names
-                    .split(',')
-                    .map(|name| name.trim().to_owned())
-                    .collect(),
-            ),
+            (Action::Join | Action::Init | Action::Follow, names) => {
+                TablesToImport::Some(table_names(names))
+            }
         };
         Ok(Some(JoinConfig {
             service: service.join(","),
@@ -291,7 +338,7 @@ impl Agent {
             http: address(http.as_deref().unwrap_or(HTTP))?,
             tls: self.tls.config(),
             data: self.data,
-            user,
+            login: self.local.login(user, !joins.is_empty())?,
             options: AgentOptions {
                 allows_unguarded: self.allow_unguarded,
                 refills: self.refill,
@@ -367,7 +414,7 @@ fn greet(agent: &RunningAgent, reached: &str, joining: Option<&JoinConfig>) {
         None => {
             // A replica needs no user.
             let advice = match joining {
-                None => " No user can log in yet: set --user and --password.",
+                None => " No user can log in: set --local-user and --local-password-file.",
                 Some(_) => "",
             };
             format!("pyql agent is ready: {scheme}://{reached}/pyql/node.{advice}\n")

@@ -17,6 +17,7 @@ use pyql_local_endpoint::OpenReplica;
 use pyql_parser::parse;
 use pyql_plan::statement::Statement;
 use pyql_remote_endpoint::RowFetcher;
+use pyql_source::shard_tables;
 use pyql_types::Type;
 use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +37,25 @@ impl AgentReplica {
         let found = self.database.replica_schema(&self.runtime).await;
         let found = found.map_err(|error: StorageError| unavailable(&error))?;
         Ok(found.map(|(_, schema)| schema))
+    }
+
+    /// Those tables of a schema that the database has given to its data cluster; `None` unless it
+    /// has joined with a list of tables.
+    pub(crate) async fn held_tables(&self, schema: &Schema) -> Result<Option<Vec<String>>> {
+        if !self.is_replica() {
+            return Ok(None);
+        }
+        let read = async {
+            let mut connection = self.database.source().connect(&self.runtime).await?;
+            shard_tables::own(&mut *connection).await
+        };
+        let holding = read.await.map_err(|error: StorageError| unavailable(&error))?;
+        Ok(holding.map(|holding| {
+            let names = schema.tables.values().map(|table| table.flat_name().into_owned());
+            names
+                .filter(|name| holding.any_of(std::slice::from_ref(name)).is_some())
+                .collect()
+        }))
     }
 
     /// Runs a query, and returns its rows with their types. `None` if other programs

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use pyql_agent::{AgentOptions, Config, DatabaseLocation, RunningAgent, UserDatabase};
+use pyql_agent::{AgentOptions, Config, DatabaseLocation, LocalLogin, RunningAgent, UserDatabase};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::keep;
@@ -123,7 +123,7 @@ impl Database {
                 http: SocketAddr::new(host, port.unwrap_or(0)),
                 tls: node.tls.clone(),
                 data: data.clone(),
-                user: None,
+                login: LocalLogin::Refused,
                 options: AgentOptions::default(),
             };
             match RunningAgent::start(config, runtime).await {
