@@ -271,12 +271,15 @@ async fn further_restores(tool: &Tool, node: Sandbox, [under_load, before]: [&st
         "keeps its contents",
     );
     tool.says(
-        &format!("{restore} --cluster company --as busy --at '{under_load}'"),
+        &format!("{restore} --cluster demo/company --as busy --at '{under_load}'"),
         "demo/busy has",
     );
     assert_eq!(is_consistent(&demo(&node, "busy").await).await, "200 t t t");
     is_archived(std::slice::from_ref(&node)).await;
-    tool.fails(&format!("{restore} --cluster company --as last"), "--group");
+    tool.fails(
+        &format!("{restore} --cluster demo/company --as last"),
+        "--group",
+    );
     let choices = tool.fails(&format!("{restore} --replace"), "--group");
     let lost = super::mistakes::group_in(&choices, "another");
     tool.says(
@@ -315,9 +318,10 @@ async fn archive_is_encrypted_and_damage_is_detected() {
     }
     is_archived(&nodes).await;
     let tool = tool(&directory, node);
-    let restore = format!("archive restore {ARCHIVE} --cluster shop --as copy");
+    let restore = format!("archive restore {ARCHIVE} --cluster demo/shop --as copy");
     let verify = format!("archive verify {ARCHIVE}");
     tool.on(node, "demo", "demo1234").fails(&restore, "42501");
+    tool.fails(&restore.replace("demo/", ""), "The archive has demo/shop");
     std::fs::write(tool.path("other"), KEY.to_uppercase()).expect("it can be written");
     for action in ["list", "verify", "restore"] {
         tool.fails(

@@ -73,7 +73,7 @@ fn restores(owner: &str, at: &str) -> [(&'static str, String); 2] {
     [
         (
             "a",
-            format!("archive restore {ARCHIVE} --cluster company --as a --at '{at}'"),
+            format!("archive restore {ARCHIVE} --cluster {owner}/company --as a --at '{at}'"),
         ),
         (
             "b",

@@ -285,7 +285,7 @@ pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
         "--cluster-svc",
         &url,
         "--cluster",
-        "company",
+        "demo/company",
         "--join-token",
         &token,
         "--no-embedded",

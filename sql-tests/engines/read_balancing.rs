@@ -138,7 +138,7 @@ pub(crate) async fn followers_read_joined_databases() -> Vec<String> {
             "--cluster-svc",
             &url,
             "--cluster",
-            "company",
+            "demo/company",
             "--join-token",
             &token,
         ];

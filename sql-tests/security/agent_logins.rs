@@ -34,7 +34,11 @@ impl Served {
     }
 
     fn url(&self, table: &str) -> String {
-        format!("http://{}/db/{}/table/{table}", address(&self.agent), self.name)
+        format!(
+            "http://{}/db/{}/table/{table}",
+            address(&self.agent),
+            self.name
+        )
     }
 
     async fn token(&self, login: (&str, &str)) -> String {
@@ -98,7 +102,10 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
         assert_eq!(served.status("secrets", LOCAL).await, 404);
         let select = json!({"select": ["*"], "join": {"secrets": {"items.id": "secrets.id"}}});
         let joined = ask("POST", &served.url("items/select"), LOCAL, Some(select)).await;
-        assert!(joined.1.to_string().contains("secrets was not found"), "{joined:?}");
+        assert!(
+            joined.1.to_string().contains("secrets was not found"),
+            "{joined:?}"
+        );
         token = served.token(LOCAL).await;
         assert_eq!(served.status_with_token(&token).await, 200);
     }
@@ -118,7 +125,11 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     drop(bed.create_file("called", ""));
     let served = Served::start(&bed, "called", &login).await;
     let token = served.token(ADMIN).await;
-    run(&bed.client("shop").await, &served.join_statement(ADMIN).await).await;
+    run(
+        &bed.client("shop").await,
+        &served.join_statement(ADMIN).await,
+    )
+    .await;
     bed.is_in_sync("shop").await.unwrap();
     assert_eq!(served.status("items", ADMIN).await, 401);
     assert_eq!(served.status_with_token(&token).await, 401);

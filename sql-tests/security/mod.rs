@@ -1,10 +1,13 @@
 //! Authentication, privileges, TLS, hostile input, and the limits that isolate users.
 
 mod access;
+mod agent_logins;
 mod exhaustion;
 mod fairness;
 mod fuzz;
+mod interfaces;
 mod limits;
+mod strangers;
 mod transport;
 
 use crate::harness::sandbox::Sandbox;

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, UserId};
 
 use super::role_graph::RoleGraph;
@@ -50,6 +51,21 @@ impl Catalog {
             return own;
         }
         of_owner(bound, name)
+    }
+
+    /// Fails with 42501 if a name without an owner has selected a data cluster that is not the
+    /// user's. A join or a restore needs this: anybody may have created a data cluster of that
+    /// name, to receive the rows.
+    pub fn require_named_owner(&self, name: &str, cluster: &Cluster, user: UserId) -> Result<()> {
+        if cluster.owner == user || name.contains('/') {
+            return Ok(());
+        }
+        // The REST API would leave a hint out.
+        let message = format!(
+            "database \"{name}\" belongs to another user; if you mean that database, name it {}",
+            self.qualified_name(cluster)
+        );
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
     }
 
     fn bound_owner(&self, name: &str, user: UserId) -> Option<UserId> {

@@ -84,13 +84,7 @@ impl RestoreTarget {
         let wanted = restore.cluster.as_str();
         match catalog.clusters_named(wanted, user).as_slice() {
             [found] if restore.replace && found.is_administered_by(user) => {
-                // Anybody may have created a database of this name to receive the rows.
-                if found.owner != user.id && !wanted.contains('/') {
-                    let message = format!("database \"{wanted}\" belongs to another user");
-                    let qualified = catalog.qualified_name(found);
-                    return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-                        .hint(format!("To replace its contents, name it {qualified}.")));
-                }
+                catalog.require_named_owner(wanted, found, user.id)?;
                 let id = found.id;
                 let owner = found.owner;
                 return Ok(RestoreTarget::Existing { id, owner });

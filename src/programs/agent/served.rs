@@ -193,7 +193,9 @@ impl ServedDatabase {
         }
         let is_listed = |table: &Arc<Table>| listed.iter().any(|name| *name == table.flat_name());
         let mut schema = Schema::clone(&whole);
-        schema.tables.retain(|id| whole.tables.get(id).is_some_and(is_listed));
+        schema
+            .tables
+            .retain(|id| whole.tables.get(id).is_some_and(is_listed));
         Ok(Arc::new(schema))
     }
 

@@ -102,15 +102,31 @@ pub(super) struct Agent {
 struct LocalUser {
     /// Gives the agent's own REST API a user, who can read the tables of --tables without asking
     /// a node. Without this flag, --user is that user only until the agent joins a cluster
-    #[arg(long, env = "PYQL_LOCAL_USER", value_name = "NAME", help_heading = "Login")]
+    #[arg(
+        long,
+        env = "PYQL_LOCAL_USER",
+        value_name = "NAME",
+        help_heading = "Login"
+    )]
     local_user: Option<String>,
     /// The password of --local-user
-    #[arg(long, env = "PYQL_LOCAL_PASSWORD", value_name = "PASSWORD", requires = "local_user",
-        hide_env_values = true, help_heading = "Login")]
+    #[arg(
+        long,
+        env = "PYQL_LOCAL_PASSWORD",
+        value_name = "PASSWORD",
+        requires = "local_user",
+        hide_env_values = true,
+        help_heading = "Login"
+    )]
     local_password: Option<String>,
     /// Reads the password of --local-user from a file
-    #[arg(long, env = "PYQL_LOCAL_PASSWORD_FILE", value_name = "FILE", requires = "local_user",
-        help_heading = "Login")]
+    #[arg(
+        long,
+        env = "PYQL_LOCAL_PASSWORD_FILE",
+        value_name = "FILE",
+        requires = "local_user",
+        help_heading = "Login"
+    )]
     local_password_file: Option<PathBuf>,
 }
 
@@ -227,7 +243,10 @@ fn value_at(values: &[String], position: usize) -> Option<String> {
 
 /// Splits a value of --tables.
 fn table_names(listed: &str) -> Vec<String> {
-    listed.split(',').map(|name| name.trim().to_owned()).collect()
+    listed
+        .split(',')
+        .map(|name| name.trim().to_owned())
+        .collect()
 }
 
 impl Cluster {

@@ -31,6 +31,8 @@ pub(super) struct Nodes {
     runtime: Runtime,
     /// The time limit for the answer to a POST.
     pub(super) post_max: Duration,
+    /// The value of the header `Accept`.
+    pub(super) accept: &'static str,
 }
 
 impl Nodes {
@@ -49,6 +51,7 @@ impl Nodes {
             client: client.map_err(|error| Error::internal(error.to_string()))?,
             runtime: runtime.clone(),
             post_max: ANSWER_MAX,
+            accept: "*/*",
         })
     }
 
@@ -127,11 +130,13 @@ impl Nodes {
                 .json(body),
             None => self.client.get(format!("{url}{path}")),
         };
-        let mut request = request.timeout(if body.is_some() {
-            self.post_max
-        } else {
-            ANSWER_MAX
-        });
+        let mut request = request
+            .header(reqwest::header::ACCEPT, self.accept)
+            .timeout(if body.is_some() {
+                self.post_max
+            } else {
+                ANSWER_MAX
+            });
         if let Some((user, password)) = login {
             request = request.basic_auth(user, Some(password));
         }

@@ -21,6 +21,9 @@ pub struct SessionDatabase {
     cluster: Arc<DataCluster>,
     /// The name under which the user sees the data cluster.
     name: Arc<str>,
+    /// The name that the client has asked for. Unlike `name`, it shows whether the client has
+    /// named the owner. A session that continues after a failover knows only `name`.
+    pub(crate) requested_name: Arc<str>,
     temporary: Arc<Temporary>,
     /// Whether the session had temporary objects at the last
     /// [`SessionDatabase::take_temporary_changed`].
@@ -40,6 +43,7 @@ impl SessionDatabase {
             temporary: Arc::new(Temporary::new(cluster.clone(), limits, pyql_planner::plan)),
             had_temporary: false,
             cluster,
+            requested_name: name.clone(),
             name,
             last_values: Arc::default(),
             used_sequence: Arc::default(),

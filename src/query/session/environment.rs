@@ -210,6 +210,14 @@ impl Environment {
         self.block.time().unwrap_or_else(|| self.now())
     }
 
+    /// Returns the settings for parsing values of any type.
+    pub fn io(&self) -> Io<'_> {
+        Io {
+            settings: self.settings.formats(),
+            transaction_time: self.transaction_time(),
+        }
+    }
+
     /// Returns the settings for parsing values of these types. The clock is not read for the most
     /// common types, which do not accept `'now'`.
     pub fn io_for(&self, types: &[Type]) -> Io<'_> {

@@ -114,6 +114,25 @@ pub fn join<'a>(
     })
 }
 
+/// Whether the database is a replica of the data cluster already, and brings no more tables. Such
+/// a join only tells the address of the agent.
+pub fn only_returns<'a>(
+    services: &'a Arc<GroupServices>,
+    cluster: &'a ClusterState,
+    joining: &'a JoinOptions,
+) -> BoxFuture<'a, Result<bool>> {
+    Box::pin(async move {
+        let applicant = &joining.applicant;
+        let is_replica = |database| known_replica(cluster, database).is_some();
+        if !applicant.database.is_some_and(is_replica) {
+            return Ok(false);
+        }
+        let manager = services.manager()?;
+        let found = examine(manager, cluster, applicant).await?;
+        Ok(!imports(cluster, &found, joining))
+    })
+}
+
 /// Describes a database, after it has left a data cluster that does not count on it any more.
 async fn examine(
     manager: &ClusterManager,

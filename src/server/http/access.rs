@@ -85,7 +85,7 @@ async fn change(
         quote(&name),
         quote(&user)
     );
-    let changed = write::run(http, caller, SYSTEM_CLUSTER, Translation::of(sql)).await;
+    let changed = write::run(http, caller, SYSTEM_CLUSTER, |_| Ok(Translation::of(sql))).await;
     changed.map_err(|error| Failure::request(&error))?;
     Ok(listed(http, &cluster))
 }

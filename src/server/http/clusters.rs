@@ -109,7 +109,7 @@ pub(super) async fn create_table(
         let text = format!("table {table} exists in cluster {name}");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }
-    write::run(http, caller, name, pyql_json::Translation::of(sql))
+    write::run(http, caller, name, |_| Ok(pyql_json::Translation::of(sql)))
         .await
         .map_err(|error| match error.state() {
             // This is a table that the body names, not one in the path, so the

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
+use pyql_expression::query::OutputColumn;
 use pyql_types::nested::printed_bytes;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Array, Type, Value, text};
@@ -24,6 +25,8 @@ pub struct RowEncoder {
     settings: Settings,
     /// Finds the names that types such as regclass print.
     names: Option<Arc<Context>>,
+    /// The names of the columns as a JSON array, if rows are arrays of texts instead of objects.
+    columns: Option<String>,
 }
 
 impl RowEncoder {
@@ -50,6 +53,29 @@ impl RowEncoder {
             // session's settings.
             settings: Settings::default(),
             names: None,
+            columns: None,
+        }
+    }
+
+    /// Creates an encoder for rows that are arrays of the texts that psql would show.
+    pub(crate) fn of_texts(columns: &[OutputColumn], settings: &Settings) -> RowEncoder {
+        let names = columns.iter().map(|column| column.name.as_str());
+        let members = columns.iter().enumerate();
+        let members =
+            members.map(|(position, column)| (String::new(), position, column.ty.clone()));
+        RowEncoder {
+            members: members.collect(),
+            settings: settings.clone(),
+            names: None,
+            columns: Some(names.collect::<serde_json::Value>().to_string()),
+        }
+    }
+
+    /// The beginning of a response, up to its first row.
+    pub(crate) fn head(&self) -> String {
+        match &self.columns {
+            Some(columns) => format!("{{\"columns\":{columns},\"data\":["),
+            None => String::from("{\"data\":["),
         }
     }
 
@@ -65,7 +91,8 @@ impl RowEncoder {
 
     /// Appends a row.
     pub fn row(&self, row: &[Value], out: &mut String) {
-        out.push('{');
+        let is_texts = self.columns.is_some();
+        out.push(if is_texts { '[' } else { '{' });
         for (number, (name, position, ty)) in self.members.iter().enumerate() {
             if number > 0 {
                 out.push(',');
@@ -76,9 +103,14 @@ impl RowEncoder {
                 .names
                 .as_ref()
                 .and_then(|names| cast::with_names(value, ty, names));
-            self.value(named.as_ref().unwrap_or(value), ty, out);
+            let value = named.as_ref().unwrap_or(value);
+            if is_texts && !value.is_null() {
+                print_text(&self.printed(value, ty), out);
+            } else {
+                self.value(value, ty, out);
+            }
         }
-        out.push('}');
+        out.push(if is_texts { ']' } else { '}' });
     }
 
     fn value(&self, value: &Value, ty: &Type, out: &mut String) {

@@ -182,9 +182,27 @@ fn no_endpoint(endpoint: &str, cluster: &str) -> Failure {
     Failure::error(StatusCode::NOT_FOUND, text)
 }
 
-/// Finds a data cluster whose replicas a user changes. Every write waits for these, so
-/// only its owner and admins can add or remove any.
+/// Finds a data cluster whose replicas a user changes. An admin must name the owner if another
+/// user's data cluster has, or had, the same name.
 pub(super) fn changed_cluster(
+    http: &Http,
+    caller: &RestCaller,
+    name: &str,
+) -> Result<NamedCluster, Failure> {
+    let found = administered_cluster(http, caller, name)?;
+    let catalog = http.services.catalog();
+    if let NamedCluster::Data(cluster) = &found
+        && catalog.unambiguous_name(&cluster.entry) != name
+    {
+        let named = catalog.require_named_owner(name, &cluster.entry, caller.user.id);
+        named.map_err(|error| Failure::request(&error))?;
+    }
+    Ok(found)
+}
+
+/// Finds a data cluster whose replicas a user may change. Every write waits for these, so
+/// only its owner and admins can add or remove any.
+fn administered_cluster(
     http: &Http,
     caller: &RestCaller,
     name: &str,
@@ -305,9 +323,9 @@ async fn join(
         set_aside: matches!(body.get("set_aside"), Some(Json::Bool(true))),
         cancel: CancellationToken::new(),
     };
-    let joined = match changed_cluster(&http, &caller, &name) {
+    let joined = match administered_cluster(&http, &caller, &name) {
         Ok(NamedCluster::Data(cluster)) => {
-            joining::join(&http.services, &caller.user, &cluster.state, joining).await
+            join_existing(&http, &caller, &name, &cluster, joining).await
         }
         Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
         _ => {
@@ -318,6 +336,26 @@ async fn join(
     let notes = joined.map_err(|error| Failure::request(&error))?;
     let message = format!("join cluster {name} for endpoint {endpoint} completed successfully");
     Ok(with_notes(&message, &notes))
+}
+
+/// Joins the data cluster that a name has selected. An agent that has joined before may return
+/// under a name without the owner, which the data cluster may have changed since.
+async fn join_existing(
+    http: &Http,
+    caller: &RestCaller,
+    name: &str,
+    cluster: &ServedCluster,
+    joining: JoinOptions,
+) -> Result<Vec<String>, Error> {
+    let catalog = http.services.catalog();
+    if let Err(error) = catalog.require_named_owner(name, &cluster.entry, caller.user.id)
+        && !joining::only_returns(&http.services, &cluster.state, &joining).await?
+    {
+        return Err(
+            error.detail("To join a database of your own, first run `pyql databases create`.")
+        );
+    }
+    joining::join(&http.services, &caller.user, &cluster.state, joining).await
 }
 
 /// Joins a data cluster that was created for this, and drops it again after a failure.

@@ -77,6 +77,7 @@ use tokio::net::TcpListener;
 pub use clock::now;
 pub use cors::AllowedOrigins;
 pub use front::Front;
+pub use sql::TEXT_ROWS;
 pub(crate) use state::Http;
 
 /// Serves clients until the node stops. Running requests may then finish.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use pyql_base::limits::caches::{self, SharedCache};
 use pyql_json::Translation;
 use pyql_plan::Plan;
+use pyql_session::Session;
 use pyql_types::id::{ClusterId, UserId};
+use pyql_types::settings::Settings;
 use quick_cache::sync::Cache;
 
 /// The maximum number of plans.
@@ -15,8 +17,9 @@ const CACHED_PLANS: usize = 2048;
 /// lists and are planned each time.
 const CACHED_TEXT_BYTES_MAX: usize = 4096;
 
-/// The data cluster, user, statement text and parameter types of a plan.
-type PlanKey = (ClusterId, UserId, String, Vec<u32>);
+/// The data cluster, user, settings, statement text and parameter types of a plan. A plan may have
+/// constants that were read under its settings.
+type PlanKey = (ClusterId, UserId, Arc<Settings>, String, Vec<u32>);
 
 /// The cached plans. A session checks whether a plan is still valid.
 pub(super) struct PlanCache(Cache<PlanKey, Arc<Plan>>);
@@ -36,14 +39,22 @@ impl PlanCache {
     /// cached.
     pub(super) fn key(
         cluster: ClusterId,
-        user: UserId,
+        session: &Session,
         statement: &Translation,
     ) -> Option<PlanKey> {
         if statement.sql.len() > CACHED_TEXT_BYTES_MAX {
             return None;
         }
         let types = statement.types.iter().flatten().map(|ty| ty.oid());
-        Some((cluster, user, statement.sql.clone(), types.collect()))
+        let user = session.user().id;
+        let settings = session.settings().clone();
+        Some((
+            cluster,
+            user,
+            settings,
+            statement.sql.clone(),
+            types.collect(),
+        ))
     }
 
     pub(super) fn get(&self, key: &PlanKey) -> Option<Arc<Plan>> {

@@ -15,13 +15,13 @@ use pyql_json::{Json, RowSelection, WriteKind};
 use pyql_session::Reply;
 use serde_json::json;
 
-use super::body::{Body, with_io};
+use super::body::Body;
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
 use super::request::{NamedCluster, RestCaller, ServedCluster, find_table};
 use super::run_site::declined;
 use super::unused_input::TABLE;
-use super::write::{RunningStatement, TableWrite, start};
+use super::write::{RunningStatement, TableWrite, open, start};
 use super::{Http, clusters, stream, system, views};
 
 pub(super) fn routes() -> Router {
@@ -187,11 +187,11 @@ async fn read(
     if wanted.is_without_selection() {
         return Err(Failure::missing_selection(table));
     }
-    let statement = with_io(|io| wanted.statement(&cluster.schema, definition, io));
     let rows = async {
-        let statement = statement?;
+        let session = open(http, caller, name).await?;
+        let statement = wanted.statement(&cluster.schema, definition, session.env().io())?;
         let keys = statement.keys.clone();
-        let running = start(http, caller, name, statement).await?;
+        let running = start(http, caller, session, statement).await?;
         send_rows(running, &keys).await
     };
     rows.await.map_err(|error| {
@@ -222,7 +222,6 @@ async fn write(
             .json()
             .map_err(|error| bad_input(change, route, &cluster, table, &error))?,
     };
-    let statement = with_io(|io| change.statement(definition, &input, io));
     let write = TableWrite {
         http,
         caller,
@@ -230,7 +229,10 @@ async fn write(
         table,
         body,
     };
-    write.run(statement, change.done()).await
+    let done = change.done();
+    write
+        .run(|io| change.statement(definition, &input, io), done)
+        .await
 }
 
 /// Handles `GET …/config`.

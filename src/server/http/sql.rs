@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Path;
-use axum::http::StatusCode;
+use axum::http::header::ACCEPT;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
 use pyql_base::error::{Error, Result, SqlState};
@@ -29,6 +30,10 @@ use super::{Http, stream};
 /// The maximum length of a statement. Values belong in its parameters.
 const SQL_BYTES_MAX: usize = 1 << 20;
 
+/// With this value of the header `Accept`, the response lists the columns in their order, and each
+/// row is an array of the texts that psql would show.
+pub const TEXT_ROWS: &str = "application/vnd.pyql.text-rows+json";
+
 pub(super) fn routes() -> Router {
     Router::new().route("/cluster/{cluster}/sql", post(answer))
 }
@@ -37,6 +42,7 @@ async fn answer(
     http: Http,
     caller: RestCaller,
     Path(name): Path<String>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Failure> {
     // Every user may run SQL in the system database, as with psql and the console. Each view and
@@ -59,10 +65,12 @@ async fn answer(
         let text = format!("the statement is longer than {SQL_BYTES_MAX} bytes");
         return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
+    let as_texts = headers.get(ACCEPT).is_some_and(|value| value == TEXT_ROWS);
     let answered = async {
-        let mut session = write::open(&http, &caller, &name, true).await?;
-        let planned = plan(&mut session, sql, given);
-        respond(Box::pin(write::execute(session, &caller, sql, planned)).await?).await
+        let mut session = write::open(&http, &caller, &name).await?;
+        let planned = plan(&mut session, sql, given, as_texts);
+        let running = Box::pin(write::execute(session, &caller, sql, planned)).await?;
+        respond(running, as_texts).await
     };
     answered.await.map_err(|error| {
         if caller.place.declines(&error) {
@@ -77,7 +85,12 @@ async fn answer(
     })
 }
 
-fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, Vec<Value>)> {
+fn plan(
+    session: &mut Session,
+    sql: &str,
+    given: &[Json],
+    as_texts: bool,
+) -> Result<(Arc<Plan>, Vec<Value>)> {
     if sql.contains('\0') {
         let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
         return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message));
@@ -96,10 +109,11 @@ fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, 
         ));
     }
     let mut names = HashSet::new();
-    if let Some(twice) = plan
-        .columns
-        .iter()
-        .find(|column| !names.insert(&column.name))
+    if !as_texts
+        && let Some(twice) = plan
+            .columns
+            .iter()
+            .find(|column| !names.insert(&column.name))
     {
         let message = format!("column \"{}\" appears twice in the result", twice.name);
         return Err(
@@ -135,7 +149,7 @@ fn needs_connection(plan: &Plan) -> bool {
     }
 }
 
-async fn respond(running: RunningStatement) -> Result<Response> {
+async fn respond(running: RunningStatement, as_texts: bool) -> Result<Response> {
     let RunningStatement {
         session,
         plan,
@@ -145,8 +159,12 @@ async fn respond(running: RunningStatement) -> Result<Response> {
         Reply::Rows { rows, .. } => {
             let names = plan.columns.iter().map(|column| column.name.as_str());
             let types = || plan.columns.iter().map(|column| &column.ty);
-            let encoder = RowEncoder::new(names, types().cloned())
-                .with_names(session.env().naming(&mut types())?);
+            let encoder = if as_texts {
+                RowEncoder::of_texts(&plan.columns, session.settings())
+            } else {
+                RowEncoder::new(names, types().cloned())
+            };
+            let encoder = encoder.with_names(session.env().naming(&mut types())?);
             let end = async {
                 session.close().await;
                 Ok(())

@@ -16,7 +16,7 @@ use super::Http;
 use super::encode::RowEncoder;
 use super::error::{Failure, ok};
 use super::request::{KnownUser, RestCaller};
-use super::write::{RunningStatement, start};
+use super::write::{RunningStatement, open, start};
 
 /// The relations of schema `pyql` that are returned.
 const SHOWN: [(&str, &str); 8] = [
@@ -135,8 +135,11 @@ pub(super) async fn status_text(
         text.push_str(if text.is_empty() { "{" } else { "," });
         text.push_str(&format!("\"{relation}\":["));
         let sql = format!("SELECT * FROM pyql.{relation} ORDER BY {order}");
-        let running = start(http, caller, SYSTEM_CLUSTER, Translation::of(sql)).await;
-        let appended = async { append_rows(running?, &mut text).await };
+        let appended = async {
+            let session = open(http, caller, SYSTEM_CLUSTER).await?;
+            let running = start(http, caller, session, Translation::of(sql)).await?;
+            append_rows(running, &mut text).await
+        };
         appended.await.map_err(|error| Failure::read(&error))?;
         text.push(']');
     }

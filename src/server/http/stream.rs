@@ -22,7 +22,7 @@ pub async fn data(
     rows: RowStream,
     end: impl Future<Output = Result<()>> + Send + 'static,
 ) -> Result<Response> {
-    let mut body = String::from("{\"data\":[");
+    let mut body = encoder.head();
     let body = match rows {
         RowStream::Ready(rows) => {
             let appended = append(&encoder, &rows, &mut true, &mut body);

@@ -10,6 +10,7 @@ use pyql_plan::Plan;
 use pyql_plan::statement::Statement;
 use pyql_session::{Reply, Session};
 use pyql_types::Value;
+use pyql_types::settings::Io;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
@@ -28,14 +29,13 @@ pub(super) struct RunningStatement {
     pub(super) reply: Reply,
 }
 
-/// Plans and starts a statement on the data cluster with this name.
+/// Plans and starts a statement in the session of a request.
 pub(super) async fn start(
     http: &Http,
     caller: &RestCaller,
-    cluster: &str,
+    mut session: Session,
     statement: Translation,
 ) -> Result<RunningStatement> {
-    let mut session = open(http, caller, cluster, false).await?;
     let planned = plan(http, &mut session, &statement);
     execute(
         session,
@@ -46,13 +46,8 @@ pub(super) async fn start(
     .await
 }
 
-/// Opens the session of a request. With `has_defaults` it has the settings of its user and database.
-pub(super) async fn open(
-    http: &Http,
-    caller: &RestCaller,
-    cluster: &str,
-    has_defaults: bool,
-) -> Result<Session> {
+/// Opens the session of a request on the data cluster with this name.
+pub(super) async fn open(http: &Http, caller: &RestCaller, cluster: &str) -> Result<Session> {
     let mut startup = vec![("application_name".to_owned(), "rest".to_owned())];
     startup.extend(
         caller
@@ -64,8 +59,7 @@ pub(super) async fn open(
         startup.push(("pyql.replica".to_owned(), endpoint.to_string()));
     }
     let user = caller.user.clone();
-    let mut session =
-        Session::open_with(http.services.clone(), user, cluster, &startup, has_defaults)?;
+    let mut session = Session::open(http.services.clone(), user, cluster, &startup)?;
     session.limit_statement_timeout(STATEMENT_MAX);
     if let Some(attempt) = caller.attempt {
         session
@@ -119,11 +113,8 @@ pub(super) async fn execute(
 /// Returns the cached plan of a statement if it is still valid, and otherwise
 /// plans it.
 fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<Arc<Plan>> {
-    let Some(key) = PlanCache::key(
-        session.database().definition()?.id,
-        session.user().id,
-        statement,
-    ) else {
+    let cluster = session.database().definition()?.id;
+    let Some(key) = PlanCache::key(cluster, session, statement) else {
         return session.plan(&statement.sql, &statement.types);
     };
     if let Some(plan) = http.node.plans.get(&key)
@@ -138,14 +129,16 @@ fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<A
     Ok(plan)
 }
 
-/// Runs a statement that returns no rows.
+/// Runs a statement that returns no rows. `translate` reads its values with the session's settings.
 pub(super) async fn run(
     http: &Http,
     caller: &RestCaller,
     cluster: &str,
-    statement: Translation,
+    translate: impl FnOnce(Io<'_>) -> Result<Translation>,
 ) -> Result<()> {
-    let running = start(http, caller, cluster, statement).await?;
+    let session = open(http, caller, cluster).await?;
+    let statement = translate(session.env().io())?;
+    let running = start(http, caller, session, statement).await?;
     running.session.close().await;
     Ok(())
 }
@@ -166,13 +159,10 @@ impl TableWrite<'_> {
     /// it.
     pub(super) async fn run(
         &self,
-        statement: Result<Translation>,
+        translate: impl FnOnce(Io<'_>) -> Result<Translation>,
         done: &str,
     ) -> Result<Response, Failure> {
-        let result = match statement {
-            Ok(statement) => run(self.http, self.caller, self.name, statement).await,
-            Err(error) => Err(error),
-        };
+        let result = run(self.http, self.caller, self.name, translate).await;
         let endpoints = endpoints(self.http);
         match result {
             Ok(()) => Ok(ok(&acknowledged(&endpoints, done))),

@@ -419,12 +419,11 @@ async fn establish(
     let permit = server.session_permit(&quota_user).map_err(Stop::Fatal)?;
     watchdog::set_user(&quota_user.key);
     put(&mut wire.out, &Authentication::Ok);
-    let mut session = Session::open_with(
+    let mut session = Session::open(
         services.clone(),
         user,
         &parameters.database,
         &parameters.settings,
-        true,
     )?;
     let limits = &server.limits;
     session.set_server_value("max_connections", &limits.sessions.to_string());

@@ -49,9 +49,14 @@ impl AgentReplica {
             let mut connection = self.database.source().connect(&self.runtime).await?;
             shard_tables::own(&mut *connection).await
         };
-        let holding = read.await.map_err(|error: StorageError| unavailable(&error))?;
+        let holding = read
+            .await
+            .map_err(|error: StorageError| unavailable(&error))?;
         Ok(holding.map(|holding| {
-            let names = schema.tables.values().map(|table| table.flat_name().into_owned());
+            let names = schema
+                .tables
+                .values()
+                .map(|table| table.flat_name().into_owned());
             names
                 .filter(|name| holding.any_of(std::slice::from_ref(name)).is_some())
                 .collect()

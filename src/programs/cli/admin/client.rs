@@ -104,7 +104,7 @@ impl Client {
         )
     }
 
-    pub(super) async fn sql_in(&self, database: &str, sql: &str, parameters: Json) -> Result<Json> {
+    async fn sql_in(&self, database: &str, sql: &str, parameters: Json) -> Result<Json> {
         let body = json!({"sql": sql, "parameters": parameters});
         self.post(&route(database, "sql"), body).await
     }
@@ -153,9 +153,22 @@ impl Client {
         Ok(())
     }
 
-    /// Prints the rows of a statement, or else its command tag.
-    pub(super) fn show_result(&self, result: &Json) {
+    /// Runs a statement, and prints its rows or else its command tag.
+    pub(super) async fn show_statement(mut self, database: &str, sql: &str) -> Result<()> {
+        if !self.json {
+            self.nodes.accept = pyql_http::TEXT_ROWS;
+        }
+        self.show_result(&self.sql_in(database, sql, json!([])).await?);
+        Ok(())
+    }
+
+    fn show_result(&self, result: &Json) {
         if let Some(rows) = result["data"].as_array() {
+            if result["columns"].is_array() {
+                let cells = rows.iter().map(shown_texts).collect();
+                return self.show(result, &aligned(shown_texts(&result["columns"]), cells));
+            }
+            // Rows are objects with --json, and from a node of version 0.5.0.
             let first = rows.first().and_then(Json::as_object);
             let columns: Vec<_> = first.into_iter().flat_map(|row| row.keys()).collect();
             return self.show(&result["data"], &table(&columns, rows));
@@ -194,15 +207,49 @@ pub(super) fn route(database: &str, rest: &str) -> String {
 
 /// Formats the members `columns` of JSON objects as a table.
 pub(super) fn table(columns: &[impl AsRef<str>], rows: &[Json]) -> String {
+    let names = || columns.iter().map(AsRef::<str>::as_ref);
+    let heading = |name: &str| name.replace(char::is_control, " ").to_uppercase();
+    let cells = |row: &Json| -> Vec<String> { names().map(|column| cell(row, column)).collect() };
+    aligned(
+        names().map(heading).collect(),
+        rows.iter().map(cells).collect(),
+    )
+}
+
+/// The texts of a JSON array, as psql shows them: null is empty, a tab is expanded, and other
+/// control characters except for line breaks are escaped, so that they cannot control the terminal.
+fn shown_texts(texts: &Json) -> Vec<String> {
+    const TAB_WIDTH: usize = 8;
+    let shown_line = |line: &str| {
+        let mut shown = String::new();
+        for character in line.chars() {
+            match character {
+                '\t' => shown += &" ".repeat(TAB_WIDTH - shown.chars().count() % TAB_WIDTH),
+                '\r' => shown += "\\r",
+                _ if character.is_ascii_control() => {
+                    shown += &format!("\\x{:02X}", u32::from(character));
+                }
+                _ if character.is_control() => shown += &format!("\\u{:04X}", u32::from(character)),
+                _ => shown.push(character),
+            }
+        }
+        shown
+    };
+    let shown = |text: &Json| {
+        let lines = text.as_str().unwrap_or_default().split('\n');
+        lines.map(shown_line).collect::<Vec<_>>().join("\n")
+    };
+    texts.as_array().into_iter().flatten().map(shown).collect()
+}
+
+fn aligned(headings: Vec<String>, rows: Vec<Vec<String>>) -> String {
     if rows.is_empty() {
         return "(no rows)".to_owned();
     }
-    let names = || columns.iter().map(AsRef::<str>::as_ref);
-    let heading = |name: &str| name.replace(char::is_control, " ").to_uppercase();
     let mut table = Table::new();
-    table.load_style(NOTHING).set_header(names().map(heading));
+    table.load_style(NOTHING).set_header(headings);
     for row in rows {
-        table.add_row(names().map(|column| cell(row, column)));
+        table.add_row(row);
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));

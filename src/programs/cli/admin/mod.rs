@@ -15,7 +15,6 @@ use clap::{Args, Subcommand};
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SYSTEM_CLUSTER;
-use serde_json::json;
 
 use crate::run::print;
 use crate::secret::NewPassword;
@@ -54,7 +53,8 @@ pub(super) enum AdminCommand {
     Keys(Connected<keys::Action>),
     /// Runs one SQL statement, for the views and procedures that have no command.
     ///
-    /// The statement goes through the REST API, so columns are sorted by name and notices are not shown.
+    /// Values are printed as psql prints them. With --json, rows are objects as in the REST API, so
+    /// columns need distinct names. Notices are not shown.
     #[command(after_help = examples(&["sql \"SELECT * FROM pyql.jobs\""]))]
     Sql {
         /// The statement. Several words are joined with spaces
@@ -108,10 +108,8 @@ impl AdminCommand {
                 database,
                 flags,
             } => {
-                let client = connect(flags)?;
                 let sql = statement.join(" ");
-                client.show_result(&client.sql_in(&database, &sql, json!([])).await?);
-                Ok(())
+                connect(flags)?.show_statement(&database, &sql).await
             }
             AdminCommand::ResetPassword {
                 name,

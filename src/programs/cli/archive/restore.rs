@@ -44,7 +44,7 @@ Examples:
 
   # Restore one database as it was before a mistake, under a new name
   pyql archive restore --from archive --key-file archive.key --user admin --password-file password \\
-      --cluster shop --as shop_before --at 2026-03-01T14:29:58+01";
+      --cluster ann/shop --as shop_before --at 2026-03-01T14:29:58+01";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -69,7 +69,7 @@ struct Wanted {
     /// Shows what would be restored and overwritten, and changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Restores only this database, NAME or OWNER/NAME, and the roles that it needs
+    /// Restores only this database, OWNER/NAME or your own NAME, and the roles that it needs
     #[arg(long, alias = "database", value_name = "NAME")]
     cluster: Option<String>,
     /// Restores the database under another name
@@ -133,7 +133,7 @@ impl Restore {
             return Err(no_database(name).hint(hint));
         }
         // They are chosen by the names that their owners had then.
-        let clusters = self.wanted.clusters(&old.catalog)?;
+        let clusters = self.wanted.clusters(&old.catalog, node.user())?;
         for catalog in [&mut old.catalog, &mut old.with_later_roles] {
             target.rename_roles(archive.group, catalog);
         }
@@ -161,13 +161,18 @@ impl Restore {
 }
 
 impl Wanted {
-    /// The data clusters to restore, with the names that they are to have.
-    fn clusters(&self, catalog: &Catalog) -> Result<Vec<Arc<Cluster>>> {
+    /// The data clusters to restore, with the names that they are to have. A name without an owner
+    /// means a data cluster of `user`.
+    fn clusters(&self, catalog: &Catalog, user: &str) -> Result<Vec<Arc<Cluster>>> {
         let Some(name) = &self.cluster else {
             return Ok(catalog.clusters.values().cloned().collect());
         };
-        match named(catalog, name)[..] {
-            [found] => {
+        let candidates = named(catalog, name);
+        let own = format!("{user}/{name}");
+        let is_meant =
+            |cluster: &&&Arc<Cluster>| name.contains('/') || catalog.qualified_name(cluster) == own;
+        match (candidates.iter().find(is_meant), &candidates[..]) {
+            (Some(found), _) => {
                 self.new_name.as_deref().map_or(Ok(()), check_name)?;
                 let name = self.new_name.as_ref().unwrap_or(&found.name).clone();
                 Ok(vec![Arc::new(Cluster {
@@ -175,11 +180,15 @@ impl Wanted {
                     ..Cluster::clone(found)
                 })])
             }
-            [] => Err(no_database(name)
+            (None, []) => Err(no_database(name)
                 .hint("To restore a dropped database, set --at to a time before it was dropped.")),
-            _ => Err(invalid_argument(format!(
-                "several users had a database {name}; name it OWNER/{name}"
-            ))),
+            (None, others) => {
+                let others = others.iter().map(|other| catalog.qualified_name(other));
+                let others = others.collect::<Vec<_>>().join(", ");
+                Err(no_database(&own).hint(format!(
+                    "To restore another user's database, name its owner. The archive has {others}."
+                )))
+            }
         }
     }
 

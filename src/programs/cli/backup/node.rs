@@ -81,6 +81,11 @@ impl NodeFlags {
 }
 
 impl BackupClient {
+    /// The name of the user who runs the command.
+    pub(crate) fn user(&self) -> &str {
+        &self.login.0
+    }
+
     pub(crate) async fn begin(&self, job: Uuid, request: &JobRequest) -> Result<()> {
         let body =
             serde_json::to_vec(request).map_err(|error| Error::internal(error.to_string()))?;

@@ -31,6 +31,9 @@ impl Administration<'_> {
         let cancel = self.env.control.token();
         let catalog = services.catalog();
         check_cluster_name(name)?;
+        if source.owner != owner {
+            catalog.require_named_owner(template, &source, self.env.identity.user().id)?;
+        }
         if locale.is_some_and(|locale| *locale != source.locale) {
             let message = "new locale is incompatible with the locale of the template database";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)

@@ -108,6 +108,7 @@ impl Administration<'_> {
         self.admin.note_request().await?;
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded, follow, set_aside]) => {
+                self.require_named_owner()?;
                 let joining = JoinOptions {
                     imports_empty: false,
                     applicant: Applicant {
@@ -248,6 +249,15 @@ impl Administration<'_> {
         let arguments = call.arguments.iter();
         let values = arguments.map(|argument| evaluate(argument, parameters, &context));
         values.collect()
+    }
+
+    /// Fails if the client has reached another user's data cluster without naming that user.
+    fn require_named_owner(&self) -> Result<()> {
+        let database = &self.env.database;
+        let cluster = database.entry()?;
+        let user = self.env.identity.user().id;
+        let catalog = self.env.services.catalog();
+        catalog.require_named_owner(&database.requested_name, &cluster, user)
     }
 
     /// Returns the session's data cluster. Fails if the user may not change its

@@ -46,7 +46,7 @@ use crate::planning::SessionPlanner;
 use crate::planning::plans::SessionPlanCache;
 use crate::planning::prepared::PreparedStatements;
 use crate::reply::{Notice, TransactionStatus};
-use crate::settings::variables::{LOG_STATEMENT, REPLICATION_ROLE, ROLE, SessionVariables};
+use crate::settings::variables::{REPLICATION_ROLE, ROLE, SessionVariables};
 use crate::transaction::block::TransactionBlock;
 use crate::transaction::control::TransactionControl;
 
@@ -67,25 +67,13 @@ pub struct Session {
 
 impl Session {
     /// Opens a session on the data cluster that the user sees under this name.
-    /// Fails with 3D000 if there is none. `startup` has the settings from the
-    /// startup message.
+    /// Fails with 3D000 if there is none. The session has the settings of ALTER DATABASE and
+    /// ALTER ROLE, which the client's settings in `startup` override.
     pub fn open(
         services: Arc<GroupServices>,
         user: Arc<User>,
         database: &str,
         startup: &[(String, String)],
-    ) -> Result<Session> {
-        Session::open_with(services, user, database, startup, false)
-    }
-
-    /// Opens a session like [`Session::open`]. With `has_defaults`, it also gets the settings of
-    /// ALTER DATABASE and ALTER ROLE.
-    pub fn open_with(
-        services: Arc<GroupServices>,
-        user: Arc<User>,
-        database: &str,
-        startup: &[(String, String)],
-        has_defaults: bool,
     ) -> Result<Session> {
         let cluster = services.cluster.named(database, &user)?;
         let found = cluster.entry()?;
@@ -94,15 +82,13 @@ impl Session {
         variables.know_user(&user);
         variables.know_locale(found.locale.as_deref());
         let catalog = services.catalog();
-        // No user escapes the log by choosing another interface.
-        let defaults = catalog.defaults_for(cluster.id, user.id);
-        variables
-            .start_defaults(defaults.filter(|(name, _)| has_defaults || name == LOG_STATEMENT));
+        variables.start_defaults(catalog.defaults_for(cluster.id, user.id));
         for (name, value) in startup {
             variables.start(name, value)?;
         }
         let name = Arc::from(catalog.name_for(&found, &user));
-        let env = Environment::new(services, cluster, user, name, variables);
+        let mut env = Environment::new(services, cluster, user, name, variables);
+        env.database.requested_name = Arc::from(database);
         let role = env.settings.variables().role();
         env.identity.check_setting(&catalog, ROLE, Some(role))?;
         let replication_role = env.settings.parsed().is_replica.then_some("replica");

@@ -26,7 +26,7 @@ use serde::Deserialize;
 
 use super::results::QueryResults;
 use crate::admission::Admission;
-use crate::body::{Body, reserve_for_json, with_io};
+use crate::body::{Body, reserve_for_json};
 use crate::error::Failure;
 use crate::request::RestCaller;
 use crate::run_site::{RunSite, declined, needs_leader};
@@ -137,8 +137,7 @@ fn open(
         startup.push(("search_path".to_owned(), path.clone()));
     }
     let user = caller.user.clone();
-    let mut session =
-        Session::open_with(services.clone(), user, &request.database, &startup, true)?;
+    let mut session = Session::open(services.clone(), user, &request.database, &startup)?;
     let process = loop {
         let process = FIRST_PROCESS | (services.runtime().random_u64() >> 35) as i32;
         if services.registry().get(process).is_none() {
@@ -242,13 +241,12 @@ fn translate(session: &Session, text: &str, target: &PyqlTarget) -> Result<Trans
         Json::parse(text.as_bytes()).map_err(|error| wrong(format!("invalid JSON: {error}")))?;
     let schema = session.env().schema()?;
     let table = pyql_json::table(&schema, &target.table)?;
-    with_io(
-        |io| match (target.action.as_str(), WriteKind::named(&target.action)) {
-            ("select", _) => pyql_json::select(&schema, table, &body, io),
-            (_, Some(change)) => change.statement(table, &body, io),
-            (other, None) => Err(wrong(format!("unknown action {other}"))),
-        },
-    )
+    let io = session.env().io();
+    match (target.action.as_str(), WriteKind::named(&target.action)) {
+        ("select", _) => pyql_json::select(&schema, table, &body, io),
+        (_, Some(change)) => change.statement(table, &body, io),
+        (other, None) => Err(wrong(format!("unknown action {other}"))),
+    }
 }
 
 /// Fails on a follower, before anything is run or logged, if a statement needs the leader.

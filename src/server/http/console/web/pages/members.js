@@ -72,7 +72,9 @@ export function removeNode({ id, address }) {
   });
 }
 
-export function addEndpoint({ name }) {
+export function addEndpoint({ name: known, owner }) {
+  // A join needs the owner in the name of another user's database.
+  const name = known.includes("/") || owner === live.session.user ? known : `${owner}/${known}`;
   const tokenCommand = h("div");
   const oninput = ({ target }) => {
     const [address, user] = ["address", "user"].map((it) => target.form.elements[it].value.trim());
@@ -81,7 +83,7 @@ export function addEndpoint({ name }) {
   };
   ask({
     title: `Add an external replica to ${name}`,
-    text: "Replicates to your PostgreSQL, MariaDB, MySQL or SQLite database. A pyql agent with a user and a password must already run beside that database.",
+    text: "Replicates to your PostgreSQL, MariaDB, MySQL or SQLite database. A pyql agent with --local-user and a password must already run beside that database.",
     fields: [
       textField("Address of the agent", "address", null, { placeholder: "db1.example:8081", oninput }),
       textField("User of the agent", "user", null, { required: false, oninput }),
