@@ -132,7 +132,7 @@ impl Schema {
     /// Whether a type and its parts are defined as the schema defines them now.
     fn is_current_type(&self, ty: &Type) -> bool {
         let is_same = match ty {
-            Type::Defined(own) => self.type_with(own.oid).as_ref() == Some(ty),
+            Type::Defined(own) => self.type_with(own.oid) == Some(ty.without_modifier()),
             _ => true,
         };
         is_same && ty.parts().iter().all(|part| self.is_current_type(part))

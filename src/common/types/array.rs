@@ -22,6 +22,7 @@ pub(crate) fn parse(
     let mut parser = Parser {
         literal,
         rest: literal.trim_start_matches(is_blank),
+        delimiter: element.delimiter(),
         input,
         lengths: Vec::new(),
         values: Vec::new(),
@@ -85,7 +86,12 @@ pub fn check_size(count: usize, bytes: usize) -> Result<()> {
 }
 
 /// Appends an array's text form. `output` appends one element.
-pub(crate) fn write(array: &Array, output: &impl Fn(&Value, &mut String), out: &mut String) {
+pub(crate) fn write(
+    array: &Array,
+    delimiter: u8,
+    output: &impl Fn(&Value, &mut String),
+    out: &mut String,
+) {
     if array.dimensions.iter().any(|(_, lower)| *lower != 1) {
         for (length, lower) in &array.dimensions {
             let upper = i64::from(*lower) + i64::from(*length) - 1;
@@ -93,7 +99,8 @@ pub(crate) fn write(array: &Array, output: &impl Fn(&Value, &mut String), out: &
         }
         out.push('=');
     }
-    write_dimension(array, 0, &mut array.values.iter(), output, out);
+    let values = &mut array.values.iter();
+    write_dimension(array, 0, delimiter.into(), values, output, out);
 }
 
 /// Returns the element with these subscripts; `None` (SQL's NULL) if one is out
@@ -160,6 +167,7 @@ fn collect(array: &Array, taken: &[(usize, usize)], offset: usize, values: &mut 
 fn write_dimension<'a>(
     array: &Array,
     depth: usize,
+    delimiter: char,
     values: &mut impl Iterator<Item = &'a Value>,
     output: &impl Fn(&Value, &mut String),
     out: &mut String,
@@ -168,10 +176,10 @@ fn write_dimension<'a>(
     let length = array.dimensions.get(depth).map_or(0, |d| d.0);
     for i in 0..length {
         if i > 0 {
-            out.push(',');
+            out.push(delimiter);
         }
         if depth + 1 < array.dimensions.len() {
-            write_dimension(array, depth + 1, values, output, out);
+            write_dimension(array, depth + 1, delimiter, values, output, out);
             continue;
         }
         match values.next() {
@@ -181,7 +189,7 @@ fn write_dimension<'a>(
             Some(value) => {
                 let start = out.len();
                 output(value, out);
-                quote_from(start, out);
+                quote_from(start, delimiter, out);
             }
         }
     }
@@ -189,9 +197,9 @@ fn write_dimension<'a>(
 }
 
 /// Quotes the text appended since `start` if an array literal requires it.
-fn quote_from(start: usize, out: &mut String) {
+fn quote_from(start: usize, delimiter: char, out: &mut String) {
     let printed = &out[start..];
-    let special = |c: char| matches!(c, '"' | '\\' | '{' | '}' | ',') || is_blank(c);
+    let special = |c: char| matches!(c, '"' | '\\' | '{' | '}') || c == delimiter || is_blank(c);
     if !printed.is_empty() && !printed.eq_ignore_ascii_case("null") && !printed.contains(special) {
         return;
     }
@@ -211,6 +219,7 @@ fn quote_from(start: usize, out: &mut String) {
 struct Parser<'a> {
     literal: &'a str,
     rest: &'a str,
+    delimiter: u8,
     input: &'a dyn Fn(&str) -> Result<Value>,
     /// The length of each dimension, fixed by the first sub-array that ends.
     lengths: Vec<Option<i32>>,
@@ -290,7 +299,7 @@ impl Parser<'_> {
             }
             count += 1;
             match self.rest.as_bytes().first() {
-                Some(b',') => self.advance(1),
+                Some(next) if *next == self.delimiter => self.advance(1),
                 Some(b'}') => {
                     self.advance(1);
                     return self.close(depth, count);
@@ -325,7 +334,7 @@ impl Parser<'_> {
         let end = loop {
             match chars.next() {
                 None => return Err(self.malformed("Unexpected end of input.")),
-                Some((at, ',' | '}')) => break at,
+                Some((at, c)) if c == '}' || c == char::from(self.delimiter) => break at,
                 Some((_, '{')) => {
                     return Err(self.malformed("Unexpected \"{\" character."));
                 }

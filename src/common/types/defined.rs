@@ -146,6 +146,7 @@ impl Type {
     /// Whether its values have no equality and order.
     pub fn lacks_order(&self) -> bool {
         *self == Type::Json
+            || self.is_opaque()
             || self.kind().is_some_and(|kind| !kind.has_order())
             || self.parts().into_iter().any(Type::lacks_order)
     }
@@ -154,7 +155,9 @@ impl Type {
     pub fn with_definition(&self, new: &Arc<Defined>) -> Type {
         let old = match self {
             Type::Array(element) => return Type::Array(Box::new(element.with_definition(new))),
-            Type::Defined(old) if old.oid == new.oid => return Type::Defined(Arc::clone(new)),
+            Type::Defined(old) if old.oid == new.oid => {
+                return Type::Defined(Arc::clone(new)).with_opaque_modifier(self.opaque_modifier());
+            }
             Type::Defined(old) if self.contains(new.oid) => old,
             _ => return self.clone(),
         };
@@ -256,6 +259,9 @@ impl Defined {
     pub(super) fn word(&self, text: &str) -> Result<Value> {
         match self.position(text) {
             Some(position) => Ok(Value::Enum(Arc::clone(&self.labels()[position].value))),
+            None if matches!(self.shape, Shape::Opaque(_)) => {
+                Err(super::opaque::refusal(self, "entering a value"))
+            }
             None if self.shape == Shape::Hstore => Ok(Hstore::parse(text)?.to_value()),
             None if self.shape == Shape::Citext => Ok(Value::Citext(text.into())),
             None if self.shape == Shape::AsciiCitext => Ok(Value::AsciiCitext(text.into())),

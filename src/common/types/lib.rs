@@ -29,6 +29,7 @@ pub mod modifier;
 pub mod name;
 pub mod nested;
 pub mod numeric;
+pub mod opaque;
 pub mod ordered;
 pub mod overlay;
 pub mod packed;

@@ -8,6 +8,7 @@ use pyql_macros::Msgpack;
 use serde::{Deserialize, Serialize};
 
 use super::interval::IntervalModifier;
+use super::opaque::Opaque;
 use super::packed::{Kind, Subtype};
 
 /// A data type with its modifier.
@@ -142,6 +143,8 @@ pub enum Shape {
     Packed(Kind),
     /// The `citext` of a source with `LC_CTYPE` C, in which only the letters of ASCII have a case.
     AsciiCitext,
+    /// A type that only a PostgreSQL source knows; see [`super::opaque`].
+    Opaque(Opaque),
 }
 
 /// A label of an enum.
@@ -376,7 +379,7 @@ impl Type {
             Type::Interval(Some(modifier)) => modifier.number(),
             Type::Packed(_, Some(length)) => *length as i32,
             Type::Array(element) => element.modifier(),
-            _ => -1,
+            other => other.opaque().map_or(-1, Opaque::modifier_number),
         }
     }
 
@@ -418,6 +421,7 @@ impl Type {
             Type::Array(element) => Type::Array(Box::new(element.without_modifier())),
             Type::Row(_) => Type::Record,
             Type::Packed(kind, _) => Type::Packed(*kind, None),
+            Type::Defined(_) => self.with_opaque_modifier(None),
             other => other.clone(),
         }
     }
@@ -630,7 +634,10 @@ impl fmt::Display for Type {
             Type::Packed(kind, Some(n)) => write!(f, "{}({n})", kind.name()),
             Type::InternalChar => f.write_str("\"char\""),
             Type::Array(element) => write!(f, "{element}[]"),
-            Type::Defined(defined) => f.write_str(&defined.stored_name),
+            Type::Defined(defined) => match self.opaque_modifier() {
+                Some(modifier) => write!(f, "{}({modifier})", defined.stored_name),
+                None => f.write_str(&defined.stored_name),
+            },
             other => f.write_str(&other.catalog_name()),
         }
     }

@@ -120,9 +120,7 @@ impl Value {
             Value::Int(_) => ty.is_integer() || ty.is_reg() || *ty == Type::Oid,
             Value::Float(_) => matches!(ty, Type::Float4 | Type::Float8),
             Value::Numeric(_) => matches!(ty, Type::Numeric(_)),
-            Value::Text(_) => {
-                ty.is_string() || ty.is_hstore() || matches!(ty, Type::Name | Type::InternalChar)
-            }
+            Value::Text(_) => ty.is_string() || ty.is_hstore() || ty.is_opaque(),
             Value::Bytes(_) => *ty == Type::Bytea,
             Value::Date(_) => *ty == Type::Date,
             Value::Time(_) => matches!(ty, Type::Time(_)),

@@ -61,6 +61,8 @@ pub(crate) enum Form {
     Enum(String),
     /// The `citext` of the schema with this quoted name.
     Citext(String),
+    /// An opaque type, whose values are what the server prints.
+    Opaque,
     /// The import has given the column another type, so the server compares it by other rules.
     Converted,
 }
@@ -80,6 +82,8 @@ impl ColumnLayout {
             Form::Converted
         } else if declared == expected {
             Form::Same
+        } else if ty.is_opaque() {
+            Form::Opaque
         } else if ty.is_enum() && listed.field::<bool>(3)? {
             Form::Enum(format!("{schema}.{name}"))
         } else if ty.is_citext() && name == "citext" {
@@ -105,7 +109,7 @@ impl ColumnLayout {
         match self.form {
             Form::Same => own,
             // The data cluster has what the server prints, from which a cast may differ.
-            Form::Converted => {
+            Form::Converted | Form::Opaque => {
                 format!("CASE pg_catalog.num_nulls({own}) WHEN 0 THEN pg_catalog.concat({own}) END")
             }
             _ => format!("CAST({own} AS {})", server_type(ty)),

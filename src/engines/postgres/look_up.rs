@@ -103,7 +103,7 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
                 format!("{} = {}", compared(&own, ty), compared(&value, ty))
             }
             Form::Enum(name) => format!("t.{}::{name} = {value}::{name}", stored.name),
-            Form::Citext(_) | Form::Converted => return None,
+            Form::Citext(_) | Form::Converted | Form::Opaque => return None,
         });
     }
     let selected = table.columns.iter();

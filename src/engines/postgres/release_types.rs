@@ -164,6 +164,15 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
         }
         // The server has created it with its range type.
         Shape::Multirange(_) => format!("SELECT NULL::{ty}"),
+        Shape::Opaque(opaque) => match &opaque.extension {
+            Some(extension) => format!(
+                "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {} CASCADE",
+                quote(extension),
+                quote(user.namespace.name())
+            ),
+            // pyql has no definition, so the server must have the type already.
+            None => format!("SELECT NULL::{ty}"),
+        },
         Shape::Citext | Shape::AsciiCitext | Shape::Hstore | Shape::Packed(_) => format!(
             "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
             ty.extension().unwrap_or_default(),

@@ -8,6 +8,7 @@ use pyql_base::limits::Limits;
 use pyql_catalog::Catalog;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::WriteExecutor;
@@ -80,7 +81,9 @@ impl MoveContext {
             .source
             .as_ref()
             .and_then(|source| source.automatic);
+        let node = &self.cluster.log.node;
         Ok(Scope {
+            lacks_opaque_types: node.catalog().common_format() < Format::V0_6,
             chosen: chosen.to_vec(),
             known,
             taken: Vec::new(),

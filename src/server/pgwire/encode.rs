@@ -91,6 +91,16 @@ impl Formats {
         }
     }
 
+    /// Fails if a result column is to be sent in a binary format that only its server knows.
+    pub(super) fn check_columns(&self, columns: &[OutputColumn]) -> Result<()> {
+        for (position, column) in columns.iter().enumerate() {
+            if self.of(position) == Format::Binary {
+                column.ty.refuse_opaque("the binary format")?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn of(&self, position: usize) -> Format {
         match self {
             Formats::All(format) => *format,

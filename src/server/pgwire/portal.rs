@@ -61,6 +61,7 @@ impl Connection {
             described.columns.len(),
             FormatSubject::Columns,
         )?;
+        formats.check_columns(&described.columns)?;
         let portal = Portal {
             sql: prepared.sql.clone(),
             reservation: self.session.control().reserve(row_bytes(&parameters))?,

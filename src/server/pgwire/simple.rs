@@ -144,6 +144,7 @@ impl Connection {
         } else {
             Formats::TEXT
         };
+        formats.check_columns(&described.columns)?;
         let reply = self.run_plan(&plan, literals).await?;
         self.simple_reply(&described, &formats, reply).await
     }

@@ -227,7 +227,7 @@ fn from_text(bytes: &[u8], ty: &Type) -> Result<Value> {
         }
         Type::Json => Value::Json(Arc::from(read)),
         Type::Jsonb => Value::Jsonb(Arc::from(read)),
-        Type::Defined(_) if ty.is_hstore() => Value::text(read),
+        Type::Defined(_) if ty.is_hstore() || ty.is_opaque() => Value::text(read),
         Type::Defined(_) if ty.is_enum() => Value::Enum(Arc::from(read)),
         Type::Defined(_) if ty.is_ascii_citext() => Value::AsciiCitext(Arc::from(read)),
         Type::Defined(_) if ty.is_citext() => Value::Citext(Arc::from(read)),

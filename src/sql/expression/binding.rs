@@ -111,6 +111,7 @@ impl Binding<'_> {
             .shape()
             .and_then(|_| self.schema.type_with(ty.oid()));
         match current {
+            _ if ty.element().opaque_modifier().is_some() => ty.clone(),
             Some(current) if *ty == ty.base() => current.base(),
             current => current.unwrap_or_else(|| ty.clone()),
         }

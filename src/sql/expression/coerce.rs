@@ -136,7 +136,16 @@ fn literal(
     Ok(Expression::constant(value, to.clone()))
 }
 
+/// Fails for a conversion that pyql lacks and the server may have, because one type is opaque.
+pub fn refuse_opaque_cast(from: &Type, to: &Type) -> Result<()> {
+    from.refuse_opaque(format_args!("a cast to {}", type_name(to)))?;
+    to.refuse_opaque(format_args!("a cast from {}", type_name(from)))
+}
+
 fn cannot(from: &Type, to: &Type, strength: Strength) -> Error {
+    if let Err(error) = refuse_opaque_cast(from, to) {
+        return error;
+    }
     let from = type_name(from);
     let to = type_name(to);
     match strength {
@@ -177,6 +186,7 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         (Type::Packed(Kind::Tid, _), Type::Int8) => return strength == Strength::Explicit,
         (Type::Void, _) if to.is_string() => {}
         (Type::Void, _) | (_, Type::Void) => return false,
+        _ if to.element().by_itself().element().is_opaque() => return false,
         _ => {}
     }
     // All other casts go through the text of the value.
@@ -324,7 +334,7 @@ pub fn category(ty: &Type) -> char {
             Shape::Composite { .. } => 'C',
             Shape::Domain(over) => category(over),
             Shape::Citext | Shape::AsciiCitext => STRING,
-            Shape::Hstore | Shape::Packed(_) => 'U',
+            Shape::Hstore | Shape::Packed(_) | Shape::Opaque(_) => 'U',
             Shape::Range(_) | Shape::Multirange(_) => 'R',
         },
     }
@@ -352,11 +362,12 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
     let Some(first) = known.next() else {
         return Ok(Type::Text);
     };
-    // A NULL removes a modifier, but the fields of a row stay known.
-    let is_row = matches!(first.element(), Type::Row(_));
+    // A NULL removes a modifier, but the fields of a row stay known. So does the modifier of an opaque
+    // type, which pyql could not apply again.
+    let stays = matches!(first.element(), Type::Row(_)) || first.element().is_opaque();
     if types
         .iter()
-        .all(|ty| ty == first || is_row && *ty == Type::Unknown)
+        .all(|ty| ty == first || stays && *ty == Type::Unknown)
     {
         return Ok(first.clone());
     }

@@ -91,7 +91,7 @@ pub fn class(ty: &Type) -> Option<StorageClass> {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => StorageClass::Array,
         Type::Defined(_) if ty.is_enum() => StorageClass::Enum,
         Type::Defined(_) if ty.is_citext() => StorageClass::Citext,
-        Type::Defined(_) if ty.is_hstore() => StorageClass::Text,
+        Type::Defined(_) if ty.is_hstore() || ty.is_opaque() => StorageClass::Text,
         Type::Defined(_) => StorageClass::Array,
         Type::Packed(kind, _) if kind.has_order() && kind.is_blob() => StorageClass::Bytes,
         Type::Packed(kind, _) if kind.has_order() => StorageClass::Array,

@@ -132,7 +132,7 @@ pub(crate) fn described(ty: &Type) -> TypeDescription {
         (_, Shape::Range(_)) => described(&Type::packed(Kind::Range(Subtype::Int8))),
         (_, Shape::Multirange(_)) => described(&Type::packed(Kind::Multirange(Subtype::Int8))),
         (_, Shape::Citext | Shape::AsciiCitext) => described(&Type::Text),
-        (_, Shape::Hstore | Shape::Packed(_)) => TypeDescription {
+        (_, Shape::Hstore | Shape::Packed(_) | Shape::Opaque(_)) => TypeDescription {
             storage: if ty.is_vector() { 'e' } else { 'x' },
             category: 'U',
             collation: 0,
@@ -230,6 +230,7 @@ pub(crate) fn types(view: &CatalogView) -> SparseRows {
                 oid(namespace.oid()),
                 oid(owner),
             );
+            row[10] = letter(ty.element().delimiter().into());
             row.pop();
             row.extend(rest);
             rows.push(row);

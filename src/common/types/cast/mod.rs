@@ -14,7 +14,7 @@ use super::modifier::{fit, fit_text};
 use super::packed::Kind;
 use super::packed::network::Network;
 use super::settings::Io;
-use super::{Array, Interval, Numeric, Type, Value, datetime, json, packed, text};
+use super::{Array, Interval, Numeric, Type, Value, datetime, json, opaque, packed, text};
 use crate::datetime::timetz::Timetz;
 
 /// Casts a value; NULL stays NULL. `explicit` means `CAST` or `::`; otherwise
@@ -28,6 +28,10 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
     checkpoint(0)?;
     if to.is_string() {
         return cast_to_string(value, from, to, explicit, io);
+    }
+    if to.element().is_opaque() && from.same_base(to) {
+        opaque::check_modifier(from, to)?;
+        return Ok(value.redefined(from, to));
     }
     let cast = match value {
         Value::Text(text) if (from, to) == (&Type::InternalChar, &Type::Int4) => {

@@ -107,6 +107,9 @@ fn input_defined(text: &str, (ty, defined): (&Type, &Defined), io: Io<'_>) -> Re
     if let Shape::Domain(over) = &defined.shape {
         return input(text, over, io);
     }
+    if ty.is_opaque() && io.settings.is_stored {
+        return checked(text).map(Value::text);
+    }
     let Shape::Composite { fields, .. } = &defined.shape else {
         return defined.word(checked(text)?);
     };
@@ -164,7 +167,8 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
         }
         Value::Array(array) => {
             let element = array.element_in(ty);
-            array::write(array, &|value, out| output(value, element, io, out), out);
+            let each = |value: &Value, out: &mut String| output(value, element, io, out);
+            array::write(array, element.delimiter(), &each, out);
         }
         Value::Enum(value) => out.push_str(super::label::text(value)),
         Value::Citext(text) | Value::AsciiCitext(text) => out.push_str(text),

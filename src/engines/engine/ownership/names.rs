@@ -215,7 +215,8 @@ fn name_of_object(schema: &Schema, id: ObjectId) -> Option<ObjectName> {
     }
     if let Some(ty) = schema.types.get(&id) {
         // An extension may be installed already, since that often needs a superuser.
-        return (!ty.ty().is_of_extension())
+        // An opaque type is never pyql's.
+        return (!ty.ty().is_of_extension() && !ty.ty().is_opaque())
             .then(|| ObjectName::new(NameClass::Type, ty.namespace, &ty.defined.name));
     }
     let object = schema.objects.get(&id)?;

@@ -272,6 +272,14 @@ pub struct Scope {
     /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
     /// names are only unique in their tables, avoid them.
     pub taken: Vec<String>,
+    /// Whether columns of unknown types become `text`, because a node of 0.5.0 could not read an
+    /// [opaque type](pyql_types::opaque). A leader of that version does not send the field.
+    #[serde(default = "is_from_old_leader")]
+    pub lacks_opaque_types: bool,
+}
+
+fn is_from_old_leader() -> bool {
+    true
 }
 
 /// The state of a source that the leader checks periodically.

@@ -33,7 +33,7 @@ impl Catalog for SourceConnection {
         let fingerprint = self.fingerprint().await?;
         let chosen = Chosen(&scope.chosen);
         self.run("SET search_path = ''").await?;
-        let mut draft = definitions::read(self, chosen, &scope.known, planner).await?;
+        let mut draft = definitions::read(self, scope, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
         let search_path = settings::read(self, &mut draft.found).await?;
         requirements::name_trusted_roles(self, &search_path, draft.report()).await?;

@@ -1,20 +1,22 @@
 //! Takes the definitions of a source from its server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
+use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::{
     Definition, Growth, Importance, ImportedTable, MaterializedView, Report,
 };
 use pyql_plan::Planner;
 use pyql_source::import::Draft;
+use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 
 use super::added::Attributes;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
-use super::{access, closure};
+use super::{access, closure, opaque};
 use crate::release_collations::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
@@ -33,10 +35,10 @@ type ListedColumn = [String; 10];
 
 pub(super) async fn read(
     connection: &mut SourceConnection,
-    chosen: Chosen<'_>,
-    known: &Schema,
+    scope: &Scope,
     planner: Planner,
 ) -> Result<Draft> {
+    let chosen = Chosen(&scope.chosen);
     let mut draft = match connection.texts::<4>(LOCALE).await?.first() {
         Some(listed) => in_locale(listed, planner),
         None => Draft::new(planner),
@@ -57,6 +59,9 @@ pub(super) async fn read(
             .into_iter()
             .filter(|definition| !foreign.contains(&definition.object)),
     );
+    if !scope.lacks_opaque_types {
+        opaque::declare(connection, chosen, &mut draft).await?;
+    }
     let tables = connection
         .texts::<14>(&format!("{COMMON}{}", queries::TABLES))
         .await?;
@@ -74,14 +79,15 @@ pub(super) async fn read(
             .push(format!("table {name}: {reason}"));
     }
     let attributes = Attributes::read(connection).await?;
-    for table in tables.iter().filter(|table| chosen.has(&table[1])) {
+    let imported = tables.iter().filter(|table| chosen.has(&table[1]));
+    for table in in_order(imported.collect(), &columns) {
         let own = columns.remove(&table[0]).unwrap_or_default();
         add_table(
             &mut draft,
             table,
             &own,
             connection.session.version(),
-            (known, &attributes),
+            (scope, &attributes),
         );
     }
     draft.offer(objects(connection, queries::BEFORE_ROWS, chosen).await?);
@@ -105,6 +111,27 @@ pub(super) async fn read(
         });
     }
     Ok(draft)
+}
+
+/// Puts each table after its parent, and after the tables whose row types its columns have.
+fn in_order<'t>(
+    mut open: Vec<&'t [String; 14]>,
+    columns: &BTreeMap<String, Vec<ListedColumn>>,
+) -> Vec<&'t [String; 14]> {
+    let mut ordered = Vec::new();
+    loop {
+        let missing: BTreeSet<&str> = open.iter().map(|&table| table[5].as_str()).collect();
+        let (waiting, ready): (Vec<_>, Vec<_>) = open.into_iter().partition(|table| {
+            let mut own = columns.get(&table[0]).into_iter().flatten();
+            missing.contains(table[9].as_str())
+                || own.any(|column| missing.contains(column[2].trim_end_matches("[]")))
+        });
+        if ready.is_empty() {
+            return [ordered, waiting].concat();
+        }
+        ordered.extend(ready);
+        open = waiting;
+    }
 }
 
 /// Begins the definitions of a database with this row of [`LOCALE`].
@@ -209,17 +236,25 @@ fn table_definition(
     }
 }
 
-/// The data cluster's schema, and what the server knows of added columns.
-type Known<'a> = (&'a Schema, &'a Attributes);
+/// What the data cluster has, and what the server knows of added columns.
+type Known<'a> = (&'a Scope, &'a Attributes);
+
+/// The data cluster's table, if it was imported earlier.
+fn known_table<'s>(table: &[String; 14], schema: &'s Schema) -> Option<&'s Table> {
+    let [_, _, _, namespace, name, ..] = table;
+    let found: &Table = schema.table_named(schema.namespace_named(namespace)?, name)?;
+    Some(found)
+}
 
 fn growth(
     table: &[String; 14],
     columns: &[ListedColumn],
     parts: &[String],
-    (schema, attributes): Known<'_>,
+    (scope, attributes): Known<'_>,
 ) -> Option<Growth> {
-    let [_, _, _, namespace, name, qualified, ..] = table;
-    let known = schema.table_named(schema.namespace_named(namespace)?, name)?;
+    let qualified = &table[5];
+    let schema = &*scope.known;
+    let known = known_table(table, schema)?;
     let is_new =
         |column: &ListedColumn| column[4].is_empty() && known.column_named(&column[1]).is_none();
     let added = &columns[columns.iter().position(is_new)?..];
@@ -264,7 +299,14 @@ fn add_table(
     ] = table;
     let object = format!("table {flat}");
     let parts = if parent.is_empty() {
-        column_definitions(draft, &object, columns)
+        let (scope, _) = known;
+        column_definitions(
+            draft,
+            &object,
+            columns,
+            scope,
+            known_table(table, &scope.known),
+        )
     } else {
         Vec::new()
     };
@@ -293,15 +335,21 @@ fn add_table(
 }
 
 /// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out.
-fn column_definitions(draft: &mut Draft, table: &str, columns: &[ListedColumn]) -> Vec<String> {
+fn column_definitions(
+    draft: &mut Draft,
+    table: &str,
+    columns: &[ListedColumn],
+    scope: &Scope,
+    known: Option<&Table>,
+) -> Vec<String> {
     let typed: Vec<_> = columns
         .iter()
         .map(|column| {
-            format!(
-                "{} {}",
-                quote(&column[1]),
-                carried_type(draft, table, column)
-            )
+            let earlier = known.and_then(|known| known.column_named(&column[1]));
+            let was_text = earlier.is_some_and(|(_, earlier)| earlier.ty == Type::Text);
+            let ty = unknown_type(draft, table, column, scope, was_text)
+                .unwrap_or_else(|| carried_type(draft, table, column));
+            format!("{} {ty}", quote(&column[1]))
         })
         .collect();
     let plain = typed
@@ -333,28 +381,61 @@ fn column_definitions(draft: &mut Draft, table: &str, columns: &[ListedColumn]) 
 /// The name of the table with which columns are tried.
 const PROBE: &str = "public.\"pyql probe\"";
 
+/// The type that a column gets if pyql does not know the source's type. `None` for a known type.
+fn unknown_type(
+    draft: &mut Draft,
+    table: &str,
+    column: &ListedColumn,
+    scope: &Scope,
+    was_text: bool,
+) -> Option<String> {
+    let [_, name, declared, ..] = column;
+    if Type::named(declared).is_some_and(|ty| ty.is_storable()) {
+        return None;
+    }
+    let ty = draft.column_type(declared);
+    let is_opaque = ty.as_ref().is_some_and(|ty| ty.opaque_part().is_some());
+    // Version 0.5.0 has imported such columns as text. They stay so, since their rows are there.
+    let stays_text = match &ty {
+        Some(ty) => {
+            let is_row = draft.schema().table_of_type(ty.element().oid()).is_some();
+            was_text && (is_opaque || is_row)
+        }
+        None => was_text || scope.lacks_opaque_types,
+    };
+    if stays_text {
+        if column[9] == "p" {
+            refuse_partitions(draft, table, name);
+        }
+        draft.report().notes.push(format!(
+            "column {name} of {table} is altered: as in pyql 0.5.0, it has the text of its type {declared}"
+        ));
+        return Some("text".to_owned());
+    }
+    if is_opaque {
+        draft.report().notes.push(format!(
+            "column {name} of {table} is limited: pyql does not know its type {declared}, so you can read and copy its values, but not enter, compare or sort them"
+        ));
+    }
+    (is_opaque || ty.is_none()).then(|| declared.clone())
+}
+
+fn refuse_partitions(draft: &mut Draft, table: &str, column: &str) {
+    draft.report().refusals.push(format!(
+        "{table}: it is partitioned by column {column}, whose values pyql compares in another way, so queries would miss rows. Change its type or collation, or import the other tables with --tables."
+    ));
+}
+
 /// The type that a column gets, with its collation.
 fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String {
     let [_, name, declared, .., collation, is_deterministic, key] = column;
-    let accepts = |draft: &Draft, ty: &str| {
-        let probe = format!("CREATE TABLE {PROBE} (c {ty})");
-        draft.accepts(&probe).is_ok()
-    };
-    let is_built_in =
-        pyql_types::Type::named(declared).is_some_and(|ty| ty.is_storable() && !ty.is_reg());
-    let is_foreign = !is_built_in && (declared.starts_with("reg") || !accepts(draft, declared));
+    let accepts = |draft: &Draft, ty: &str| draft.column_type(ty).is_some();
     let lacks_order = |draft: &Draft| match collation.as_str() {
         "" => !is_deterministic.is_empty() && draft.found.locale.is_none(),
         _ => is_deterministic == "f" || !accepts(draft, &format!("{declared} COLLATE {collation}")),
     };
-    if key == "p" && (is_foreign || lacks_order(draft)) {
-        draft.report().refusals.push(format!(
-            "{table}: it is partitioned by column {name}, whose values pyql compares in another way, so queries would miss rows. Change its type or collation, or import the other tables with --tables."
-        ));
-    }
-    if is_foreign {
-        draft.report().notes.push(format!("column {name} of {table} is altered: a data cluster has no type {declared}, so it has its text"));
-        return "text".to_owned();
+    if key == "p" && lacks_order(draft) {
+        refuse_partitions(draft, table, name);
     }
     let collated = format!("{declared} COLLATE {collation}");
     let own = if collation.is_empty() {

@@ -71,6 +71,7 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
     // The data cluster has only the text of such a value.
     let is_foreign = is_text && category != "S";
     let lacks_equality = matches!(column.ty.element(), Type::Json)
+        || column.ty.opaque_part().is_some()
         || ["point", "xml", "polygon", "jsonpath"]
             .iter()
             .any(|type_name| declared.contains(type_name))

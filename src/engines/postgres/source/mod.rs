@@ -14,6 +14,7 @@ mod definitions;
 mod exchange;
 mod fence;
 mod layouts;
+mod opaque;
 mod pgoutput;
 mod queries;
 mod reading;

@@ -13,7 +13,7 @@ use pyql_types::text::to_text;
 use pyql_types::{Type, Value};
 
 use super::Translator;
-use super::native::settings::print_exactly;
+use super::native::settings::{formats, print_exactly};
 use super::types::{Translated, collated, is_collatable, refuse};
 use crate::collations::DEFAULT;
 use crate::layout::{ColumnLayout, Form};
@@ -38,6 +38,16 @@ impl<'a> Translator<'a> {
         }
         let sql = stored.value(&self.prefix(relation), &expression.ty);
         if self.target.is_native {
+            // The other replicas have the text that the server prints with the default settings.
+            if stored.form != Form::Same
+                && expression.ty.opaque_part().is_some()
+                && !formats(self.target.settings).is_empty()
+            {
+                return refuse(format_args!(
+                    "the session's format of type {}",
+                    expression.ty
+                ));
+            }
             let element = expression.ty.element();
             let is_printed = stored.form == Form::Converted
                 || stored.form == Form::Cast

@@ -40,6 +40,11 @@ fn is_text(ty: &Type) -> bool {
     )
 }
 
+/// Whether a translated value is the text that a cast of the real type gives.
+pub(super) fn is_stored_as_text(ty: &Type) -> bool {
+    ty.is_enum() || ty.is_citext() || ty.is_opaque()
+}
+
 /// Whether the server sorts the type as pyql does. It sorts the strings in jsonb by its own locale,
 /// and enums by their labels.
 pub(super) fn is_ordered(ty: &Type) -> bool {
@@ -194,9 +199,7 @@ impl Target<'_> {
         use Type::{Bool, Date, Int4, Numeric, Time, Timestamp, Timestamptz, Uuid};
         match (from, to) {
             (_, Type::Unknown) => false,
-            _ if is_text(to) => {
-                is_text(from) || from.is_enum() || from.is_citext() || self.prints_alike(from)
-            }
+            _ if is_text(to) => is_text(from) || is_stored_as_text(from) || self.prints_alike(from),
             (Type::Text | Type::Varchar(_), Bool | Uuid) => true,
             (Type::Text | Type::Varchar(_), _) if to.is_integer() || matches!(to, Numeric(_)) => {
                 self.version < VERSION_WITH_PREFIXES

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Namespace, Schema};
 use pyql_catalog::{Catalog, collation};
 use pyql_introspection::access::Access;
 use pyql_introspection::definitions::{Definition, Definitions, ImportedTable, Report};
 use pyql_plan::Planner;
+use pyql_types::Type;
 use pyql_types::id::UserId;
 
 use super::planning::{applied, applied_in, catalog_of_roles, definition_context};
@@ -99,6 +100,21 @@ impl Draft {
     /// Fails unless a statement could follow the definitions so far.
     pub fn accepts(&self, sql: &str) -> Result<()> {
         applied(&self.schema, sql, self.planner).map(drop)
+    }
+
+    /// The type that a column with this declaration would have, if a data cluster accepts it.
+    pub fn column_type(&self, declared: &str) -> Option<Type> {
+        let sql = format!("CREATE TABLE public.\"pyql probe\" (c {declared})");
+        let schema = applied(&self.schema, &sql, self.planner).ok()?;
+        let table = schema.table_named(Namespace::Public, "pyql probe")?;
+        Some(table.column_named("c")?.1.ty.clone())
+    }
+
+    /// Gives up the definition of an object that has failed so far. Returns it with its error.
+    pub fn withdraw(&mut self, object: &str) -> Option<(Definition, Error)> {
+        let mut waiting = self.waiting.iter();
+        let position = waiting.position(|(definition, _)| definition.object == object)?;
+        Some(self.waiting.remove(position))
     }
 
     /// Adds definitions in an order in which they succeed, with earlier ones that need them.

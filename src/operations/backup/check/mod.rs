@@ -188,7 +188,8 @@ fn check_names(schema: &Schema) -> Result<()> {
         )?;
     }
     schema.types.values().try_for_each(|user_type| {
-        if user_type.ty().is_of_extension() && user_type.namespace.is_system() {
+        let ty = user_type.ty();
+        if (ty.is_of_extension() || ty.is_opaque()) && user_type.namespace.is_system() {
             check_name(&user_type.defined.name)
         } else {
             check(&user_type.defined.name, &user_type.namespace)

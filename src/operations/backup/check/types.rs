@@ -100,6 +100,9 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
                     .all(|label| is_rank(label::rank(&label.value)) && !label.value.contains('\0'))
         }
         Shape::Citext | Shape::AsciiCitext | Shape::Hstore => is_same,
+        Shape::Opaque(opaque) => {
+            opaque.is_valid() && known.is_some_and(|user_type| user_type.ty().is_opaque())
+        }
         Shape::Packed(_) => false,
         Shape::Range(subtype) => is_same && Subtype::own(&subtype.ty()) == Some(*subtype),
         Shape::Multirange(range) => {

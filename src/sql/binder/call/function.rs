@@ -214,6 +214,7 @@ impl Binder<'_> {
             location,
             path,
             modifiers: Vec::new(),
+            words: Vec::new(),
             dimensions: 0,
             fields: None,
         })
@@ -398,6 +399,9 @@ impl Binder<'_> {
                     "DISTINCT specified without arguments",
                 ));
             }
+            for argument in &arguments {
+                argument.ty.refuse_opaque("comparing values")?;
+            }
             let mut extra = false;
             for (key, ..) in &mut order_by {
                 match argument_sorted_by(&arguments, key) {
@@ -486,6 +490,7 @@ impl Binder<'_> {
 
     /// Fails if the type of an expression has no order.
     pub(crate) fn sortable(&self, expression: &Expression, location: Location) -> Result<()> {
+        expression.ty.refuse_opaque("sorting")?;
         if expression.ty.lacks_order() {
             return Err(self
                 .error(
@@ -504,6 +509,7 @@ impl Binder<'_> {
     /// Fails if a type has no equality, which DISTINCT, GROUP BY and UNION
     /// need.
     pub(crate) fn groupable(&self, ty: &Type, location: Location) -> Result<()> {
+        ty.refuse_opaque("comparing values")?;
         if ty.lacks_order() {
             return Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,

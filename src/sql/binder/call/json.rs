@@ -310,6 +310,9 @@ fn has_fixed_text(ty: &Type) -> bool {
 }
 
 fn json_function(form: JsonForm, mut arguments: Vec<Expression>, ty: Type) -> Result<Expression> {
+    for argument in &arguments {
+        argument.ty.refuse_opaque("a conversion to JSON")?;
+    }
     let is_fixed = |argument: &Expression| match &argument.kind {
         ExpressionKind::Constant(path) if argument.ty.kind() == Some(Kind::Jsonpath) => {
             path.is_null() || !jsonpath::text(path).contains(".datetime(")

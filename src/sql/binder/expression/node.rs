@@ -187,6 +187,7 @@ impl Binder<'_> {
             } => {
                 let what = if *greatest { "GREATEST" } else { "LEAST" };
                 let (arguments, ty) = self.with_common_type(arguments, what, location)?;
+                ty.refuse_opaque(what)?;
                 let kind = ExpressionKind::Extreme {
                     greatest: *greatest,
                     arguments,

@@ -118,6 +118,7 @@ impl Binder<'_> {
         match &array.ty {
             Type::Array(_) | Type::Int2Vector | Type::OidVector => Ok(array),
             ty => {
+                ty.refuse_opaque("a subscript")?;
                 let message =
                     format!("cannot subscript type {ty} because it does not support subscripting");
                 Err(self.error(SqlState::DATATYPE_MISMATCH, location, message))

@@ -5,6 +5,7 @@ use pyql_expression::function::information_schema;
 use pyql_parser::syntax::{Name, TypeName};
 use pyql_types::Type;
 use pyql_types::interval::IntervalModifier;
+use pyql_types::opaque::Opaque;
 use pyql_types::packed::{Kind, bits, vector};
 
 use crate::Binder;
@@ -66,6 +67,13 @@ impl Binder<'_> {
                 kind,
                 self.length(name, kind.name(), vector::DIMENSIONS_MAX as i64)?,
             ),
+            Some(ty) if ty.is_opaque() => {
+                let ty = ty.with_opaque_modifier(name.modifier_text().as_deref());
+                if !ty.opaque().is_some_and(Opaque::is_valid) {
+                    return Err(self.invalid(name, format!("invalid type modifier in {ty}")));
+                }
+                ty
+            }
             Some(ty) if !name.modifiers.is_empty() => {
                 let message = format!("type modifier is not allowed for type \"{ty}\"");
                 return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
@@ -78,6 +86,10 @@ impl Binder<'_> {
                 found => found?,
             },
         };
+        if !name.words.is_empty() && !ty.is_opaque() {
+            let message = "type modifiers must be numbers";
+            return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
+        }
         if name.dimensions > 0 {
             if ty.array_oid() == 0 {
                 return self.unsupported(&format!("an array of {ty}"), name.location);

@@ -257,6 +257,11 @@ impl Binder<'_> {
         let mut planned = copy_options(copy, direction)?;
         self.force_columns(copy, &mut planned)?;
         self.filter_copy(copy, &mut planned)?;
+        if planned.format == pyql_parser::keywords::CopyFormat::Binary {
+            for column in &columns {
+                column.ty.refuse_opaque("the binary format")?;
+            }
+        }
         let mut columns = columns;
         if planned.format != pyql_parser::keywords::CopyFormat::Binary
             && let CopyDirection::Out { query } = &mut planned.direction

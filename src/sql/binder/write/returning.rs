@@ -142,6 +142,7 @@ impl Binder<'_> {
         if coerce::can_coerce(from, &column.ty, Strength::Assignment) {
             return Ok(());
         }
+        coerce::refuse_opaque_cast(from, &column.ty)?;
         Err(self
             .error(
                 SqlState::DATATYPE_MISMATCH,

@@ -120,6 +120,7 @@ impl DdlPlanner<'_> {
     }
 
     fn check_default_class(&self, method: IndexMethod, ty: &Type) -> Result<()> {
+        ty.refuse_opaque("an index")?;
         let exists = |class: &OperatorClass| self.schema.namespace_of(class.extension).is_some();
         let is_ordered = method == IndexMethod::Btree && !ty.lacks_order();
         if is_ordered || (is_indexable(ty) && method.default_class(ty).is_some_and(exists)) {
@@ -180,6 +181,7 @@ fn check_dimensions(method: IndexMethod, ty: &Type) -> Result<()> {
 }
 
 fn check_accepted(class: &OperatorClass, ty: &Type) -> Result<()> {
+    ty.refuse_opaque("an index")?;
     if class.accepts(ty) && is_indexable(ty) {
         return Ok(());
     }

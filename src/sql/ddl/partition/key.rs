@@ -48,6 +48,7 @@ impl DdlPlanner<'_> {
         let parts = by.parts.iter().map(|part| self.key_part(table, part));
         let parts = parts.collect::<Result<Vec<_>>>()?;
         for ty in parts.iter().map(|part| table.type_of_part(part)) {
+            ty.refuse_opaque("a partition key")?;
             if ty.lacks_order() && strategy != Strategy::Hash {
                 return Err(no_order(&ty.to_string()));
             }

@@ -31,6 +31,10 @@ impl DdlPlanner<'_> {
         column: &Column,
         ty: &Type,
     ) -> Result<()> {
+        // Only a source could convert the values, and the other replicas would fail.
+        if ty.base() != column.ty {
+            ty.refuse_opaque("converting a column")?;
+        }
         self.expect_no_view_of(table, column)?;
         self.expect_no_trigger_of(table, column)?;
         if let Some(other) = generated_from(table, column.id).next() {

@@ -151,6 +151,7 @@ impl DdlPlanner<'_> {
                     ),
                 ));
             }
+            column.ty.refuse_opaque("a key")?;
             if column.ty.lacks_order() {
                 return Err(no_order(&column.ty.to_string()));
             }

@@ -45,6 +45,11 @@ impl DdlPlanner<'_> {
                 self.put_types(vec![new])?;
             }
             TypeStatement::CreateRange(path, options) => self.create_range(path, options)?,
+            TypeStatement::CreateOpaque {
+                path,
+                delimiter,
+                extension,
+            } => self.create_opaque(path, delimiter, extension.as_deref())?,
             TypeStatement::CreateDomain(path, over, constraints) => {
                 self.create_domain(path, over, constraints)?;
                 return Ok("CREATE DOMAIN");
@@ -104,10 +109,11 @@ impl DdlPlanner<'_> {
 
     /// Unlike an expression in a definition, a column may name the row type of a table.
     pub(crate) fn column_type(&self, name: &TypeName) -> Result<Type> {
-        self.binder(None, Clause::Default, |binder| {
+        let ty = self.binder(None, Clause::Default, |binder| {
             binder.as_written = false;
             binder.declared_type(name)
-        })
+        })?;
+        Ok(self.storable_substitute(ty))
     }
 
     /// Returns a type with a free name and new oids, which is not in the schema yet.

@@ -4,6 +4,7 @@ pub(crate) mod alter;
 pub(crate) mod create;
 pub(crate) mod domain;
 pub(crate) mod drop;
+pub(crate) mod opaque;
 pub(crate) mod range;
 pub(crate) mod redefine;
 pub(crate) mod row_type_users;

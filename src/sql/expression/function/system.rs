@@ -228,7 +228,10 @@ fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Op
     };
     Ok(Some(Arc::from(match modifier {
         None => type_names::of_oid(oid, call.context),
-        Some(modifier) => type_names::display(&names::with_modifier(ty, modifier), call.context),
+        Some(modifier) => {
+            let ty = type_names::with_modifier(ty, modifier, call.context);
+            type_names::display(&ty, call.context)
+        }
     })))
 }
 

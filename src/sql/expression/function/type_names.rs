@@ -1,7 +1,11 @@
 //! Names of types, built-in or defined, as a session with its search path reads and prints them.
 
+use std::sync::Arc;
+
 use pyql_base::error::Result;
 use pyql_catalog::routine::Routine;
+use pyql_catalog::schema::Namespace;
+use pyql_catalog::user_type::UserType;
 use pyql_types::Type;
 use pyql_types::id::TableId;
 
@@ -13,10 +17,32 @@ pub(super) fn with_oid(oid: i64, context: &Context) -> Option<Type> {
     context.schema.type_with(u32::try_from(oid).ok()?)
 }
 
+/// Gives a type the modifier with this number. For an opaque type, only its uses have the text.
+pub(super) fn with_modifier(ty: Type, modifier: i32, context: &Context) -> Type {
+    if !ty.element().is_opaque() || modifier < 0 {
+        return names::with_modifier(ty, modifier);
+    }
+    let schema = &context.schema;
+    let relations = schema.tables.keys().chain(schema.views.keys());
+    let mut uses: Vec<Type> = schema.types.values().map(|user| user.ty()).collect();
+    for relation in relations.filter_map(|id| schema.heading(*id)) {
+        uses.extend(relation.columns.iter().map(|column| column.ty.clone()));
+    }
+    let mut all = uses
+        .iter()
+        .flat_map(|used| used.parts().into_iter().chain([used]));
+    let found = all.find(|used| used.same_base(&ty) && used.modifier() == modifier);
+    found.cloned().unwrap_or(ty)
+}
+
 /// Whether a type is found without a qualifier.
 pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
     let element = ty.element();
-    if !element.is_defined() {
+    // An opaque type may have the name of a built-in type that no column can have.
+    let is_built_in = |user: &Arc<UserType>| user.namespace == Namespace::PgCatalog;
+    if !element.is_defined()
+        || element.is_opaque() && context.schema.user_type(element).is_some_and(is_built_in)
+    {
         return true;
     }
     if let Some(table) = context.schema.table_of_type(element.oid()) {
@@ -34,6 +60,10 @@ pub fn display(ty: &Type, context: &Context) -> String {
         (Type::Array(element), _) => format!("{}[]", display(element, context)),
         (Type::Packed(kind, Some(length)), Some(_)) => {
             format!("{}({length})", display(&Type::packed(*kind), context))
+        }
+        (_, Some(user)) if ty.opaque_modifier().is_some() => {
+            let modifier = ty.opaque_modifier().unwrap_or_default();
+            format!("{}({modifier})", display(&user.ty(), context))
         }
         (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
         (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),

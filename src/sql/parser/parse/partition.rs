@@ -157,6 +157,7 @@ fn parent_column(name: Name, constraints: Vec<ColumnConstraint>) -> TableElement
         location: name.location,
         path: Vec::new(),
         modifiers: Vec::new(),
+        words: Vec::new(),
         dimensions: 0,
         fields: None,
     };

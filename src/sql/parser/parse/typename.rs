@@ -17,6 +17,7 @@ impl Parser<'_> {
             location,
             path: Vec::new(),
             modifiers: Vec::new(),
+            words: Vec::new(),
             dimensions: 0,
             fields: None,
         };
@@ -62,7 +63,21 @@ impl Parser<'_> {
         while self.take_mark(".") {
             ty.path.push(self.label()?.text);
         }
+        if self.is_mark("(") && self.word(1).is_some() {
+            ty.words = self.parenthesized(Self::modifier_word)?;
+            return Ok(());
+        }
         self.modifiers(ty)
+    }
+
+    /// Parses an item of a modifier such as `(Point,4326)`, and keeps its case.
+    fn modifier_word(&mut self) -> Result<String> {
+        if self.word(0).is_none() {
+            return Ok(self.signed_integer()?.to_string());
+        }
+        let start = self.location().0 as usize;
+        self.advance();
+        Ok(self.text[start..self.end()].to_owned())
     }
 
     fn modifiers(&mut self, ty: &mut TypeName) -> Result<()> {
@@ -188,6 +203,7 @@ pub(super) fn bit_string(digits: &str, location: Location) -> Node {
         ty: TypeName {
             path: vec!["bit".to_owned()],
             modifiers: Vec::new(),
+            words: Vec::new(),
             dimensions: 0,
             fields: None,
             location,

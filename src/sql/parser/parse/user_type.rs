@@ -13,6 +13,14 @@ impl Parser<'_> {
             TypeStatement::CreateEnum(path, self.possibly_empty(Self::string)?)
         } else if self.take_keywords(&["as", "range"]) {
             TypeStatement::CreateRange(path, self.parenthesized(Self::range_option)?)
+        } else if self.take_keywords(&["as", "opaque", "delimiter"]) {
+            let delimiter = self.string()?;
+            let extension = self.take_keyword("extension").then(|| self.string());
+            TypeStatement::CreateOpaque {
+                path,
+                delimiter,
+                extension: extension.transpose()?,
+            }
         } else if self.take_keyword("as") {
             TypeStatement::CreateComposite(path, self.possibly_empty(Self::attribute)?)
         } else {

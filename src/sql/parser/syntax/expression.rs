@@ -288,8 +288,19 @@ pub struct TypeName {
     pub path: Vec<String>,
     /// The numbers in parentheses, such as a length.
     pub modifiers: Vec<i64>,
+    /// The items in parentheses as they were written, instead of `modifiers` if the first is a word.
+    pub words: Vec<String>,
     /// The number of `[]` after the name.
     pub dimensions: u32,
     /// The fields of INTERVAL, such as `year to month`.
     pub fields: Option<String>,
+}
+
+impl TypeName {
+    /// The items in parentheses with commas between them, if there are any.
+    pub fn modifier_text(&self) -> Option<String> {
+        let numbers = self.modifiers.iter().map(i64::to_string);
+        let items: Vec<String> = numbers.chain(self.words.iter().cloned()).collect();
+        (!items.is_empty()).then(|| items.join(","))
+    }
 }

@@ -11,6 +11,15 @@ pub enum TypeStatement {
     CreateComposite(Path, Vec<(Name, TypeName)>),
     /// `CREATE TYPE name AS RANGE (option = value, …)`.
     CreateRange(Path, Vec<(Name, TypeName)>),
+    /// `CREATE TYPE name AS OPAQUE DELIMITER ',' [EXTENSION 'name']`, which only an import runs.
+    CreateOpaque {
+        /// The name of the type in the source, with its schema.
+        path: Path,
+        /// What separates the elements in the text of an array.
+        delimiter: String,
+        /// The source's extension that defines the type.
+        extension: Option<String>,
+    },
     /// `CREATE DOMAIN name AS type constraints`.
     CreateDomain(Path, TypeName, Vec<ColumnConstraint>),
     /// `ALTER TYPE` or `ALTER DOMAIN`.

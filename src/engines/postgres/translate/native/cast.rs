@@ -26,7 +26,7 @@ impl Translator<'_> {
             return self.expression(operand);
         }
         let element = to.element();
-        let is_possible = (prints_as_stored(from) || is_cast_for_calls(from))
+        let is_possible = (prints_as_stored(from) || from.is_opaque() || is_cast_for_calls(from))
             && (is_built_in(to) || element.is_of_extension())
             // A mirror lacks the configurations of users.
             && element.kind() != Some(Kind::Regconfig);

@@ -57,11 +57,9 @@ impl Printer<'_> {
         self.separated(&ty.path, ".", |printer, name| {
             printer.push(&quote_identifier(name))
         });
-        self.enclosed(!ty.modifiers.is_empty(), |printer| {
-            printer.separated(&ty.modifiers, ",", |printer, number| {
-                printer.push(&number.to_string())
-            });
-        });
+        if let Some(modifier) = ty.modifier_text() {
+            self.push(&format!("({modifier})"));
+        }
         self.push(if ty.dimensions > 0 { "[]" } else { "" });
     }
 

@@ -455,6 +455,7 @@ impl Printer<'_> {
             .map(|stored| {
                 super::names::with_modifier(stored, ty.modifiers.first().map_or(-1, |n| *n as i32))
             })
+            .map(|stored| stored.with_opaque_modifier(ty.modifier_text().as_deref()))
             .map(|element| match ty.dimensions {
                 0 => element,
                 _ => Type::Array(Box::new(element)),

@@ -48,6 +48,9 @@ pub fn operator_among(
     arguments: &[Type],
     is_visible: IsVisible<'_>,
 ) -> Result<Resolved> {
+    for argument in arguments {
+        argument.refuse_opaque(format_args!("operator {symbol}"))?;
+    }
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
     // No other type becomes a packed one, so most calls need not look at their operators.
     let is_plain = arguments
@@ -108,6 +111,7 @@ pub fn function_among(
     arguments: &[Type],
     is_visible: IsVisible<'_>,
 ) -> Result<Resolved> {
+    check_opaque(name, arguments)?;
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
     let candidates = registry::named(name)
         .filter(is_visible)
@@ -122,6 +126,26 @@ pub fn function_among(
         }
         Choice::None => Err(no_function(name, &arguments)),
         Choice::Many => Err(many_functions(&signature())),
+    }
+}
+
+/// The functions that never look into the values of their polymorphic arguments.
+const PASSING: &str = "any_value array_agg array_append array_cat array_dims array_fill array_length array_lower \
+    array_ndims array_prepend array_upper cardinality count first_value generate_subscripts lag last_value lead \
+    nth_value num_nonnulls num_nulls pg_typeof pyql_field pyql_set_element pyql_set_field pyql_slice trim_array unnest";
+
+/// Whether a built-in function only passes on or counts the values of its polymorphic arguments.
+pub fn passes_values(name: &str) -> bool {
+    PASSING.split(' ').any(|passing| passing == name)
+}
+
+/// Fails if a built-in function, or one that only the server has, would get an opaque value.
+fn check_opaque(name: &str, arguments: &[Type]) -> Result<()> {
+    match arguments.iter().find_map(Type::opaque_part) {
+        Some(opaque) if !passes_values(name) => {
+            opaque.refuse_opaque(format_args!("function {name}"))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -199,7 +223,10 @@ pub fn routine(
                 bound,
             }))
         }
-        Choice::None if built_in.is_empty() => Err(no_function(shown, &arguments)),
+        Choice::None if built_in.is_empty() => {
+            check_opaque(shown, &arguments)?;
+            Err(no_function(shown, &arguments))
+        }
         Choice::Many => Err(many_functions(&signature(shown, &arguments))),
         _ => Ok(None),
     }
