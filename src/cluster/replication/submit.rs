@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::HeldLocks;
 use pyql_types::id::Index;
-use pyql_types::write::{Failure, Outcome};
+use pyql_types::write::{Failure, Outcome, REFUSED_BY_SOURCE};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::DataCluster;
@@ -104,6 +104,9 @@ impl Drop for PendingSubmission<'_> {
 /// Converts a failure on a replica into an error for the client.
 fn error_of(failure: &Failure) -> Error {
     let mut error = Error::new(failure.sql_state(), failure.message.clone());
+    if failure.message == REFUSED_BY_SOURCE {
+        error = error.caused_by(ErrorCause::RefusedBySource);
+    }
     if let Some(detail) = &failure.detail {
         error = error.detail(detail.clone());
     }

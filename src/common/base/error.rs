@@ -173,6 +173,7 @@ states! {
     CANNOT_CONNECT_NOW = b"57P03",
     DATABASE_DROPPED = b"57P04",
     IDLE_SESSION_TIMEOUT = b"57P05",
+    SYSTEM_ERROR = b"58000",
     IO_ERROR = b"58030",
     UNDEFINED_FILE = b"58P01",
     RAISE_EXCEPTION = b"P0001",
@@ -327,6 +328,8 @@ pub enum ErrorCause {
     UnexpectedToken,
     /// A value in binary format is followed by superfluous bytes.
     TrailingBytes,
+    /// A source has refused a row. The detail is its own message, which can quote values.
+    RefusedBySource,
     /// The result columns of a prepared statement have changed.
     ChangedResult,
     /// No operator has this name and these argument types.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState, StatementNotice};
 use pyql_base::runtime::Instant;
 use pyql_catalog::actor::Roles;
 use pyql_catalog::schema::{Schema, Table};
@@ -27,7 +27,6 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::UserId;
 use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
-use pyql_types::write::REFUSED_BY_SOURCE;
 
 use crate::call_stack::CallStack;
 use crate::control::SessionControl;
@@ -416,7 +415,7 @@ impl Environment {
     pub(crate) fn redact(&self, error: Error) -> Error {
         let report = error.report();
         let may_have_values =
-            matches!(&error.state().class(), b"23" | b"44") || error.message() == REFUSED_BY_SOURCE;
+            matches!(&error.state().class(), b"23" | b"44") || error.is_caused_by(ErrorCause::RefusedBySource);
         if report.detail.is_none() || !may_have_values {
             return error;
         }
