@@ -317,7 +317,8 @@ async fn other_objects_of_a_source_are_protected(moved: &Move, client: &Client) 
     assert_untouched(moved, "day").await;
 }
 
-/// The owner takes a name after pyql has checked it, and before the entry is applied.
+/// The owner takes a name after pyql has checked it, and before the entry is applied. A source
+/// refuses the transaction, and a mirror waits.
 async fn late_clash_waits_for_the_owner(moved: &Move, client: &Client) {
     let mut owner = moved.direct().await;
     run(
@@ -328,14 +329,20 @@ async fn late_clash_waits_for_the_owner(moved: &Move, client: &Client) {
     owner
         .run(&ORDERS.replace("orders", "late").replace(" PRIMARY KEY", ""))
         .await;
-    run(client, "COMMIT").await;
-    conflict_is_reported(client, "late").await;
-    if moved.name == "source" {
-        refused(moved.step(&["repair"]), NOT_OWNED);
-        refused(moved.step(&["cutback", "--discard"]), NOT_OWNED);
+    let is_source = moved.name == "source";
+    if is_source {
+        assert_eq!(answer(client, "COMMIT").await, "42P07");
+        assert_eq!(answer(client, STATE).await, "in_sync");
+    } else {
+        run(client, "COMMIT").await;
+        conflict_is_reported(client, "late").await;
     }
     assert_untouched(moved, "late").await;
     owner.run("ALTER TABLE late RENAME TO renamed").await;
+    if is_source {
+        let again = "CREATE TABLE late (id int PRIMARY KEY); INSERT INTO late VALUES (1)";
+        run(client, again).await;
+    }
     in_sync(moved).await;
     assert_eq!(owner.run("SELECT id FROM late").await, "1");
     assert_untouched(moved, "renamed").await;

@@ -21,12 +21,7 @@ pub struct FailureStreak(Option<(Index, TransactionId, u32)>);
 impl FailureStreak {
     /// Counts a failure, and returns the fault to report.
     pub fn failed(&mut self, index: Index, transaction: TransactionId, message: String) -> Fault {
-        let known = self
-            .0
-            .filter(|failure| (failure.0, failure.1) == (index, transaction));
-        let times = known.map_or(0, |failure| failure.2) + 1;
-        self.0 = Some((index, transaction, times));
-        if times < POISONED_AFTER {
+        if !self.count(index, transaction) {
             return Fault::Failed(format!("transaction {transaction}: {message}"));
         }
         Fault::Poisoned {
@@ -35,6 +30,16 @@ impl FailureStreak {
             message,
             refusal: None,
         }
+    }
+
+    /// Counts a failure, and returns whether the transaction has failed too often to try it again.
+    pub fn count(&mut self, index: Index, transaction: TransactionId) -> bool {
+        let known = self
+            .0
+            .filter(|failure| (failure.0, failure.1) == (index, transaction));
+        let times = known.map_or(0, |failure| failure.2) + 1;
+        self.0 = Some((index, transaction, times));
+        times >= POISONED_AFTER
     }
 }
 

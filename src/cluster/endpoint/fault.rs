@@ -44,7 +44,7 @@ pub enum Fault {
         /// The log entry and transaction of the blocked schema change; `None` for other work.
         change: Option<(Index, TransactionId)>,
     },
-    /// One transaction has failed several times in a row, or a source refuses it.
+    /// One transaction has failed several times in a row, or a server refuses it.
     #[error("transaction {transaction} failed: {message}")]
     Poisoned {
         /// The log entry that has the transaction.
@@ -53,7 +53,7 @@ pub enum Fault {
         transaction: TransactionId,
         /// The error text, for operators.
         message: String,
-        /// The error for the client, if a source refuses the transaction and has kept nothing of it.
+        /// The error for the client, if a server refuses the transaction and has kept nothing of it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         refusal: Option<Box<Failure>>,
     },

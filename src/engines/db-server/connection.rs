@@ -250,6 +250,9 @@ pub trait WriteConnection: Send {
         self.write(changes).await
     }
 
+    /// Reports the errors of the writes so far that would otherwise come with the commit.
+    async fn check_writes(&mut self) -> Result<()>;
+
     /// Whether the database can make the open transaction fail on all replicas: its tables are
     /// adopted, and no part of the transaction is committed.
     fn may_refuse(&self) -> bool {

@@ -16,7 +16,6 @@ pub mod pages;
 pub mod pool;
 pub mod pooler;
 pub mod query;
-mod refusal;
 pub mod snapshot;
 pub mod tls;
 pub mod writer;

@@ -41,7 +41,7 @@ pub enum StorageError {
         /// As in [`Reason::code`].
         code: Option<ErrorCode>,
     },
-    /// A source refuses a row or a schema change of this transaction, and has kept nothing of it.
+    /// A server refuses a row or a schema change of this transaction, and has kept nothing of it.
     #[error("{message}")]
     Refused {
         /// The log entry that contains the transaction.
@@ -144,6 +144,11 @@ impl StorageError {
         StorageError::failed(Reason::new(message, ErrorCode::OtherWriter))
     }
 
+    /// Makes a source refuse the open transaction, for a reason that quotes no values.
+    pub fn rejected(error: Error) -> StorageError {
+        StorageError::failed(Reason::from(error.message()).for_client(error))
+    }
+
     /// Reports a SQL error that no client has caused as a failure of the replica.
     pub fn of(error: Error) -> StorageError {
         StorageError::failed(error.to_string())
@@ -159,14 +164,25 @@ impl StorageError {
 
     /// Returns the error for the client if the database has refused the values of a row.
     pub fn data_error(&self) -> Option<&Failure> {
-        let failure = self.reason()?.failure.as_deref();
-        failure.filter(|failure| cause_of(failure) == Cause::Data)
+        self.failure()
+            .filter(|failure| cause_of(failure) == Cause::Data)
     }
 
     /// Returns the error for the client if rows, objects or locks are in the way of a schema change.
     pub fn schema_error(&self) -> Option<&Failure> {
-        let failure = self.reason()?.failure.as_deref();
-        failure.filter(|failure| cause_of(failure) != Cause::Database)
+        self.failure()
+            .filter(|failure| cause_of(failure) != Cause::Database)
+    }
+
+    /// Returns the error for the client, whatever its class is.
+    pub fn failure(&self) -> Option<&Failure> {
+        self.reason()?.failure.as_deref()
+    }
+
+    /// Whether the database has rejected a statement. It has not if the connection was lost, or if
+    /// pyql itself has found that the replica differs.
+    pub fn is_rejection(&self) -> bool {
+        self.failure().is_some() || matches!(self.code(), Some(ErrorCode::Mysql(_)))
     }
 
     fn reason(&self) -> Option<&Reason> {
@@ -191,6 +207,16 @@ enum Cause {
     Objects,
     /// The state of the database, the server or the connection.
     Database,
+}
+
+/// Whether a database may accept the same transaction a moment after it has refused it like this.
+pub fn may_be_transient(failure: &Failure) -> bool {
+    cause_of(failure) == Cause::Database || failure.sql_state() == SqlState::DEADLOCK_DETECTED
+}
+
+/// Whether a database reports a full disk or damage, which another replica may not have.
+pub fn reports_bad_storage(failure: &Failure) -> bool {
+    matches!(&failure.state, b"53100" | b"58030" | b"XX001" | b"XX002")
 }
 
 /// Functions in checks and indexes can raise any SQLSTATE, so an unknown class means the data.

@@ -30,4 +30,4 @@ pub mod source;
 pub mod transfer;
 pub mod unique;
 
-pub use error::{ErrorCode, Reason, StorageError, describe};
+pub use error::{ErrorCode, Reason, StorageError, describe, may_be_transient, reports_bad_storage};

@@ -76,7 +76,7 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
     }
 }
 
-/// PostgreSQL's SQLSTATE for an error that a row or a schema change can cause.
+/// PostgreSQL's SQLSTATE for an error that a row, a schema change or the storage can cause.
 fn client_state(error: &mysql_async::ServerError) -> Option<SqlState> {
     Some(match error.code {
         1062 | 1586 => SqlState::UNIQUE_VIOLATION,
@@ -95,6 +95,9 @@ fn client_state(error: &mysql_async::ServerError) -> Option<SqlState> {
         }
         // A table has too many columns, keys or key parts, no column, or an invalid default or name.
         1005 | 1067 | 1069 | 1070 | 1090 | 1113 | 1117 | 1280 => SqlState::INVALID_TABLE_DEFINITION,
+        1021 | 1114 => SqlState::DISK_FULL,
+        1030 => SqlState::IO_ERROR,
+        1034 | 1194 | 1195 | 1712 | 1877 => SqlState::DATA_CORRUPTED,
         1061 | 1826 => SqlState::DUPLICATE_OBJECT,
         code if LOCKED.contains(&code) => SqlState::LOCK_NOT_AVAILABLE,
         _ if error.state.starts_with("22") => SqlState::DATA_EXCEPTION,

@@ -310,6 +310,10 @@ impl WriteConnection for MysqlWriter {
         Ok(())
     }
 
+    async fn check_writes(&mut self) -> Result<()> {
+        self.session.send().await.map(drop)
+    }
+
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
         let kind = ReplicaKind::Mirror(EngineKind::Mysql);
         let footprint = Footprint::of(kind, before, steps.iter().flat_map(|step| step.changes))?;

@@ -103,6 +103,10 @@ impl WriteConnection for Session {
         write::write(self, changes).await
     }
 
+    async fn check_writes(&mut self) -> Result<()> {
+        self.send().await.map(drop)
+    }
+
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
         let changes = steps.iter().flat_map(|step| step.changes);
         // A new index neither waits for readers nor changes their rows.

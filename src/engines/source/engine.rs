@@ -153,6 +153,11 @@ pub trait Queries: Send {
         Ok(())
     }
 
+    /// Fails if a deferred constraint or trigger would fail the commit. They stay deferred.
+    async fn check_deferred(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Runs a query and returns all its rows.
     async fn fetch(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<Vec<Row>> {
         self.open(sql, columns).await?;

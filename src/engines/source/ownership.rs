@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use pyql_base::error::{Error, SqlState};
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
+use pyql_engine::{Reason, StorageError};
 use pyql_engine::ownership::{Conflict, Footprint, Mark, ObjectName, ReplicaKind};
 use pyql_engine::source::message::Counter;
 use pyql_types::name::quote;
@@ -56,8 +57,12 @@ pub(crate) async fn check_changes(
     inventory
         .check_changes(footprint)
         .map_err(|conflict| match conflict {
-            // As with a lock, the rows are intact, and the entry succeeds once the name is free.
-            Conflict::Taken(_) => StorageError::locked(conflict.to_string()),
+            // As with a lock, the rows are intact. If it is too late to refuse the entry, it
+            // succeeds once the name is free.
+            Conflict::Taken(_) => {
+                let error = Error::new(SqlState::DUPLICATE_TABLE, conflict.to_string());
+                StorageError::locked(Reason::from(conflict.to_string()).for_client(error))
+            }
             Conflict::Replaced(_) => conflict.into(),
         })?;
     for table in schema.tables.values() {

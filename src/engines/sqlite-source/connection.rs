@@ -112,13 +112,18 @@ pub(super) fn storage_error(error: rusqlite::Error) -> StorageError {
             StorageError::tampered(refusal(state))
         }
         _ if message.contains("no such ") || message.contains("has no column") => {
-            StorageError::tampered(message)
+            StorageError::tampered(refusal(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE))
         }
         // The first is the code of a function that fails in an index or a check.
         Some(ErrorCode::Unknown | ErrorCode::TooBig) => {
             StorageError::failed(refusal(SqlState::DATA_EXCEPTION))
         }
-        _ => StorageError::failed(message),
+        Some(ErrorCode::DiskFull) => StorageError::failed(refusal(SqlState::DISK_FULL)),
+        Some(ErrorCode::SystemIoFailure) => StorageError::failed(refusal(SqlState::IO_ERROR)),
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
+            StorageError::failed(refusal(SqlState::DATA_CORRUPTED))
+        }
+        _ => StorageError::failed(refusal(SqlState::SYSTEM_ERROR)),
     }
 }
 

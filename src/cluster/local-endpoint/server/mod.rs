@@ -33,7 +33,7 @@ use pyql_endpoint::{
     CopyStream, Fault, Gate, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant, LocalEndpoint,
     ReplicaPosition, Stamp, TableHash, VerifyEndpoint,
 };
-use pyql_engine::StorageError;
+use pyql_engine::{StorageError, may_be_transient};
 use pyql_engine::apply::ApplyBatch;
 use pyql_engine::copy::copy_path;
 use pyql_engine::hash::TableChunk;
@@ -311,6 +311,19 @@ impl ServerEndpoint {
                 message,
                 ..
             } => state.failures.failed(index, transaction, message),
+            // The client gets such an error only when the leader has tried several times.
+            StorageError::Refused {
+                index,
+                transaction,
+                ref message,
+                ref failure,
+            } if may_be_transient(failure) => {
+                if state.failures.count(index, transaction) {
+                    failed(error)
+                } else {
+                    Fault::Failed(message.clone())
+                }
+            }
             StorageError::Refused { .. }
             | StorageError::Locked { .. }
             | StorageError::Failed(_)

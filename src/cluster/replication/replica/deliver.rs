@@ -13,7 +13,9 @@ use pyql_base::error::SqlState;
 use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Apply, ApplyResult, DeliveryContent, Fault, QueryMode, ReplicaPosition};
-use pyql_types::id::Index;
+use pyql_engine::{may_be_transient, reports_bad_storage};
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::write::Failure;
 
 use super::incarnation::IncarnationCheck;
 use super::lag::LagDetector;
@@ -536,11 +538,8 @@ impl Sender {
                 message,
                 refusal: Some(failure),
             } => {
-                let is_locked = failure.sql_state() == SqlState::LOCK_NOT_AVAILABLE;
-                self.skipper()
-                    .skip_refused(index, transaction, *failure)
+                self.handle_refusal(index, transaction, *failure, message)
                     .await
-                    || self.fail_permanently(message, !is_locked).await
             }
             Fault::Poisoned {
                 index,
@@ -561,8 +560,10 @@ impl Sender {
                 }
                 // Otherwise this transaction would block all later writes.
                 FailureScope::Everywhere => {
-                    self.skipper()
-                        .skip_if_failed_everywhere(index, transaction, is_locked, message)
+                    let skipper = self.skipper();
+                    let failure = skipper.inapplicable(is_locked, message);
+                    skipper
+                        .skip_if_failed_everywhere(index, transaction, failure)
                         .await
                 }
                 FailureScope::Unknown => true,
@@ -588,6 +589,41 @@ impl Sender {
             | Fault::PairedElsewhere(_)
             | Fault::Locked { .. } => self.fail_permanently(fault.to_string(), false).await,
         }
+    }
+
+    /// Decides whether the transaction or the replica fails, after a server has confirmed that it has
+    /// rolled the transaction back and accepts other writes.
+    async fn handle_refusal(
+        &self,
+        index: Index,
+        id: TransactionId,
+        failure: Failure,
+        message: String,
+    ) -> bool {
+        let skipper = self.skipper();
+        // A mirror decides only together with the other replicas, when no source has gone before.
+        if !self.replicas.is_source(self.handle.id) {
+            return match skipper.await_failure_scope(index, id).await {
+                FailureScope::Unknown => true,
+                FailureScope::Everywhere if !skipper.is_acknowledged(index, false) => {
+                    skipper.skip_if_failed_everywhere(index, id, failure).await
+                }
+                _ => self.fail_permanently(message, false).await,
+            };
+        }
+
+        // The others decide instead. If they refuse too, the source catches up after their skip.
+        if reports_bad_storage(&failure) && self.source_first().holds_others() {
+            return self.fail_permanently(message, false).await;
+        }
+
+        // If it is too late to fail the transaction, the source needs a repair, unless it only has
+        // to wait for a lock or a name.
+        let is_waiting = [SqlState::LOCK_NOT_AVAILABLE, SqlState::DUPLICATE_TABLE]
+            .contains(&failure.sql_state());
+        let is_lasting = !is_waiting && !may_be_transient(&failure);
+        skipper.skip_refused(index, id, failure).await
+            || self.fail_permanently(message, is_lasting).await
     }
 
     /// Takes the replica out of sync, or waits if it is the last one.

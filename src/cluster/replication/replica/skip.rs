@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_base::error::SqlState;
+use pyql_base::error::{Error, SqlState};
 use pyql_endpoint::{Apply, DeliveryContent};
 use pyql_raft::command::Command;
 use pyql_types::id::{Index, TransactionId};
@@ -44,14 +44,12 @@ impl Skipper<'_> {
         self,
         index: Index,
         id: TransactionId,
-        is_locked: bool,
-        message: &str,
+        failure: Failure,
     ) -> bool {
         // Check again under the lock: a replica that has just come back in sync may be able to
         // apply the transaction.
         let _deciding = self.replicas.deciding.lock().await;
-        self.failure_scope(index, id) != FailureScope::Everywhere
-            || self.skip(index, id, is_locked, message).await
+        self.failure_scope(index, id) != FailureScope::Everywhere || self.skip(index, id, failure).await
     }
 
     /// Makes a transaction that the source refuses fail on all replicas. Returns `false` if it is
@@ -103,16 +101,9 @@ impl Skipper<'_> {
             && !replicas.health.may_refuse_inherited.load(Ordering::Relaxed)
     }
 
-    /// Skips a transaction that fails everywhere. Returns `false` if the log refuses. `is_locked` says that
-    /// another program's lock caused the failure.
-    async fn skip(
-        self,
-        index: Index,
-        transaction: TransactionId,
-        is_locked: bool,
-        message: &str,
-    ) -> bool {
-        tracing::error!(database = self.replicas.log.database(), %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
+    /// The error for a transaction that no replica can apply. `is_locked` says that another program's
+    /// lock caused the failure.
+    pub(super) fn inapplicable(self, is_locked: bool, message: &str) -> Failure {
         let state = if is_locked {
             SqlState::LOCK_NOT_AVAILABLE
         } else if self.handle.has_damaged_page() {
@@ -120,8 +111,15 @@ impl Skipper<'_> {
         } else {
             SqlState::IO_ERROR
         };
-        self.log_skip(index, skip_outcome(transaction, state, message))
-            .await
+        let message = format!("no replica can apply the transaction: {message}");
+        Error::new(state, message).into()
+    }
+
+    /// Skips a transaction that fails everywhere. Returns `false` if the log refuses.
+    async fn skip(self, index: Index, id: TransactionId, failure: Failure) -> bool {
+        tracing::error!(database = self.replicas.log.database(), %index, transaction = %id, reason = failure.message, "no replica can apply a transaction, so it is skipped");
+        let result = Err(failure);
+        self.log_skip(index, Outcome { id, result }).await
     }
 
     /// Logs a [`Command::Skip`], and answers the client. Returns `false` if the log refuses.
@@ -175,7 +173,8 @@ impl Skipper<'_> {
                 }
             };
             for id in ids.into_iter().filter(|id| !entry.skip.contains(id)) {
-                self.skip(entry.index, id, false, message).await;
+                self.skip(entry.index, id, self.inapplicable(false, message))
+                    .await;
             }
         }
     }
@@ -283,20 +282,4 @@ pub(super) enum FailureScope {
     Here,
     /// Not decided yet, so the replica should try again.
     Unknown,
-}
-
-/// The outcome that a client gets for a transaction that no replica can apply.
-fn skip_outcome(id: TransactionId, state: SqlState, message: &str) -> Outcome {
-    Outcome {
-        id,
-        result: Err(Failure {
-            state: state.0,
-            message: format!("no replica can apply the transaction: {message}"),
-            detail: None,
-            table: None,
-            schema: None,
-            column: None,
-            constraint: None,
-        }),
-    }
 }

@@ -7,6 +7,7 @@
 //! Applying entries uses the CPU on the thread that polls the future, for
 //! some microseconds for each row.
 
+mod refusal;
 mod speculation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,12 +32,12 @@ use pyql_types::chunk::{ChunkReader, changes};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use pyql_types::write::{Applied, Outcome, Write};
 
+use self::refusal::{Refusal, single_groups};
 use super::connection::{
     Commit, Schemas, Server, TableSearch, WriteConnection, failed, table_of, unless_damaged,
 };
 use super::groups::{CHANGES_TOGETHER, groups};
 use super::pages::batches;
-use super::refusal::{attribute, single_groups};
 
 /// Called with a change before it becomes visible.
 pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
@@ -56,6 +57,8 @@ pub struct Writer {
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
     is_damaged: bool,
     speculation: Option<speculation::Speculation>,
+    /// The transaction at which the present delivery has failed.
+    refusal: Option<Refusal>,
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
 }
@@ -68,7 +71,7 @@ enum State {
     Ready,
     /// A transaction may be open, or may have committed. [`Writer::recover_position`] finds out.
     InDoubt,
-    /// Like [`State::InDoubt`], while a delivery that the source has refused is repeated with one
+    /// Like [`State::InDoubt`], while a delivery that the server has refused is repeated with one
     /// transaction at a time, to find the transaction that is to blame.
     SeekingRefusal,
 }
@@ -118,6 +121,7 @@ impl Writer {
             durable: born,
             state: State::Ready,
             speculation: None,
+            refusal: None,
             is_damaged,
         };
         writer.durable().await?;
@@ -258,6 +262,7 @@ impl Writer {
         }
         self.expect_intact()?;
         self.state = State::InDoubt;
+        self.refusal = None;
         let mut done = self.apply_batch(batch, announce).await;
 
         // A mirror must take every row, so an extra index that refuses a row has to go.
@@ -275,24 +280,17 @@ impl Writer {
             done = self.apply_batch(batch, announce).await;
         }
 
-        // A source may refuse a row, but its error does not say which transaction has written it.
-        if self.session.may_refuse()
-            && done
-                .as_ref()
-                .is_err_and(|error| error.data_error().is_some())
-        {
-            self.recover_position().await?;
-            self.expect_intact()?;
-            self.state = State::SeekingRefusal;
-            done = self.apply_batch(batch, announce).await;
+        // A server may refuse a row, but its error does not say which transaction has written it.
+        if let Err(error) = done {
+            done = self.seek_refusal(error, batch, announce).await;
         }
 
         // A failed transaction must not keep its locks until the next call.
         match &mut done {
             Ok(_) => self.state = State::Ready,
             Err(failure) => {
-                if let Err(error) = self.recover_position().await {
-                    tracing::warn!(%error, "the position after a failed delivery");
+                if let Some(refusal) = self.confirm_refusal().await {
+                    *failure = refusal;
                 }
                 self.name_holders(failure).await;
             }
@@ -358,8 +356,11 @@ impl Writer {
             match group[..] {
                 [entry] if entry.is_schema() => self.change_schema(&entry, &mut run).await?,
                 [entry] if self.state == State::SeekingRefusal => {
-                    let done = self.transactions(&group, &mut run).await;
-                    done.map_err(|error| attribute(error, &entry))?;
+                    let mut done = self.transactions(&group, &mut run).await;
+                    if done.is_ok() {
+                        done = self.session.check_writes().await;
+                    }
+                    done.inspect_err(|error| self.suspect(error, &entry))?;
                 }
                 _ => self.transactions(&group, &mut run).await?,
             }
@@ -499,9 +500,9 @@ impl Writer {
             then,
             chunks,
         };
-        let mut applied = self.steps(&work, run).await;
-        if self.session.may_refuse() {
-            applied = applied.map_err(|error| attribute(error, entry));
+        let applied = self.steps(&work, run).await;
+        if let Err(error) = &applied {
+            self.suspect(error, entry);
         }
         let applied = applied.map_err(|error| match error {
             StorageError::Failed(Reason { message, code, .. }) => StorageError::Transaction {
@@ -558,6 +559,9 @@ impl Writer {
         // All steps together increase the schema version by one.
         Arc::make_mut(&mut run.schema).version = version;
         self.session.end_steps(&run.schema).await?;
+        if self.session.may_refuse() {
+            self.session.check_writes().await?;
+        }
         Ok(written.applied())
     }
 

@@ -243,6 +243,11 @@ impl Queries for SourceConnection {
         self.run(exchange::FOR_SCANS).await.map(drop)
     }
 
+    async fn check_deferred(&mut self) -> Result<()> {
+        let sql = "SAVEPOINT deferred; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO deferred; RELEASE deferred";
+        self.run(sql).await.map(drop)
+    }
+
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {
         // The weaker lock, which lets writers pass, is the one for which autovacuum gives way.
         let (first, sql) = sql.split_at(

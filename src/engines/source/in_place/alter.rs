@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use pyql_base::error::Error;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, Schemas, failed, table_of};
@@ -282,7 +283,7 @@ impl SchemaEntry {
                 .connection
                 .alteration(step)
                 .await?
-                .map_err(StorageError::failed)?;
+                .map_err(untranslatable)?;
             self.at_end.extend(at_end);
             self.make(tables, step, &now).await?;
         }
@@ -380,9 +381,7 @@ impl SchemaEntry {
             // If the server has refused the entry's first statement and nothing has changed, the
             // entry can still be refused as a whole.
             if is_first
-                && done
-                    .as_ref()
-                    .is_err_and(|error| error.schema_error().is_some())
+                && done.as_ref().is_err_and(StorageError::is_rejection)
                 && !changes_copies(step)
                 && connection.fingerprint().await? == journal.fingerprint
             {
@@ -417,6 +416,11 @@ impl SchemaEntry {
         }
         Ok(())
     }
+}
+
+/// The error for a change that [`accept`] has let pass before the owner changed the source.
+fn untranslatable(construct: String) -> StorageError {
+    StorageError::rejected(Error::unsupported(format!("in the source, {construct}")))
 }
 
 /// The table and position of the generated column that a change adds without a value.
@@ -470,8 +474,14 @@ fn with_only(schema: &Schema, tables: &[TableId]) -> Schema {
 /// Whether [`change_copies`] may write something.
 fn changes_copies(step: SchemaStep<'_>) -> bool {
     let table = step.change.table().and_then(|id| step.before.table(id));
-    matches!(step.change, SchemaChange::DropPrimaryKey { .. })
-        || table.is_some_and(|table| is_keyless(table))
+    match step.change {
+        SchemaChange::DropPrimaryKey { .. } => true,
+        SchemaChange::DropTable(_)
+        | SchemaChange::AddPrimaryKey { .. }
+        | SchemaChange::AddColumn { .. }
+        | SchemaChange::DropColumn { .. } => table.is_some_and(|table| is_keyless(table)),
+        _ => false,
+    }
 }
 
 /// Changes the copies of rows without a key, before the table itself is changed.

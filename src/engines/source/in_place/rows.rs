@@ -185,7 +185,7 @@ impl TableWriter<'_> {
                 table.flat_name()
             ),
             code: error.code(),
-            failure: error.data_error().cloned().map(Box::new),
+            failure: error.failure().cloned().map(Box::new),
         })
     }
 }

@@ -357,12 +357,7 @@ impl Writer {
         // The writer silences foreign keys, so it must itself protect the rows of tables that were
         // not imported.
         let removed = (!changes.emptied).then_some(&paired);
-        let checked = referenced::check(connection, &self.outside_keys, &layout, removed).await;
-        if checked.is_err() {
-            // The owner may drop the key or its table before the next attempt, or has done so.
-            self.shapes_due = self.runtime.now();
-            return checked;
-        }
+        referenced::check(connection, &self.outside_keys, &layout, removed).await?;
 
         // The slow path gets the source's answer to each statement, and names a row that it refuses.
         if at_once {
@@ -456,6 +451,8 @@ impl WriteConnection for Writer {
         // Whatever the failed transaction has left in memory is replaced by what the source has
         // committed.
         (self.batch, self.lost_shapes) = Default::default();
+        // If the owner has changed a table, the next transaction must not get the blame.
+        self.shapes_due = self.runtime.now();
         let connection = self.connection();
         // SQLite fails if no transaction is open. Any other failure shows again below.
         let _ = connection.run("ROLLBACK").await;
@@ -618,6 +615,11 @@ impl WriteConnection for Writer {
         self.write_table(changes, true).await
     }
 
+    async fn check_writes(&mut self) -> Result<()> {
+        self.flush().await?;
+        self.connection().check_deferred().await
+    }
+
     fn note_sequences(&mut self, moved: &[(ObjectId, SequenceValue)]) {
         self.sequences.note(&self.tables.schema, moved);
     }
@@ -634,6 +636,10 @@ impl WriteConnection for Writer {
         // Otherwise only the journal shows whether an earlier attempt has committed something.
         self.can_roll_back = self.connection().syntax().has_transactional_ddl;
         self.flush().await?;
+        if !self.can_roll_back {
+            let journal = state::get::<Journal>(self.connection(), entry::JOURNAL).await?;
+            self.can_roll_back = journal.is_none();
+        }
         self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
         self.can_roll_back = self.altering.can_roll_back();
