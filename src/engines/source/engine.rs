@@ -208,6 +208,12 @@ pub trait Catalog: Send {
     /// Finds the tables of a schema. One that lacks a column is left out.
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts>;
 
+    /// Records in pyql's own tables how the columns spell their values, if the layouts depend on that.
+    /// Known columns are read again only if `is_anew`, after other programs may have written.
+    async fn survey(&mut self, _schema: &Schema, _is_anew: bool) -> Result<()> {
+        Ok(())
+    }
+
     /// Starts a query for all rows of the original of a translated view, like [`Queries::open`].
     /// The database ends it after [`crate::views::VIEW_TIME_MAX`].
     async fn open_view(&mut self, _heading: &Table) -> Result<()> {

@@ -93,6 +93,21 @@ pub struct StoredColumn {
     pub is_null: &'static str,
     /// When a statement has to set the column.
     pub assignment: Assignment,
+    /// Whether the server may store another value than it is given.
+    pub is_converted: bool,
+    /// The column that this one refers to, if a value must be spelled as it is there.
+    pub parent: Option<Arc<ParentColumn>>,
+}
+
+/// A column to which a foreign key refers.
+#[derive(Debug)]
+pub struct ParentColumn {
+    /// The name of its table in SQL.
+    pub table: String,
+    /// Its name, quoted for SQL.
+    pub name: String,
+    /// All columns to which the key refers, each with the position of the referring column.
+    pub key: Vec<(usize, StoredColumn)>,
 }
 
 /// When a column is written.
@@ -102,6 +117,8 @@ pub enum Assignment {
     WhenChanged,
     /// The server would otherwise set it at each UPDATE.
     Always,
+    /// Only an INSERT can set it, as with `GENERATED ALWAYS AS IDENTITY`.
+    OnInsert,
     /// The server computes it.
     Never,
 }
@@ -123,6 +140,8 @@ impl StoredColumn {
             sorted: PLAIN.to_owned(),
             is_null: "{} IS NULL",
             assignment: Assignment::WhenChanged,
+            is_converted: false,
+            parent: None,
         }
     }
 
@@ -252,35 +271,50 @@ impl Syntax {
         Ok(condition)
     }
 
-    /// What follows WHERE in an UPDATE or DELETE of exactly one row.
-    pub(crate) fn one_row(&self, layout: &Layout, row: &Row) -> Result<String> {
+    /// The condition for the rows with this key, or with all these values if the table has no key.
+    pub(crate) fn same_row(&self, layout: &Layout, row: &Row) -> Result<String> {
         let is_keyless = is_keyless(&layout.table);
         let positions = if is_keyless {
             (0..layout.columns.len()).collect()
         } else {
             layout.table.key_positions()
         };
-        let mut parts = Vec::new();
-        for (column, value) in positions
+        let values = positions
             .into_iter()
-            .map(|position| (&layout.columns[position], &row[position]))
-        {
+            .map(|position| (&layout.columns[position], &row[position]));
+        self.same_values(&layout.name, values, is_keyless)
+    }
+
+    /// The condition that columns have these values. Unless `is_exact`, the server's equality suffices
+    /// where it has one.
+    fn same_values<'a>(
+        &self,
+        table: &str,
+        values: impl Iterator<Item = (&'a StoredColumn, &'a Value)>,
+        is_exact: bool,
+    ) -> Result<String> {
+        let mut parts = Vec::new();
+        for (column, value) in values {
             let found = self.equals(column, value);
-            if !value.is_null() && (is_keyless || found.is_none()) {
+            if !value.is_null() && (is_exact || found.is_none()) {
                 let literal = column
                     .exact
-                    .replace(PLAIN, &self.written(layout, column, value)?);
+                    .replace(PLAIN, &self.written_to(table, column, value)?);
                 parts.push(format!("{} = {literal}", column.fill(&column.exact)));
             }
             parts.extend(found);
         }
-        let condition = if parts.is_empty() {
-            "1 = 1".to_owned()
-        } else {
-            parts.join(" AND ")
-        };
+        if parts.is_empty() {
+            return Ok("1 = 1".to_owned());
+        }
+        Ok(parts.join(" AND "))
+    }
+
+    /// What follows WHERE in an UPDATE or DELETE of exactly one row.
+    pub(crate) fn one_row(&self, layout: &Layout, row: &Row) -> Result<String> {
+        let condition = self.same_row(layout, row)?;
         Ok(match self.row_address {
-            _ if !is_keyless => condition,
+            _ if !is_keyless(&layout.table) => condition,
             Some(address) => format!(
                 "{address} = (SELECT {address} FROM {} WHERE {condition} LIMIT 1)",
                 layout.name
@@ -289,18 +323,38 @@ impl Syntax {
         })
     }
 
+    /// Writes what a statement assigns to the column at a position of a row.
+    pub(crate) fn assigned(
+        &self,
+        table: &str,
+        column: &StoredColumn,
+        row: &Row,
+        position: usize,
+    ) -> Result<String> {
+        let literal = self.written_to(table, column, &row[position])?;
+        let Some(parent) = &column.parent else {
+            return Ok(literal);
+        };
+        let values = parent.key.iter().map(|(at, column)| (column, &row[*at]));
+        if values.clone().any(|(_, value)| value.is_null()) {
+            return Ok(literal);
+        }
+        // A parent that the transaction writes later gets the same spelling as the literal.
+        Ok(format!(
+            "coalesce((SELECT {} FROM {} WHERE {} LIMIT 1), {literal})",
+            parent.name,
+            parent.table,
+            self.same_values(&parent.table, values, false)?
+        ))
+    }
+
     /// Writes a value that the column must be able to hold.
     pub fn written(&self, layout: &Layout, column: &StoredColumn, value: &Value) -> Result<String> {
         self.written_to(&layout.name, column, value)
     }
 
     /// Like [`Syntax::written`], for the table with this name.
-    pub(crate) fn written_to(
-        &self,
-        table: &str,
-        column: &StoredColumn,
-        value: &Value,
-    ) -> Result<String> {
+    fn written_to(&self, table: &str, column: &StoredColumn, value: &Value) -> Result<String> {
         (self.literal)(column, value).ok_or_else(|| {
             let message = format!(
                 "column {} of table {table} cannot hold a value",
@@ -315,17 +369,17 @@ impl Syntax {
 impl Layout {
     /// The query for all rows, to which a WHERE can be added.
     pub fn select(&self) -> String {
-        let selected = self
-            .columns
-            .iter()
-            .map(|column| column.fill(column.selected));
+        format!("SELECT {} FROM {}", self.select_list(), self.name)
+    }
+
+    /// The expressions that read a row.
+    pub(crate) fn select_list(&self) -> String {
         // A table may have no columns.
-        let selected = if self.columns.is_empty() {
-            "1".to_owned()
-        } else {
-            joined(selected)
-        };
-        format!("SELECT {selected} FROM {}", self.name)
+        if self.columns.is_empty() {
+            return "1".to_owned();
+        }
+        let columns = self.columns.iter();
+        joined(columns.map(|column| column.fill(column.selected)))
     }
 
     /// What follows ORDER BY for the order of the keys in a data cluster.

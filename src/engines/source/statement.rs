@@ -206,7 +206,7 @@ impl Target {
         let each = rows.iter().map(|row| {
             let values = columns
                 .iter()
-                .map(|(at, column)| syntax.written_to(&self.name, column, &row[*at]));
+                .map(|(at, column)| syntax.assigned(&self.name, column, row, *at));
             Ok(format!("({})", joined(values.collect::<Result<Vec<_>>>()?)))
         });
         combined(&start, ", ", each)
@@ -226,7 +226,7 @@ impl Target {
         let mut set = Vec::new();
         for position in positions {
             let column = &self.columns[*position];
-            let value = syntax.written_to(&self.name, column, &row[*position])?;
+            let value = syntax.assigned(&self.name, column, row, *position)?;
             set.push(format!("{} = {value}", column.name));
         }
         Ok(format!(

@@ -15,16 +15,17 @@ use super::connection::SourceConnection;
 /// their bytes.
 const COLUMNS: &str = "
     SELECT nspname, relname, attname, format_type(atttypid, atttypmod), typcategory, attgenerated,
-        attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated)
+        attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated),
+        attidentity
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
     WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum";
 
-type ListedColumn = [String; 8];
+type ListedColumn = [String; 9];
 
 pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
-    let listed = connection.texts::<8>(COLUMNS).await?;
+    let listed = connection.texts::<9>(COLUMNS).await?;
     let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
     for column in &listed {
         by_table
@@ -66,7 +67,7 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
 }
 
 fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
-    let [.., declared, category, generated, sorts_by_bytes, _] = listed;
+    let [.., declared, category, generated, sorts_by_bytes, _, identity] = listed;
     let is_text = column.ty.is_string() || column.ty.is_citext();
     // The data cluster has only the text of such a value.
     let is_foreign = is_text && category != "S";
@@ -97,11 +98,12 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
         } else {
             "{} IS NULL"
         },
-        assignment: if generated.is_empty() {
-            Assignment::WhenChanged
-        } else {
-            Assignment::Never
+        assignment: match identity.as_str() {
+            _ if !generated.is_empty() => Assignment::Never,
+            "a" => Assignment::OnInsert,
+            _ => Assignment::WhenChanged,
         },
+        is_converted: is_foreign,
         ..StoredColumn::plain(&column.name, column.ty.clone())
     }
 }

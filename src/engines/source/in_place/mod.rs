@@ -13,7 +13,9 @@
 
 mod alter;
 mod batch;
+mod locate;
 mod managed;
+mod read_back;
 mod reader;
 mod referenced;
 mod repair;
@@ -100,6 +102,7 @@ impl Server for InPlace {
             connection,
             self.database,
             self.may_repair.clone(),
+            self.layouts.clone(),
             runtime,
         )))
     }
@@ -112,6 +115,7 @@ pub(crate) async fn adoption(
     position: &LogPosition,
 ) -> Result<String> {
     state::expect_fenced(connection).await?;
+    connection.survey(schema, true).await?;
     let syntax = connection.syntax();
     let shapes = shapes(schema, &connection.layouts(schema).await?)?;
     let statements = [

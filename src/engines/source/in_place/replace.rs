@@ -30,6 +30,7 @@ impl Writer {
         let syntax = self.connection().syntax();
         self.begin_copy(&schema, may_overwrite).await?;
         let mut statements = vec![self.storing(&schema).await?];
+        self.survey(true).await?;
 
         // The adopted tables come first: if one differs, the repair fails before any managed table
         // is copied.
@@ -71,6 +72,8 @@ impl Writer {
             "COMMIT".to_owned(),
         ]);
         self.connection().run(&statements.join("; ")).await?;
+        // The survey may have changed the layouts, although the schema is the same.
+        *self.reader_layouts.lock() = None;
         self.finish_changes().await
     }
 

@@ -1,16 +1,19 @@
 //! Writes changed rows to a table of the source.
 //!
 //! A row that stays is changed by an UPDATE of the columns that differ, so that it keeps what pyql
-//! does not know of it. Only rows that exchange unique values are deleted and inserted again.
+//! does not know of it. A row is deleted and inserted again only if it exchanges unique values with
+//! another, or changes in a column that no UPDATE can set.
 
 use std::collections::BTreeMap;
 
+use pyql_base::error::{Error, SqlState};
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::batches;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::Row;
 use pyql_types::encode::row_hash;
 
+use super::locate::{SEARCHED_MAX, addresses};
 use crate::compare::key_text;
 use crate::engine::Queries;
 use crate::layout::{Assignment, Layout, PLAIN, is_keyless};
@@ -57,13 +60,24 @@ pub(super) fn has_exact_key(layout: &Layout) -> bool {
             .all(|position| layout.columns[*position].compared == Some(PLAIN))
 }
 
+/// Whether two rows have different values at a position, even if SQL takes them for equal.
+pub(super) fn differs_at(one: &Row, other: &Row, at: usize) -> bool {
+    row_hash(&one[at..=at]) != row_hash(&other[at..=at])
+}
+
+/// Whether a row changes in a column that only an INSERT can set.
+pub(super) fn needs_insert(layout: &Layout, (old, new): &(Row, Row)) -> bool {
+    let mut columns = layout.columns.iter().enumerate();
+    columns.any(|(at, column)| column.assignment == Assignment::OnInsert && differs_at(old, new, at))
+}
+
 pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
     let mut updates = Updates::new();
     for (old, new) in rows {
         let is_set = |at: &usize| match layout.columns[*at].assignment {
-            Assignment::WhenChanged => row_hash(&old[*at..=*at]) != row_hash(&new[*at..=*at]),
+            Assignment::WhenChanged => differs_at(&old, &new, *at),
             Assignment::Always => true,
-            Assignment::Never => false,
+            Assignment::OnInsert | Assignment::Never => false,
         };
         let set: Vec<_> = (0..layout.columns.len()).filter(is_set).collect();
         if !set.is_empty() {
@@ -82,26 +96,30 @@ pub(super) async fn write(
     changes: &RowChanges,
 ) -> Result<()> {
     let mut writer = TableWriter { connection, layout };
-    let RowChanges {
-        deleted,
-        updated,
-        inserted,
-    } = changes;
+    let deleted = &changes.deleted;
     writer.send(&Action::Delete, deleted, deleted).await?;
+    let pairs = changes.updated.iter().cloned();
+    let (replaced, updated): (Vec<_>, Vec<_>) = pairs.partition(|pair| needs_insert(layout, pair));
+    let (old, mut reinserted): (Vec<Row>, Vec<Row>) = replaced.into_iter().unzip();
+    writer.send(&Action::Delete, &old, &old).await?;
+
     let may_exchange = updated.len() > 1;
     if may_exchange {
         writer.connection.run("SAVEPOINT exchange").await?;
     }
-    match writer.update(updated).await {
+    match writer.update(&updated).await {
         Err(error) if may_exchange && error.data_error().is_some() => {
             writer.undo("exchange", error).await?;
-            let (old, new): (Vec<Row>, Vec<Row>) = updated.iter().cloned().unzip();
+            let (old, new): (Vec<Row>, Vec<Row>) = updated.into_iter().unzip();
             writer.send(&Action::Delete, &old, &old).await?;
-            writer.send(&Action::Insert, &new, &new).await?;
+            reinserted.extend(new);
         }
         done => done?,
     }
-    writer.send(&Action::Insert, inserted, inserted).await
+    for rows in [&reinserted, &changes.inserted] {
+        writer.send(&Action::Insert, rows, rows).await?;
+    }
+    Ok(())
 }
 
 struct TableWriter<'a> {
@@ -128,7 +146,10 @@ impl TableWriter<'_> {
             let end = start + length;
             match self.run(action, &old[start..end], &new[start..end]).await {
                 Ok(()) => start = end,
-                Err(error) if length == 1 => return Err(self.naming(&new[start], error)),
+                Err(error) if length == 1 => {
+                    let error = self.explain_miss(action, &old[start], error).await?;
+                    return Err(self.naming(&new[start], error));
+                }
                 Err(error) => {
                     self.undo("batch", error).await?;
                     lengths.extend([length - length / 2, length / 2]);
@@ -162,15 +183,66 @@ impl TableWriter<'_> {
             let statement = Statement::Rows(table, action.clone(), new.to_vec());
             return self.connection.exchange(&[statement]).await.map(drop);
         }
-        let change =
-            |at: usize| table.change(syntax, action, &new[at], &syntax.one_row(layout, &old[at])?);
-        let texts = combined("", "; ", (0..new.len()).map(change))?;
-        for text in texts {
-            if let Text::Write(sql, rows) = text {
-                expect_written(self.connection.run(&sql).await?, rows)?;
+        for (old, new) in old.chunks(SEARCHED_MAX).zip(new.chunks(SEARCHED_MAX)) {
+            let conditions = self.conditions(old).await?;
+            let changes = new
+                .iter()
+                .zip(&conditions)
+                .map(|(row, condition)| table.change(syntax, action, row, condition));
+            let texts = combined("", "; ", changes)?;
+            for text in texts {
+                if let Text::Write(sql, rows) = text {
+                    expect_written(self.connection.run(&sql).await?, rows)?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns for each row the condition that finds it, and no other row.
+    async fn conditions(&mut self, rows: &[Row]) -> Result<Vec<String>> {
+        let syntax = self.connection.syntax();
+        let layout = self.layout;
+        let found = if syntax.row_address.is_some() && is_keyless(&layout.table) {
+            addresses(self.connection, layout, rows).await?
+        } else {
+            vec![None; rows.len()]
+        };
+        let each = rows.iter().zip(found);
+        each.map(|(row, address)| match syntax.row_address.zip(address) {
+            Some((name, address)) => Ok(format!("{name} = {}", syntax.constant(&address))),
+            None => syntax.one_row(layout, row),
+        })
+        .collect()
+    }
+
+    /// Makes a refusal of a statement that has written no row, as a SQLite table with ON CONFLICT
+    /// lets it. Only if the row is really missing does the source differ from the log.
+    async fn explain_miss(
+        &mut self,
+        action: &Action,
+        old: &Row,
+        error: StorageError,
+    ) -> Result<StorageError> {
+        let layout = self.layout;
+        if error.is_rejection() || !matches!(error, StorageError::Tampered(_)) {
+            return Ok(error);
+        }
+        // A row with a key was read in this transaction.
+        if is_keyless(&layout.table) && !matches!(action, Action::Insert) {
+            let found = addresses(self.connection, layout, std::slice::from_ref(old)).await?;
+            if found.iter().any(Option::is_none) {
+                return Ok(error);
+            }
+        }
+        let message = format!(
+            "table {} has not taken the change of a row: check its triggers and conflict clauses",
+            layout.name
+        );
+        let refusal = Error::new(SqlState::DATA_EXCEPTION, message);
+        Ok(StorageError::tampered(
+            Reason::from(error.to_string()).for_client(refusal),
+        ))
     }
 
     fn naming(&self, row: &Row, error: StorageError) -> StorageError {

@@ -24,15 +24,16 @@ use pyql_types::{Row, Type, Value};
 use super::alter::{Journal, SchemaEntry, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::managed::{ManagedChange, ReadableTables};
+use super::rows::RowChanges;
 use super::sequences::FreeSequences;
-use super::tables::{Search, Tables, shapes};
-use super::{referenced, repair, rows};
+use super::tables::{LayoutCache, Search, Tables, shapes};
+use super::{read_back, referenced, repair, rows};
 use crate::arrival;
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
 use crate::fingerprint::{shape_statements, stored_shapes, upgrade_shapes};
 use crate::keyless;
-use crate::layout::{is_keyless, stores_rows};
+use crate::layout::{Layout, is_keyless, stores_rows};
 use crate::ownership;
 use crate::shard_tables;
 use crate::state::{self, claim_of, entry};
@@ -48,6 +49,7 @@ const SHAPE_PAUSE_FACTOR: u32 = 50;
 pub(super) struct Writer {
     pub(super) tables: Tables,
     pub(super) readable: ReadableTables,
+    pub(super) reader_layouts: Arc<LayoutCache>,
     /// Whether [`Writer::finish_changes`] may have something to do.
     is_unfinished: bool,
     runtime: Runtime,
@@ -73,12 +75,14 @@ impl Writer {
         connection: Box<dyn Connection>,
         database: uuid::Uuid,
         may_repair: Arc<AtomicBool>,
+        reader_layouts: Arc<LayoutCache>,
         runtime: &Runtime,
     ) -> Writer {
         Writer {
             own: OwnTables::new(connection.syntax()),
             tables: Tables::new(connection, database, None),
             readable: ReadableTables::default(),
+            reader_layouts,
             is_unfinished: true,
             runtime: runtime.clone(),
             may_repair,
@@ -163,6 +167,12 @@ impl Writer {
         .await
     }
 
+    /// See [`crate::engine::Catalog::survey`].
+    pub(super) async fn survey(&mut self, is_anew: bool) -> Result<()> {
+        let tables = &mut self.tables;
+        tables.connection.survey(&tables.adopted, is_anew).await
+    }
+
     pub(super) async fn flush(&mut self) -> Result<()> {
         self.batch.flush(&mut *self.tables.connection).await
     }
@@ -184,6 +194,17 @@ impl Writer {
                 .copies
                 .with_keys(search.values.iter().map(key).collect())
         }))
+    }
+
+    /// Searches an adopted table with a key, if possible in one round trip with the queued writes.
+    pub(super) async fn find(&mut self, table: &Table, search: Search<'_>) -> Result<Vec<Row>> {
+        let Some(statement) = self.tables.searching(table, search).await? else {
+            self.flush().await?;
+            return self.tables.search(table, search).await;
+        };
+        let connection = &mut *self.tables.connection;
+        let mut results = self.batch.send(connection, vec![statement]).await?;
+        Ok(results.pop().unwrap_or_default())
     }
 
     /// Returns the rows that changes remove or update, as they are stored.
@@ -331,7 +352,7 @@ impl Writer {
         };
 
         // Queued statements share a round trip with the commit, where nobody can react to their
-        // results. So there are four reasons to take the slow path, and write at once:
+        // results. So there are six reasons to take the slow path, and write at once:
         // - `at_once`: the caller looks for the transaction that the source refuses, or the rows
         //   belong to a schema change.
         // - `emptied`: the DELETE of all rows is sent by itself, and must follow the queued
@@ -341,12 +362,22 @@ impl Writer {
         // - `exchanges_values`: a row that the log removes and adds has become an UPDATE, since it
         //   takes a unique value from another row. If the source refuses that, it is deleted and
         //   inserted after all.
+        // - `replaces_rows`: a row changes in a column that no UPDATE can set.
+        // - `returned`: the INSERT must return what the source stores.
         let needs_counts = !old.is_empty() && !rows::has_exact_key(&layout);
-        let paired = repair::pair(table, old, changes.new_rows().cloned().collect());
+        let mut paired = repair::pair(table, old, changes.new_rows().cloned().collect());
         let exchanges_values = paired.updated.len() > changes.updated.len();
-        let at_once = at_once || changes.emptied || needs_counts || exchanges_values;
-        let batch = &mut self.batch;
+        let mut updated = paired.updated.iter();
+        let replaces_rows = updated.any(|pair| rows::needs_insert(&layout, pair));
         let connection = &mut *self.tables.connection;
+        let returned = read_back::take_returned(connection.syntax(), &layout, &mut paired);
+        let doubtful = read_back::doubtful_rows(&layout, &paired);
+        let at_once = at_once
+            || changes.emptied
+            || needs_counts
+            || exchanges_values
+            || replaces_rows
+            || !returned.is_empty();
 
         // The owner may have replaced the table since the last check of the shapes.
         let is_fenced = !self.altering.has_created(table.id);
@@ -361,7 +392,7 @@ impl Writer {
 
         // The slow path gets the source's answer to each statement, and names a row that it refuses.
         if at_once {
-            batch.flush(connection).await?;
+            self.batch.flush(connection).await?;
             if changes.emptied {
                 connection
                     .run(&format!("DELETE FROM {}", layout.name))
@@ -373,22 +404,35 @@ impl Writer {
             } else {
                 None
             };
-            return rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await;
+            rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await?;
+            read_back::insert_returning(connection, &layout, &returned).await?;
+        } else {
+            self.queue_rows(&layout, is_fenced, paired).await?;
         }
+        self.read_back(&layout, &doubtful).await
+    }
 
-        // The fast path. Deletions come first and insertions last, so that a unique value is free
-        // before another row takes it.
-        let target = &rows::target(&layout, is_fenced);
+    /// The fast path. Deletions come first and insertions last, so that a unique value is free before
+    /// another row takes it.
+    async fn queue_rows(
+        &mut self,
+        layout: &Layout,
+        is_fenced: bool,
+        changes: RowChanges,
+    ) -> Result<()> {
+        let batch = &mut self.batch;
+        let connection = &mut *self.tables.connection;
+        let target = &rows::target(layout, is_fenced);
         batch
-            .queue(connection, target, Action::Delete, &paired.deleted)
+            .queue(connection, target, Action::Delete, &changes.deleted)
             .await?;
-        for (set, (_, new)) in rows::updates(&layout, paired.updated) {
+        for (set, (_, new)) in rows::updates(layout, changes.updated) {
             batch
                 .queue(connection, target, Action::Update(set), &new)
                 .await?;
         }
         batch
-            .queue(connection, target, Action::Insert, &paired.inserted)
+            .queue(connection, target, Action::Insert, &changes.inserted)
             .await
     }
 
@@ -473,6 +517,7 @@ impl WriteConnection for Writer {
         self.readable.want(syntax, &schema, self.tables.database);
         self.is_unfinished = true;
         self.tables.use_schema(&schema);
+        self.survey(false).await?;
         self.redefined.clear();
         self.record_versions().await?;
         Ok(Some((position, schema)))
@@ -686,6 +731,7 @@ impl WriteConnection for Writer {
 
     async fn end_steps(&mut self, after: &Schema) -> Result<()> {
         self.flush().await?;
+        self.survey(self.altering.is_reimport).await?;
         std::mem::take(&mut self.altering)
             .end(&mut self.tables, after)
             .await
