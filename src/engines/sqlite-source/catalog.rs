@@ -1,10 +1,10 @@
 //! Reads and changes the definitions of a source file.
 
 use std::cell::RefCell;
-use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
-use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
@@ -19,19 +19,17 @@ use pyql_plan::Planner;
 use pyql_source::engine::{
     Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
-use pyql_source::fingerprint::Fingerprint;
 use pyql_source::import::{Examination, examine};
-use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
+use pyql_source::layout::{Layouts, StoredColumn};
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_sqlite::existing::{column_type, programs, read_typed};
-use pyql_types::Type;
 use pyql_types::name::quote;
-use rusqlite::types::ValueRef;
-use rusqlite::{Connection, OptionalExtension};
+use rusqlite::Connection;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{FileConnection, storage_error};
-use super::{alter, typing, values};
+use super::spelling::Spellings;
+use super::{alter, layouts, typing, values};
 
 fn fingerprint(connection: &Connection) -> Result<u64> {
     let sql = "SELECT coalesce(group_concat(sql, ';' ORDER BY name), '') FROM sqlite_schema WHERE instr(name, '_pyql_') <> 1";
@@ -160,126 +158,6 @@ fn name_remainder(connection: &Connection, report: &mut Report) -> rusqlite::Res
     Ok(())
 }
 
-/// The [`Layout::shape`] of columns, each with its name, its type and whether it is generated.
-fn shape(columns: &[(String, String, bool)]) -> u64 {
-    let mut hash = Fingerprint::default();
-    for (name, declared, is_generated) in columns {
-        hash.add([name, declared]);
-        hash.add_number(u64::from(*is_generated));
-    }
-    hash.finish()
-}
-
-fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Option<Layout>> {
-    let mut statement = connection
-        .prepare_cached("SELECT name, type, hidden >= 2 FROM pragma_table_xinfo(?1, 'main')")?;
-    let listed = statement.query_map([&table.name], |row| {
-        Ok((row.get(0)?, row.get(1)?, row.get(2)?))
-    })?;
-    let listed: Vec<(String, String, bool)> = listed.collect::<rusqlite::Result<_>>()?;
-    let mut columns = Vec::new();
-    for (_, column) in table.visible() {
-        let Some((_, declared, is_generated)) = listed.iter().find(|entry| entry.0 == column.name)
-        else {
-            return Ok(None);
-        };
-        let assignment = if *is_generated {
-            Assignment::Never
-        } else {
-            Assignment::WhenChanged
-        };
-        columns.push(StoredColumn {
-            assignment,
-            ..stored(connection, table, column, declared)?
-        });
-    }
-    let unknown = listed
-        .iter()
-        .find(|entry| !entry.2 && table.column_named(&entry.0).is_none());
-    Ok(Some(Layout {
-        unknown_column: unknown.map(|entry| entry.0.clone()),
-        table: table.clone(),
-        name: quote(&table.name),
-        columns: columns.into(),
-        shape: shape(&listed),
-    }))
-}
-
-fn stored(
-    connection: &Connection,
-    table: &Table,
-    column: &Column,
-    declared: &str,
-) -> rusqlite::Result<StoredColumn> {
-    let ty = &column.ty;
-    let mut stored = StoredColumn::plain(&column.name, ty.clone());
-    let sample = || {
-        let sql = format!(
-            "SELECT {0} FROM {1} WHERE {0} IS NOT NULL LIMIT 1",
-            quote(&column.name),
-            quote(&table.name)
-        );
-        let read = |row: &rusqlite::Row<'_>| {
-            row.get_ref(0)
-                .map(|value| (matches!(value, ValueRef::Blob(_)), values::printed(value)))
-        };
-        connection.query_row(&sql, [], read).optional()
-    };
-    let has_text_default = || {
-        let sql =
-            "SELECT count(*) FROM pragma_table_info(?1) WHERE name = ?2 AND dflt_value LIKE '''%'";
-        connection.query_row(sql, [&table.name, &column.name], |row| {
-            row.get::<_, bool>(0)
-        })
-    };
-    let is_in_key = table
-        .primary_key()
-        .is_some_and(|key| key.contains(&column.id));
-    let (compared, sorted) = match ty {
-        Type::Numeric(_) if declared == typing::DIGITS_TYPE => {
-            stored.form = values::DIGITS.to_owned();
-            (None, "CAST({} AS REAL)")
-        }
-        _ if ty.is_number() => (Some(PLAIN), PLAIN),
-        Type::Bool | Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
-            // Numbers of whole seconds stay so, also if the table has become empty.
-            let usual = if *ty == Type::Timestamptz(Some(0)) {
-                "0"
-            } else {
-                ""
-            };
-            stored.form = sample()?
-                .and_then(|sampled| sampled.1)
-                .unwrap_or_else(|| usual.to_owned());
-            // Only in a key have all values the same form.
-            ((is_in_key || *ty == Type::Date).then_some(PLAIN), "({})")
-        }
-        Type::Bytea if sample()?.map_or_else(has_text_default, |(is_blob, _)| Ok(!is_blob))? => {
-            stored.form = values::AS_TEXT.to_owned();
-            (Some("CAST({} AS TEXT)"), "CAST({} AS TEXT) COLLATE BINARY")
-        }
-        Type::Bytea => (Some(PLAIN), PLAIN),
-        _ if ty.is_citext() => (None, "lower({}) COLLATE BINARY"),
-        _ if column_type(declared) == Some(Type::Text) && (ty.is_string() || *ty == Type::Uuid) => {
-            (Some(PLAIN), "{} COLLATE BINARY")
-        }
-        _ => (
-            ty.is_string().then_some("CAST({} AS TEXT)"),
-            "CAST({} AS TEXT) COLLATE BINARY",
-        ),
-    };
-    // NOCASE ignores the case of fewer letters than citext, but a key is found by its own spelling.
-    stored.compared = compared.or((ty.is_citext() && is_in_key).then_some(PLAIN));
-    stored.exact = if ty.is_number() || *ty == Type::Bytea {
-        sorted
-    } else {
-        "CAST({} AS TEXT) COLLATE BINARY"
-    }
-    .to_owned();
-    stored.sorted = sorted.to_owned();
-    Ok(stored)
-}
-
 /// The highest number that a table has given a row.
 fn last_number(connection: &Connection, table: &str) -> Option<i64> {
     let highest = connection.query_row(
@@ -321,23 +199,20 @@ impl Catalog for FileConnection {
     }
 
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts> {
-        let tables: Vec<_> = schema
-            .tables
-            .values()
-            .filter(|table| stores_rows(schema, table.id))
-            .cloned()
-            .collect();
+        let entries = self.syntax().own("source");
+        let schema = schema.clone();
         self.with(move |connection| {
-            let layouts = tables
-                .iter()
-                .filter_map(|table| layout(connection, table).transpose());
-            layouts
-                .map(|result| {
-                    result
-                        .map(|layout| (layout.table.id, Arc::new(layout)))
-                        .map_err(storage_error)
-                })
-                .collect()
+            layouts::read(connection, &entries, &schema).map_err(storage_error)
+        })
+        .await
+    }
+
+    async fn survey(&mut self, schema: &Schema, is_anew: bool) -> Result<()> {
+        let entries = self.syntax().own("source");
+        let schema = schema.clone();
+        self.with(move |connection| {
+            let mut spellings = Spellings::load(connection, &entries).map_err(storage_error)?;
+            spellings.survey(&schema, is_anew).map_err(storage_error)
         })
         .await
     }
@@ -422,20 +297,18 @@ impl Catalog for FileConnection {
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
+        // The type's digits are the unit of such numbers.
+        if let SchemaChange::SetType { table, column, .. } = step.change
+            && let Some(layout) = self.layouts(step.before).await?.get(table)
+            && let Some(position) = layout.table.position(*column)
+            && values::is_epoch(&layout.columns[position])
+        {
+            let construct = "another type for timestamps that are stored as numbers";
+            return Ok(Err(construct.to_owned()));
+        }
         Ok(alter::translate(step).map(|now| Alteration {
             now,
             at_end: Vec::new(),
         }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stored_shape_is_stable() {
-        let columns = [("id".to_owned(), "INTEGER".to_owned(), false)];
-        assert_eq!(shape(&columns), 0x8bf5_a85b_9b1a_2a7f);
     }
 }

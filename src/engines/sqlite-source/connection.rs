@@ -27,7 +27,7 @@ use rusqlite::{Batch, Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::mpsc;
 
 use super::query::ReaderState;
-use super::values;
+use super::{spelling, values};
 
 /// The time for which a statement waits for another program's transaction.
 const BUSY_MAX: Duration = Duration::from_secs(1);
@@ -155,6 +155,7 @@ impl FileConnection {
             connection.create_scalar_function(values::REAL, 1, flags, |call| {
                 Ok(f64::from_bits(call.get::<i64>(0)? as u64))
             })?;
+            spelling::register(&connection)?;
             Ok(connection)
         };
         let connection = runtime.blocking(open).await.map_err(storage_error)?;

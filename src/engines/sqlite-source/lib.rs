@@ -9,7 +9,9 @@ mod alter;
 mod catalog;
 mod connection;
 mod fence;
+mod layouts;
 mod query;
+mod spelling;
 mod typing;
 mod values;
 

@@ -5,13 +5,16 @@ use std::collections::BTreeSet;
 
 use pyql_db_server::connection::Result;
 use pyql_introspection::{Column, Form};
+use pyql_source::layout::PLAIN;
 use pyql_types::name::{joined, quote};
+use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::connection::storage_error;
-use super::values::{DIGITS, decode, printed, timestamp_text};
+use super::spelling::ordinal;
+use super::values::{DIGITS, decode, fraction_digits, printed, timestamp_text};
 
 /// A number of seconds since 1970 that no program means: it lies in the year 5138.
 const EPOCH_MAX: i64 = 100_000_000_000;
@@ -68,6 +71,7 @@ pub(super) fn choose(
             }
         }
     }
+    keep_unique(connection, table, columns, &mut all).map_err(storage_error)?;
     for (column, candidates) in columns.iter_mut().zip(all) {
         let ty = candidates.best(column);
         column.form = candidates.form_as(&ty);
@@ -76,6 +80,54 @@ pub(super) fn choose(
         column.ty = Some(ty);
     }
     Ok(with_null)
+}
+
+/// Leaves the columns of a unique index as texts if two of its entries spell the same value, as
+/// `10:00` and `10:00:00` do.
+fn keep_unique(
+    connection: &Connection,
+    table: &str,
+    columns: &[Column],
+    all: &mut [Candidates],
+) -> rusqlite::Result<()> {
+    let sql = "SELECT i.name, c.name FROM pragma_index_list(?1) AS i, pragma_index_info(i.name) AS c \
+        WHERE i.\"unique\" AND NOT i.partial ORDER BY 1";
+    let mut statement = connection.prepare(sql)?;
+    let parts = statement.query_map([table], |row| Ok((row.get(0)?, row.get(1)?)))?;
+    let parts: Vec<(String, Option<String>)> = parts.collect::<rusqlite::Result<_>>()?;
+    for index in parts.chunk_by(|one, next| one.0 == next.0) {
+        let position = |part: &(String, Option<String>)| {
+            let mut columns = columns.iter();
+            columns.position(|column| part.1.as_ref() == Some(&column.name))
+        };
+        let Some(positions) = index.iter().map(position).collect::<Option<Vec<_>>>() else {
+            continue;
+        };
+        let template = |at: usize| all[at].mixed_template();
+        let mixed: Vec<_> = positions.iter().copied().filter(|at| template(*at).is_some()).collect();
+        if mixed.is_empty() {
+            continue;
+        }
+        let values: Vec<_> = positions
+            .iter()
+            .map(|at| {
+                let template = template(*at).unwrap_or_else(|| PLAIN.to_owned());
+                template.replace(PLAIN, &quote(&columns[*at].name))
+            })
+            .collect();
+        let sql = format!(
+            "SELECT EXISTS (SELECT 1 FROM {} WHERE {} IS NOT NULL GROUP BY {} HAVING count(*) > 1)",
+            quote(table),
+            values.join(" IS NOT NULL AND "),
+            values.join(", ")
+        );
+        if connection.query_row(&sql, [], |row| row.get::<_, bool>(0))? {
+            for at in mixed {
+                all[at].types.retain(|ty| !has_shapes(ty));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Candidates {
@@ -147,17 +199,32 @@ impl Candidates {
             }
             _ => match decode(stored, ty, self.form) {
                 Some(Value::Timestamp(time) | Value::Timestamptz(time)) => {
-                    let is_reproduced = printed(stored) == Some(timestamp_text(time, ty, sample));
-                    // A key is searched for by its text, and fewer digits need a reason.
-                    let is_free = !self.is_in_key
-                        && matches!(ty, Type::Timestamp(None) | Type::Timestamptz(None));
-                    (is_reproduced || is_free)
-                        && *ty != Type::Timestamptz(Some(0))
-                        && sample.parse::<i64>().is_err()
+                    // Fewer digits need a reason: all values have them, in one spelling.
+                    let fits = match ty {
+                        Type::Timestamp(Some(digits)) | Type::Timestamptz(Some(digits)) => {
+                            fraction_digits(sample) == usize::from(*digits)
+                                && printed(stored) == Some(timestamp_text(time, ty, sample))
+                        }
+                        _ => true,
+                    };
+                    fits && *ty != Type::Timestamptz(Some(0)) && sample.parse::<i64>().is_err()
+                }
+                // A date is always searched for by its usual text.
+                Some(date @ Value::Date(_)) => {
+                    printed(stored) == Some(pyql_types::text::to_text(&date, ty, Io::stored()))
                 }
                 decoded => decoded.is_some(),
             },
         });
+    }
+
+    /// The template that compares the values, if they are spelled in several ways.
+    fn mixed_template(&self) -> Option<String> {
+        if self.shapes.len() > 1 {
+            ordinal(&self.types[0])
+        } else {
+            None
+        }
     }
 
     fn form_as(&self, ty: &Type) -> Form {

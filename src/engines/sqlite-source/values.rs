@@ -1,6 +1,7 @@
 //! Reads values in the forms in which programs store them, and writes them in the same.
 //!
-//! The form of a column is one of its values, as text. New truth values and times look like it.
+//! The form of a column is one of its values, as text. New truth values and times look like it; see
+//! [`super::spelling`].
 
 use pyql_source::layout::{NUL_SUBSTITUTE, StoredColumn};
 use pyql_types::datetime::{MICROSECONDS_PER_SECOND, UNIX_EPOCH};
@@ -160,35 +161,59 @@ fn time(text: &str, ty: &Type) -> Option<Value> {
         .filter(|fitted| *fitted == exact)
 }
 
-/// Prints a timestamp like the `sample`: with its separator, its zone, and its zeros at the end.
-pub(super) fn timestamp_text(time: i64, ty: &Type, sample: &str) -> String {
-    let plain = pyql_types::text::to_text(&Value::Timestamp(time), &Type::TIMESTAMP, Io::stored());
-    if plain.as_bytes().get(DATE_BYTES) != Some(&b' ') || plain.ends_with(" BC") {
-        return plain;
-    }
-    let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
-    let clock = sample.get(DATE_BYTES..).unwrap_or_default();
-    let whole = if clock.starts_with('T') {
-        whole.replace(' ', "T")
-    } else {
-        whole.to_owned()
-    };
-    let digits = match ty {
-        Type::Timestamp(Some(digits)) | Type::Timestamptz(Some(digits)) => usize::from(*digits),
-        _ if fraction.is_empty() && !clock.contains(".000000") => 0,
+/// The number of digits with which a time or timestamp shows parts of a second.
+pub(super) fn fraction_digits(text: &str) -> usize {
+    let fraction = text.split_once('.').unwrap_or_default().1;
+    fraction.bytes().take_while(u8::is_ascii_digit).count()
+}
+
+/// Prints a time of day with as many parts and digits as the `sample`, or with more if it needs them.
+fn clock_text(plain: &str, sample: &str) -> String {
+    let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
+    let digits = match fraction_digits(sample) {
+        shown if fraction.len() <= shown => shown,
         _ => 6,
     };
-    let fraction = if digits == 0 {
-        String::new()
-    } else {
-        format!(".{fraction:0<digits$}")
+    if digits > 0 {
+        return format!("{whole}.{fraction:0<digits$}");
+    }
+    let before_zone = sample.split(['+', '-']).next().unwrap_or_default();
+    match whole.strip_suffix(":00") {
+        Some(minutes) if before_zone.matches(':').count() == 1 => minutes.to_owned(),
+        _ => whole.to_owned(),
+    }
+}
+
+/// Prints a timestamp like the `sample`: with its separator, its digits and its zone. Without a
+/// sample, it has the digits of its type.
+pub(super) fn timestamp_text(time: i64, ty: &Type, sample: &str) -> String {
+    let plain = pyql_types::text::to_text(&Value::Timestamp(time), &Type::TIMESTAMP, Io::stored());
+    let (date, clock) = match plain.split_once(' ') {
+        Some((date, clock)) if date.len() == DATE_BYTES && !clock.ends_with(" BC") => (date, clock),
+        _ => return plain,
     };
-    let zone = match clock {
-        _ if clock.ends_with('Z') => "Z",
-        _ if clock.contains(['+', '-']) => "+00:00",
+    if sample.len() == DATE_BYTES && clock == "00:00:00" {
+        return date.to_owned();
+    }
+    let shown = match ty {
+        Type::Timestamp(Some(digits)) | Type::Timestamptz(Some(digits)) if sample.is_empty() => {
+            format!(".{}", "0".repeat(usize::from(*digits)))
+        }
+        _ => sample.get(DATE_BYTES..).unwrap_or_default().to_owned(),
+    };
+    let separator = if shown.starts_with('T') { 'T' } else { ' ' };
+    let zone = match shown.as_str() {
+        _ if shown.ends_with('Z') => "Z",
+        _ if shown.ends_with("+00") => "+00",
+        _ if shown.contains(['+', '-']) => "+00:00",
         _ => "",
     };
-    format!("{whole}{fraction}{zone}")
+    format!("{date}{separator}{}{zone}", clock_text(clock, &shown))
+}
+
+/// Whether a column has its timestamps as numbers since 1970, in the unit of its type.
+pub(super) fn is_epoch(column: &StoredColumn) -> bool {
+    matches!(column.ty, Type::Timestamptz(_)) && column.form.parse::<i64>().is_ok()
 }
 
 /// Writes a value; `None` if SQLite would change it.
@@ -218,12 +243,13 @@ pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
                 _ => return None,
             }
         }
-        (Value::Timestamptz(time), Type::Timestamptz(digits)) if form.parse::<i64>().is_ok() => {
+        (Value::Timestamptz(time), Type::Timestamptz(digits)) if is_epoch(column) => {
             (time.checked_sub(UNIX_EPOCH)? / unit(*digits)).to_string()
         }
         (Value::Timestamp(time) | Value::Timestamptz(time), _) => {
             text(&timestamp_text(*time, ty, form))
         }
+        (Value::Time(_), _) => text(&clock_text(&printed(), form)),
         _ => text(&printed().replace(NUL_SUBSTITUTE, "\0")),
     })
 }
@@ -239,6 +265,11 @@ mod tests {
             (Type::TIMESTAMPTZ, "2020-01-01 10:00:00.120000+00:00"),
             (Type::TIMESTAMP, "2020-01-01 10:00:00"),
             (Type::TIMESTAMP, "2020-01-01 10:00:00.000000"),
+            (Type::TIMESTAMP, "2020-01-01T10:00"),
+            (Type::TIMESTAMP, "2020-01-01"),
+            (Type::TIMESTAMP, "2020-01-01 10:00:00.1234560"),
+            (Type::TIME, "10:00"),
+            (Type::TIME, "10:00:00.000000"),
             (Type::Bool, "t"),
             (Type::Bool, "false"),
         ];

@@ -1,0 +1,259 @@
+//! Finds the tables of a data cluster in a source file, and chooses the SQL that compares each column.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_source::fingerprint::Fingerprint;
+use pyql_source::layout::{
+    Assignment, Layout, Layouts, PLAIN, ParentColumn, StoredColumn, stores_rows,
+};
+use pyql_types::Type;
+use pyql_types::name::quote;
+use rusqlite::{Connection, Result};
+
+use super::spelling::{AS_READ, Spelling, Spellings, ordinal, parent_of};
+use super::typing::DIGITS_TYPE;
+use super::values::{self, AS_TEXT};
+
+/// The name and the declared type of a column, and whether it is generated.
+type ListedColumn = (String, String, bool);
+
+/// The storage class to which SQLite converts the values of a column, if it can.
+#[derive(Clone, Copy, PartialEq)]
+enum Affinity {
+    Numeric,
+    Real,
+    Text,
+    /// Values stay as they are.
+    Blob,
+    /// `ANY` is like [`Affinity::Blob`] in a strict table, and like [`Affinity::Numeric`] in others.
+    Any,
+}
+
+impl Affinity {
+    /// Source: SQLite's documentation, "Determination Of Column Affinity".
+    fn of(declared: &str) -> Affinity {
+        let declared = declared.to_ascii_uppercase();
+        let has = |words: &[&str]| words.iter().any(|word| declared.contains(word));
+        match declared.as_str() {
+            "ANY" => Affinity::Any,
+            _ if has(&["INT"]) => Affinity::Numeric,
+            _ if has(&["CHAR", "CLOB", "TEXT"]) => Affinity::Text,
+            _ if declared.is_empty() || has(&["BLOB"]) => Affinity::Blob,
+            _ if has(&["REAL", "FLOA", "DOUB"]) => Affinity::Real,
+            _ => Affinity::Numeric,
+        }
+    }
+
+    /// Whether a value that pyql writes to the column may be read as another.
+    fn converts(self, column: &StoredColumn) -> bool {
+        let ty = &column.ty;
+        let is_number = ty.is_number() && column.form != values::DIGITS;
+        match self {
+            Affinity::Blob => false,
+            _ if *ty == Type::Bytea => column.form == AS_TEXT && self != Affinity::Text,
+            Affinity::Text => is_number,
+            Affinity::Real => !matches!(ty, Type::Float4 | Type::Float8),
+            // No text of a date or time looks like a number.
+            Affinity::Numeric | Affinity::Any => {
+                !is_number && *ty != Type::Date && ordinal(ty).is_none()
+            }
+        }
+    }
+}
+
+/// The [`Layout::shape`] of columns.
+fn shape(columns: &[ListedColumn]) -> u64 {
+    let mut hash = Fingerprint::default();
+    for (name, declared, is_generated) in columns {
+        hash.add([name, declared]);
+        hash.add_number(u64::from(*is_generated));
+    }
+    hash.finish()
+}
+
+/// See [`pyql_source::engine::Catalog::layouts`]. `entries` is the table of pyql's entries.
+pub(super) fn read(connection: &Connection, entries: &str, schema: &Schema) -> Result<Layouts> {
+    let reader = LayoutReader {
+        connection,
+        schema,
+        spellings: Spellings::load(connection, entries)?,
+    };
+    let mut layouts = Layouts::new();
+    for table in schema.tables.values() {
+        if stores_rows(schema, table.id)
+            && let Some(layout) = reader.layout(table)?
+        {
+            layouts.insert(table.id, Arc::new(layout));
+        }
+    }
+    Ok(layouts)
+}
+
+struct LayoutReader<'a> {
+    connection: &'a Connection,
+    schema: &'a Schema,
+    spellings: Spellings<'a>,
+}
+
+impl LayoutReader<'_> {
+    fn list(&self, table: &Table) -> Result<Vec<ListedColumn>> {
+        let sql = "SELECT name, type, hidden >= 2 FROM pragma_table_xinfo(?1, 'main')";
+        let mut statement = self.connection.prepare_cached(sql)?;
+        let listed = statement.query_map([&table.name], |row| {
+            Ok((row.get(0)?, row.get(1)?, row.get(2)?))
+        })?;
+        listed.collect()
+    }
+
+    fn layout(&self, table: &Arc<Table>) -> Result<Option<Layout>> {
+        let listed = self.list(table)?;
+        let mut columns = Vec::new();
+        for (_, column) in table.visible() {
+            let Some((mut stored, spelling)) = self.column(table, column, &listed)? else {
+                return Ok(None);
+            };
+            if spelling.is_some_and(|spelling| spelling.is_uniform != Some(true)) {
+                stored.parent = self.parent(table, column)?.map(Arc::new);
+            }
+            columns.push(stored);
+        }
+        let unknown = listed
+            .iter()
+            .find(|entry| !entry.2 && table.column_named(&entry.0).is_none());
+        Ok(Some(Layout {
+            unknown_column: unknown.map(|entry| entry.0.clone()),
+            table: table.clone(),
+            name: quote(&table.name),
+            columns: columns.into(),
+            shape: shape(&listed),
+        }))
+    }
+
+    /// Describes a column; `None` if the table lacks it.
+    fn column(
+        &self,
+        table: &Table,
+        column: &Column,
+        listed: &[ListedColumn],
+    ) -> Result<Option<(StoredColumn, Option<Spelling>)>> {
+        let Some((_, declared, is_generated)) = listed.iter().find(|entry| entry.0 == column.name)
+        else {
+            return Ok(None);
+        };
+        let spelling = self.spellings.of(table, column)?;
+        let mut stored = match &spelling {
+            Some(spelling) => spelled(column, spelling),
+            None => unspelled(table, column, declared),
+        };
+        stored.is_converted = Affinity::of(declared).converts(&stored);
+        if *is_generated {
+            stored.assignment = Assignment::Never;
+        }
+        Ok(Some((stored, spelling)))
+    }
+
+    /// The column to which a column refers, if there is one.
+    fn parent(&self, table: &Table, column: &Column) -> Result<Option<ParentColumn>> {
+        let Some((foreign, parent, referenced)) = parent_of(self.schema, table, column) else {
+            return Ok(None);
+        };
+        let listed = self.list(parent)?;
+        let mut key = Vec::new();
+        for (own, other) in foreign.columns.iter().zip(&foreign.parent_columns) {
+            let Some((position, other)) = table.position(*own).zip(parent.column(*other)) else {
+                return Ok(None);
+            };
+            let Some((stored, _)) = self.column(parent, other, &listed)? else {
+                return Ok(None);
+            };
+            key.push((position, stored));
+        }
+        Ok(Some(ParentColumn {
+            table: quote(&parent.name),
+            name: quote(&referenced.name),
+            key,
+        }))
+    }
+}
+
+/// Describes a column of truth values, times or bytes.
+fn spelled(column: &Column, spelling: &Spelling) -> StoredColumn {
+    let form = &spelling.form;
+    let is_uniform = spelling.is_uniform == Some(true);
+    let plain = StoredColumn {
+        form: form.clone(),
+        ..StoredColumn::plain(&column.name, column.ty.clone())
+    };
+    let Some(ordinal) = ordinal(&column.ty) else {
+        let bytes = "CAST({} AS BLOB)";
+        let (compared, sorted) = match (is_uniform, form == AS_TEXT) {
+            (true, false) => (PLAIN, PLAIN),
+            (true, true) => ("({})", "({}) COLLATE BINARY"),
+            (false, false) => (bytes, bytes),
+            (false, true) => ("CAST({} AS TEXT)", bytes),
+        };
+        return StoredColumn {
+            compared: Some(compared),
+            exact: bytes.to_owned(),
+            sorted: sorted.to_owned(),
+            ..plain
+        };
+    };
+    // Z sorts after the digits that a later timestamp may have in its place.
+    let most_digits = match column.ty {
+        Type::Timestamptz(Some(digits)) => usize::from(digits),
+        _ => 6,
+    };
+    let is_in_order = !form.ends_with('Z') || values::fraction_digits(form) >= most_digits;
+    StoredColumn {
+        compared: is_uniform.then_some(PLAIN),
+        sorted: if is_uniform && is_in_order {
+            "({})".to_owned()
+        } else {
+            ordinal.clone()
+        },
+        exact: ordinal,
+        ..plain
+    }
+}
+
+/// Describes a column whose type has one spelling for each value.
+fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
+    let ty = &column.ty;
+    let mut stored = StoredColumn::plain(&column.name, ty.clone());
+    let is_in_key = table
+        .primary_key()
+        .is_some_and(|key| key.contains(&column.id));
+    let affinity = Affinity::of(declared);
+    let (compared, sorted) = match ty {
+        Type::Numeric(_) if declared == DIGITS_TYPE => {
+            stored.form = values::DIGITS.to_owned();
+            (None, "CAST({} AS REAL)")
+        }
+        _ if ty.is_number() => (Some(PLAIN), PLAIN),
+        Type::Date => (Some(PLAIN), "({})"),
+        // NOCASE ignores the case of fewer letters than citext, but a key is found by its own spelling.
+        _ if ty.is_citext() => (is_in_key.then_some(PLAIN), "lower({}) COLLATE BINARY"),
+        _ if !ty.is_string() && *ty != Type::Uuid => (None, AS_READ),
+        _ if affinity == Affinity::Text => (Some(PLAIN), "{} COLLATE BINARY"),
+        // SQLite converts the other side as it has converted the stored text, and can use an index.
+        _ if matches!(affinity, Affinity::Numeric | Affinity::Real) => (Some("({})"), AS_READ),
+        _ => (Some(AS_READ), AS_READ),
+    };
+    stored.compared = compared;
+    stored.exact = if sorted == PLAIN { PLAIN } else { AS_READ }.to_owned();
+    stored.sorted = sorted.to_owned();
+    stored
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_shape_is_stable() {
+        let columns = [("id".to_owned(), "INTEGER".to_owned(), false)];
+        assert_eq!(shape(&columns), 0x8bf5_a85b_9b1a_2a7f);
+    }
+}
