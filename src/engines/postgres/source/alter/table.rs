@@ -154,6 +154,13 @@ fn definition(column: &Column, table: &Table, context: &Context) -> String {
     )
 }
 
+/// Whether a type is a domain with NOT NULL, or a domain over such a domain.
+fn rejects_null(schema: &Schema, ty: &Type) -> bool {
+    ty.is_domain()
+        && (schema.user_type(ty).is_some_and(|domain| domain.not_null)
+            || ty.parts().into_iter().any(|base| rejects_null(schema, base)))
+}
+
 fn when(identity: &Identity) -> &'static str {
     if identity.always {
         "ALWAYS"
@@ -465,16 +472,20 @@ impl TableChange<'_> {
 
     /// The rows that follow may fill the column, so it is nullable until then.
     fn add_column(&mut self, column: &Column, fill: &Value) {
-        let definition = definition(column, self.new, self.context);
         let name = quote(&column.name);
-        if fill.is_null() || column.generated.is_some() {
-            self.alter(&format!("ADD {definition}"));
+        let schema = self.step.after;
+        let is_filled_later =
+            fill.is_null() && column.generated.is_none() && schema.default_of(column).is_some();
+        if is_filled_later && rejects_null(schema, column.declared()) {
+            let plain = Column {
+                domain: None,
+                ..column.clone()
+            };
+            self.alter(&format!("ADD {}", definition(&plain, self.new, self.context)));
+            let domain = self.collated(column.id, column.declared());
+            self.alter_at_end(column.id, &format!("TYPE {domain}"));
         } else {
-            self.alter(&format!(
-                "ADD {definition} DEFAULT {}",
-                connection::text(&text::to_text(fill, &column.ty, Io::stored()))
-            ));
-            self.alter(&format!("ALTER {name} DROP DEFAULT"));
+            self.add_filled(column, fill);
         }
         if let Some(default) = definitions::default(self.context, column) {
             self.alter(&format!("ALTER {name} SET DEFAULT {default}"));
@@ -491,6 +502,24 @@ impl TableChange<'_> {
             .and_then(|identity| numbering(identity, self.step.last))
         {
             self.alter_at_end(column.id, &format!("ADD{numbering}"));
+        }
+    }
+
+    /// Adds a column that has `fill` in all rows, unless the server computes it.
+    fn add_filled(&mut self, column: &Column, fill: &Value) {
+        let definition = definition(column, self.new, self.context);
+        let literal = match fill {
+            _ if column.generated.is_some() => None,
+            // The server would otherwise fill in the default of the domain.
+            Value::Null => column.domain.is_some().then(|| "NULL".to_owned()),
+            _ => Some(connection::text(&text::to_text(fill, &column.ty, Io::stored()))),
+        };
+        match literal {
+            Some(literal) => {
+                self.alter(&format!("ADD {definition} DEFAULT {literal}"));
+                self.alter(&format!("ALTER {} DROP DEFAULT", quote(&column.name)));
+            }
+            None => self.alter(&format!("ADD {definition}")),
         }
     }
 
