@@ -137,6 +137,16 @@ impl Numeric {
 
     /// `self ^ exponent`. Fails if the result is undefined, complex or too large.
     pub fn power(&self, exponent: &Numeric) -> Result<Numeric> {
+        self.power_with(exponent, false)
+    }
+
+    /// Like [`Numeric::power`], with the scale that PostgreSQL 16 and later choose for an integer
+    /// exponent: enough for 16 significant digits, instead of at least 16 decimal places.
+    pub fn power_significant(&self, exponent: &Numeric) -> Result<Numeric> {
+        self.power_with(exponent, true)
+    }
+
+    fn power_with(&self, exponent: &Numeric, is_significant: bool) -> Result<Numeric> {
         let one = Numeric::from_i64(1);
         let is_one = |n: &Numeric| n.compare(&one).is_eq();
         if self.is_nan() || exponent.is_nan() {
@@ -167,7 +177,13 @@ impl Numeric {
             .flatten()
             .and_then(|integer| i32::try_from(integer).ok());
         match small {
-            Some(integer) => self.power_integer(integer),
+            Some(integer) => {
+                let least_scale = match exponent {
+                    Numeric::Finite { scale, .. } if is_significant => Some(i64::from(*scale)),
+                    _ => None,
+                };
+                self.power_integer(integer, least_scale)
+            }
             None => self.power_fraction(exponent),
         }
     }
@@ -202,29 +218,35 @@ impl Numeric {
         }
     }
 
-    fn power_integer(&self, exponent: i32) -> Result<Numeric> {
+    /// `least_scale` is given for [`Numeric::power_significant`].
+    fn power_integer(&self, exponent: i32, least_scale: Option<i64>) -> Result<Numeric> {
         let Numeric::Finite { digits, scale } = self else {
             return Ok(Numeric::NaN);
         };
-        let result_scale =
-            i64::from(*scale).clamp(MINIMUM_SIGNIFICANT_DIGITS, MAXIMUM_DISPLAY_SCALE);
+        let result_weight = if digits.is_zero() {
+            0.0
+        } else {
+            let length = decimal_length(digits);
+            let leading = leading_digits(digits, length, length.min(17));
+            let logarithm =
+                (leading as f64).log10() + (length - length.min(17)) as f64 - f64::from(*scale);
+            f64::from(exponent) * logarithm
+        };
+        if result_weight > (MAXIMUM_INTEGER_DIGITS + 1) as f64 {
+            return Err(overflow());
+        }
+        let wanted_scale = least_scale.map_or(MINIMUM_SIGNIFICANT_DIGITS, |least| {
+            least.max(MINIMUM_SIGNIFICANT_DIGITS - result_weight as i64)
+        });
+        let result_scale = wanted_scale
+            .max(i64::from(*scale))
+            .min(MAXIMUM_DISPLAY_SCALE);
         let at_scale =
             |n: &BigInt, scale| Numeric::finite(rescale(n, scale, result_scale), result_scale);
         if exponent == 0 {
             return at_scale(&BigInt::one(), 0);
         }
-        if digits.is_zero() {
-            return at_scale(&BigInt::zero(), 0);
-        }
-        let length = decimal_length(digits);
-        let leading = leading_digits(digits, length, length.min(17));
-        let logarithm =
-            (leading as f64).log10() + (length - length.min(17)) as f64 - f64::from(*scale);
-        let result_weight = f64::from(exponent) * logarithm;
-        if result_weight > (MAXIMUM_INTEGER_DIGITS + 1) as f64 {
-            return Err(overflow());
-        }
-        if result_weight + 1.0 < -(result_scale as f64) {
+        if digits.is_zero() || result_weight + 1.0 < -(result_scale as f64) {
             return at_scale(&BigInt::zero(), 0);
         }
         let significant = 1 + result_scale + (result_weight as i64).max(0) + GUARD_DIGITS;

@@ -250,6 +250,11 @@ fn functions_agree_with_postgresql() {
             "22003 value overflows numeric format",
         ),
         (n("nan").power(&n("0")), "1"),
+        (n("2").power_significant(&n("10")), "1024.0000000000000"),
+        (
+            n("0.05").power_significant(&n("12")),
+            "0.0000000000000002441406250000000",
+        ),
     ] {
         assert_eq!(shown(actual), expected);
     }

@@ -4,9 +4,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_types::{Numeric, Type};
 
-use super::Intrinsic;
 use super::definition::{Definition, scalar};
 use super::integer::out_of_range;
+use super::{Call, Intrinsic};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, FUNCTIONS];
 
@@ -17,7 +17,7 @@ const OPERATORS: &[Definition] = &[
     scalar!("numeric_mul", fn(numeric, numeric) -> numeric, Numeric::mul).operator("*"),
     scalar!("numeric_div", fn(numeric, numeric) -> numeric, Numeric::div).operator("/"),
     scalar!("numeric_mod", fn(numeric, numeric) -> numeric, Numeric::rem).operator("%"),
-    scalar!("numeric_power", fn(numeric, numeric) -> numeric, Numeric::power).operator("^"),
+    scalar!("numeric_power", fn(Call, numeric, numeric) -> numeric, power).operator("^"),
     scalar!("numeric_uminus", fn(numeric) -> numeric, |x| Ok(x.neg())).operator("-"),
     scalar!("numeric_uplus", fn(numeric) -> numeric, |x| Ok(x.clone())).operator("+"),
     scalar!("numeric_abs", fn(numeric) -> numeric, |x| Ok(x.abs())).operator("@"),
@@ -39,8 +39,8 @@ const FUNCTIONS: &[Definition] = &[
     scalar!("log10", fn(numeric) -> numeric, Numeric::log10),
     scalar!("trim_scale", fn(numeric) -> numeric, |x| Ok(x.trimmed())),
     scalar!("log", fn(numeric, numeric) -> numeric, Numeric::log),
-    scalar!("power", fn(numeric, numeric) -> numeric, Numeric::power),
-    scalar!("pow", fn(numeric, numeric) -> numeric, Numeric::power),
+    scalar!("power", fn(Call, numeric, numeric) -> numeric, power),
+    scalar!("pow", fn(Call, numeric, numeric) -> numeric, power),
     scalar!("mod", fn(numeric, numeric) -> numeric, Numeric::rem),
     scalar!("div", fn(numeric, numeric) -> numeric, Numeric::div_trunc),
     scalar!("gcd", fn(numeric, numeric) -> numeric, greatest_common_divisor),
@@ -66,6 +66,16 @@ fn greatest_common_divisor(left: &Numeric, right: &Numeric) -> Result<Numeric> {
         (a, b) = (b.clone(), a.rem(&b)?);
     }
     a.round(i32::from(scale))
+}
+
+/// In native mode the servers compute generated columns themselves, and pyql must get the same values.
+fn power(call: &Call<'_>, base: &Numeric, exponent: &Numeric) -> Result<Numeric> {
+    let servers = call.context.schema.native.profile();
+    if servers.is_some_and(|servers| servers.version >= 16) {
+        base.power_significant(exponent)
+    } else {
+        base.power(exponent)
+    }
 }
 
 fn least_common_multiple(left: &Numeric, right: &Numeric) -> Result<Numeric> {
