@@ -4,9 +4,11 @@ use futures::future::join_all;
 use tokio_postgres::Client;
 
 use super::bank::{further_node, leader};
+use super::proxy::{NAMES, Server, directly, insert};
 use super::{Kind, Move, STATE, failure, refused};
 use crate::backup::archive;
 use crate::harness::group::PASSWORD;
+use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
 use crate::harness::testbed::Testbed;
@@ -130,6 +132,86 @@ async fn refusals_of_postgres(moved: &Move, client: &Client) {
     assert_eq!((error.constraint(), error.detail()), (Some("own"), None));
 }
 
+/// Makes a row whose name is a SQLSTATE raise it, and the row `flaky` fail twice.
+const RAISING: &str = "CREATE SEQUENCE tries;
+    CREATE FUNCTION raising(name text) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+        IF name = 'flaky' AND nextval('public.tries') <= 2 THEN RAISE USING ERRCODE = '40001'; END IF;
+        IF name ~ '^[0-9A-Z]{5}$' THEN RAISE 'secret %', name USING ERRCODE = name; END IF;
+        RETURN true; END $$;
+    ALTER TABLE items ADD CONSTRAINT raising CHECK (raising(name))";
+
+const AT_COMMIT: &str = "CREATE FUNCTION late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE USING ERRCODE = '42501'; END $$;
+    CREATE CONSTRAINT TRIGGER late AFTER INSERT ON items INITIALLY DEFERRED
+        FOR EACH ROW WHEN (NEW.name = 'late') EXECUTE FUNCTION late();
+    ALTER TABLE items ENABLE ALWAYS TRIGGER late";
+
+async fn errors_of_any_class() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let proxy = Proxied::start(&source, &[&mirror]).await;
+    let client = proxy.client().await;
+    directly(&source, &format!("{RAISING}; {AT_COMMIT}")).await;
+    for state in [
+        "0A000", "23000", "25006", "40001", "40P01", "42501", "53200", "55000", "57014", "XX000",
+    ] {
+        assert_eq!(answer(&client, &insert(state)).await, state);
+    }
+    assert_eq!(answer(&client, &insert("08007")).await, "58000");
+    assert_eq!(answer(&client, &insert("late")).await, "42501");
+    let with_table = format!("CREATE TABLE undone (id int); {}", insert("53200"));
+    assert_eq!(answer(&client, &with_table).await, "53200");
+    run(&client, &insert("flaky")).await;
+
+    let prepare = format!("BEGIN; {}; PREPARE TRANSACTION 'p'", insert("42501"));
+    run(&client, &prepare).await;
+    assert_eq!(answer(&client, "COMMIT PREPARED 'p'").await, "42501");
+    run(&client, "ROLLBACK PREPARED 'p'").await;
+
+    let clerk = "CREATE USER clerk PASSWORD 'clerk-one'";
+    run(&proxy.admin().await, clerk).await;
+    let grants = "GRANT CONNECT ON DATABASE shop TO clerk; GRANT INSERT ON items TO clerk";
+    run(&client, grants).await;
+    let url = format!("postgres://clerk:clerk-one@127.0.0.1:{}/shop", proxy.pg);
+    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+    let (clerk, connection) = connected.expect("it may connect");
+    tokio::spawn(connection);
+    for (client, sees_values) in [(&client, true), (&clerk, false)] {
+        let sql = "INSERT INTO items VALUES (99, '57014')";
+        let said = format!("{:?}", client.batch_execute(sql).await);
+        assert!(said.contains("57014"), "{said}");
+        assert_eq!(said.contains("secret"), sees_values, "{said}");
+    }
+    let log = proxy.log.text();
+    assert!(!log.contains("out of sync"), "{log}");
+    failing_server(&proxy, &source, &mirror).await;
+}
+
+/// The mirror decides instead of a source that has a full disk, or accepts no write at all.
+async fn failing_server(proxy: &Proxied, source: &str, mirror: &str) {
+    let client = proxy.client().await;
+    directly(mirror, RAISING).await;
+    assert_eq!(answer(&client, &insert("53100")).await, "53100");
+    proxy.await_sync().await;
+    directly(mirror, "ALTER TABLE items DROP CONSTRAINT raising").await;
+
+    run(&client, &insert("53100")).await;
+    let only_others = "ALTER TABLE items DROP CONSTRAINT raising, ADD CONSTRAINT raising CHECK (name = '53100' OR raising(name))";
+    directly(source, only_others).await;
+    proxy.await_sync().await;
+
+    let broken =
+        "ALTER TABLE pyql.source ADD CONSTRAINT raising CHECK (raising('53200')) NOT VALID";
+    directly(source, broken).await;
+    run(&client, &insert("53200")).await;
+    let fixed = "ALTER TABLE items DROP CONSTRAINT raising; ALTER TABLE pyql.source DROP CONSTRAINT raising";
+    directly(source, fixed).await;
+    proxy.await_sync().await;
+    for url in [source, mirror] {
+        assert_eq!(directly(url, NAMES).await, "a flaky 53100 53200");
+    }
+}
+
 /// The leader is lost after it has logged a row, and before the source has refused it.
 async fn failover() {
     let mut moved = Move::new(Kind::Postgres, "strict", TABLES).await;
@@ -220,6 +302,7 @@ async fn recovery() {
 tests! {
     #![ignore = "run by ./test"]
     refusal_by_a_source_fails_only_its_transaction: rotate(Kind::ALL, refusals),
+    error_of_any_class_fails_only_its_transaction: errors_of_any_class().await,
     refusal_survives_failover_and_replay: failover().await,
     refusal_survives_point_in_time_recovery: recovery().await,
 }

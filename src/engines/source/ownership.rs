@@ -7,9 +7,9 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
-use pyql_engine::{Reason, StorageError};
 use pyql_engine::ownership::{Conflict, Footprint, Mark, ObjectName, ReplicaKind};
 use pyql_engine::source::message::Counter;
+use pyql_engine::{Reason, StorageError};
 use pyql_types::name::quote;
 
 use crate::engine::Connection;

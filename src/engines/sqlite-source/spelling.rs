@@ -50,7 +50,8 @@ const PARENTS_MAX: usize = 16;
 /// Adds the functions that the templates of this module call.
 pub(super) fn register(connection: &Connection) -> Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
-    connection.create_scalar_function("pyql_text", 1, flags, |call| Ok(printed(call.get_raw(0))))?;
+    connection
+        .create_scalar_function("pyql_text", 1, flags, |call| Ok(printed(call.get_raw(0))))?;
     connection.create_scalar_function(ORDINAL, 2, flags, |call| {
         let ty = ORDINAL_TYPES.get(call.get::<u32>(1)? as usize);
         Ok(match ty.and_then(|ty| decode(call.get_raw(0), ty, "")) {

@@ -104,7 +104,11 @@ fn keep_unique(
             continue;
         };
         let template = |at: usize| all[at].mixed_template();
-        let mixed: Vec<_> = positions.iter().copied().filter(|at| template(*at).is_some()).collect();
+        let mixed: Vec<_> = positions
+            .iter()
+            .copied()
+            .filter(|at| template(*at).is_some())
+            .collect();
         if mixed.is_empty() {
             continue;
         }

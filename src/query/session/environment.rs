@@ -414,8 +414,8 @@ impl Environment {
     /// Removes the values of rows from the error of a constraint, unless the role could read them.
     pub(crate) fn redact(&self, error: Error) -> Error {
         let report = error.report();
-        let may_have_values =
-            matches!(&error.state().class(), b"23" | b"44") || error.is_caused_by(ErrorCause::RefusedBySource);
+        let may_have_values = matches!(&error.state().class(), b"23" | b"44")
+            || error.is_caused_by(ErrorCause::RefusedBySource);
         if report.detail.is_none() || !may_have_values {
             return error;
         }

@@ -33,13 +33,13 @@ use pyql_endpoint::{
     CopyStream, Fault, Gate, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant, LocalEndpoint,
     ReplicaPosition, Stamp, TableHash, VerifyEndpoint,
 };
-use pyql_engine::{StorageError, may_be_transient};
 use pyql_engine::apply::ApplyBatch;
 use pyql_engine::copy::copy_path;
 use pyql_engine::hash::TableChunk;
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::position::LogPosition;
 use pyql_engine::transfer::CopyReader;
+use pyql_engine::{StorageError, may_be_transient};
 use pyql_macros::boxed_async;
 use pyql_sqlite::apply::partial_replica;
 use pyql_sqlite::transfer::{CopyBuilder, TransferSource};

@@ -49,7 +49,8 @@ impl Skipper<'_> {
         // Check again under the lock: a replica that has just come back in sync may be able to
         // apply the transaction.
         let _deciding = self.replicas.deciding.lock().await;
-        self.failure_scope(index, id) != FailureScope::Everywhere || self.skip(index, id, failure).await
+        self.failure_scope(index, id) != FailureScope::Everywhere
+            || self.skip(index, id, failure).await
     }
 
     /// Makes a transaction that the source refuses fail on all replicas. Returns `false` if it is

@@ -67,7 +67,15 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
 }
 
 fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
-    let [.., declared, category, generated, sorts_by_bytes, _, identity] = listed;
+    let [
+        ..,
+        declared,
+        category,
+        generated,
+        sorts_by_bytes,
+        _,
+        identity,
+    ] = listed;
     let is_text = column.ty.is_string() || column.ty.is_citext();
     // The data cluster has only the text of such a value.
     let is_foreign = is_text && category != "S";

@@ -57,7 +57,11 @@ pub(super) fn doubtful_rows(layout: &Layout, changes: &RowChanges) -> Vec<Row> {
 
 /// Takes the rows out of changes that are for [`insert_returning`]. Without a key, finding them again
 /// would read the whole table.
-pub(super) fn take_returned(syntax: &Syntax, layout: &Layout, changes: &mut RowChanges) -> Vec<Row> {
+pub(super) fn take_returned(
+    syntax: &Syntax,
+    layout: &Layout,
+    changes: &mut RowChanges,
+) -> Vec<Row> {
     // The engines with addresses are also those with RETURNING.
     let can_return = syntax.row_address.is_some() && !layout.columns.iter().all(is_computed);
     if can_return && is_keyless(&layout.table) && !doubtful_positions(layout).is_empty() {

@@ -68,7 +68,8 @@ pub(super) fn differs_at(one: &Row, other: &Row, at: usize) -> bool {
 /// Whether a row changes in a column that only an INSERT can set.
 pub(super) fn needs_insert(layout: &Layout, (old, new): &(Row, Row)) -> bool {
     let mut columns = layout.columns.iter().enumerate();
-    columns.any(|(at, column)| column.assignment == Assignment::OnInsert && differs_at(old, new, at))
+    columns
+        .any(|(at, column)| column.assignment == Assignment::OnInsert && differs_at(old, new, at))
 }
 
 pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {

@@ -158,7 +158,10 @@ fn definition(column: &Column, table: &Table, context: &Context) -> String {
 fn rejects_null(schema: &Schema, ty: &Type) -> bool {
     ty.is_domain()
         && (schema.user_type(ty).is_some_and(|domain| domain.not_null)
-            || ty.parts().into_iter().any(|base| rejects_null(schema, base)))
+            || ty
+                .parts()
+                .into_iter()
+                .any(|base| rejects_null(schema, base)))
 }
 
 fn when(identity: &Identity) -> &'static str {
@@ -481,7 +484,10 @@ impl TableChange<'_> {
                 domain: None,
                 ..column.clone()
             };
-            self.alter(&format!("ADD {}", definition(&plain, self.new, self.context)));
+            self.alter(&format!(
+                "ADD {}",
+                definition(&plain, self.new, self.context)
+            ));
             let domain = self.collated(column.id, column.declared());
             self.alter_at_end(column.id, &format!("TYPE {domain}"));
         } else {
@@ -512,7 +518,11 @@ impl TableChange<'_> {
             _ if column.generated.is_some() => None,
             // The server would otherwise fill in the default of the domain.
             Value::Null => column.domain.is_some().then(|| "NULL".to_owned()),
-            _ => Some(connection::text(&text::to_text(fill, &column.ty, Io::stored()))),
+            _ => Some(connection::text(&text::to_text(
+                fill,
+                &column.ty,
+                Io::stored(),
+            ))),
         };
         match literal {
             Some(literal) => {
