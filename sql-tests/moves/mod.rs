@@ -13,6 +13,7 @@ mod endings;
 mod filled;
 mod following;
 mod join_faults;
+mod large_objects;
 mod mysql;
 mod ownership;
 mod postgres;

@@ -48,6 +48,9 @@ pub struct Definitions {
     pub failing: Report,
     /// A hash that changes whenever the definitions may have changed.
     pub fingerprint: u64,
+    /// Whether the agent expects a request to copy the large objects to their tables.
+    #[serde(default)]
+    pub stages_large_objects: bool,
 }
 
 /// One object, or one property of an object.

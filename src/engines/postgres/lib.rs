@@ -25,6 +25,7 @@ mod extra_indexes;
 mod fetch;
 mod identity;
 mod index_build;
+mod large_objects;
 mod layout;
 mod locks;
 mod look_up;

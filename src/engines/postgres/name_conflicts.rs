@@ -192,7 +192,7 @@ pub async fn describe(
     let own: Vec<String> = own.map(|table| table.flat_name().into_owned()).collect();
     let sql = "SELECT CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname \
                FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace \
-               WHERE nspname !~ '^(pg_.*|information_schema|pyql|pyql_kept)$' \
+               WHERE nspname !~ '^(pg_.*|information_schema|pyql|pyql_kept|pyql_large_objects)$' \
                AND relkind IN ('r', 'p', 'f', 'v', 'm') ORDER BY 1";
     let rows = session.fetch(sql, Vec::new()).await?;
     let names = rows.iter().map(|row| row.field(0));

@@ -91,6 +91,7 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
+    super::large_objects::release_mirror(session).await?;
     session
         .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
         .await

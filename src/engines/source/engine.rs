@@ -12,7 +12,9 @@ use pyql_db_server::connection::Result;
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_db_server::query::Pushdown;
 use pyql_engine::ownership::{Inventory, ObjectName};
-use pyql_engine::source::message::{Change, Counter, Following, Position, Scope, SourceError};
+use pyql_engine::source::message::{
+    Change, Counter, Following, LargeObjectOwners, Position, Scope, SourceError,
+};
 use pyql_introspection::generated::is_generated;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
@@ -387,6 +389,21 @@ pub trait WriteFence: Send {
     /// Moves the counters of the fenced tables past the values in their rows. MySQL and SQLite have
     /// done so with each row.
     async fn raise_counters(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Remembers the owners. With `has_tables`, also copies the large objects to the tables in which
+    /// a data cluster keeps them. Only PostgreSQL has large objects.
+    async fn stage_large_objects(
+        &mut self,
+        _owners: &LargeObjectOwners,
+        _has_tables: bool,
+    ) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes the changes of those tables in the large objects. It can be repeated.
+    async fn restore_large_objects(&mut self) -> Result<()> {
         Ok(())
     }
 

@@ -389,7 +389,8 @@ impl SourceService {
     /// source was emptied.
     pub async fn tend(&self) -> Result<(), SourceError> {
         let asked = *self.asked.lock();
-        if self.runtime.now().since(asked) > IDLE_MAX {
+        // A leader that waits for a long step still needs its stream afterwards.
+        if self.runtime.now().since(asked) > IDLE_MAX && self.switching.try_lock().is_ok() {
             self.close().await;
         }
         if !self.is_claimed.load(Ordering::Relaxed) {

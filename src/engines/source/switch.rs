@@ -11,8 +11,11 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::Schema;
 use pyql_engine::position::LogPosition;
-use pyql_engine::source::message::{Counter, KeylessChange, SourceAnswer, SourceError, SwitchStep};
+use pyql_engine::source::message::{
+    Counter, KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,
+};
 use pyql_engine::{ErrorCode, StorageError};
+use pyql_expression::function::large_object;
 use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
@@ -92,6 +95,9 @@ impl Switch<'_> {
             }
             SwitchStep::FenceArriving(schema) => self.fence_arriving(&schema).await?,
             SwitchStep::UnfenceArriving(schema) => self.unfence_arriving(&schema).await?,
+            SwitchStep::StageLargeObjects(schema, owners) => {
+                self.stage_large_objects(&schema, &owners).await?;
+            }
             SwitchStep::CloseFence => self.close(number).await?,
             SwitchStep::SetAside(schema) => {
                 let statements = self.connection.set_aside(&schema).await?;
@@ -134,6 +140,21 @@ impl Switch<'_> {
             }
         }
         Ok(SourceAnswer::Done)
+    }
+
+    async fn stage_large_objects(
+        &mut self,
+        schema: &Schema,
+        owners: &LargeObjectOwners,
+    ) -> Result<(), SourceError> {
+        let has_tables = schema.namespace_named(large_object::STORAGE).is_some();
+        if has_tables {
+            shard_tables::hold(self.connection, schema).await?;
+        }
+        Ok(self
+            .connection
+            .stage_large_objects(owners, has_tables)
+            .await?)
     }
 
     /// Commits statements together with the number, unless the source has seen a higher one.
@@ -260,14 +281,15 @@ impl Switch<'_> {
         self.run_where_possible(&statements).await?;
         let fence = syntax.own("guard");
         let edits = syntax.own("edits");
+        let closed = format!("SELECT id FROM {fence} WHERE is_closed");
+        let is_closed = state::number(self.connection, &closed).await?.is_some();
+        // This reads all their rows, which only change behind a closed fence. A release drops the rows,
+        // so it does not rely on that.
+        if is_closed || number == i64::MAX as u64 {
+            self.connection.restore_large_objects().await?;
+        }
         // An update of an open fence would wait for the writers, and hold them up.
-        if state::number(
-            self.connection,
-            &format!("SELECT id FROM {fence} WHERE is_closed"),
-        )
-        .await?
-        .is_some()
-        {
+        if is_closed {
             self.transaction(
                 number,
                 &format!("UPDATE {fence} SET is_closed = false, refuses = true"),

@@ -21,7 +21,7 @@ use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::verify::{Compared, unstreamed};
 use crate::work::ImportTransaction;
-use crate::{counters, load};
+use crate::{carry, counters, load};
 
 /// The write fence is only closed once catching up takes less than this. Each failed attempt allows
 /// [`NEAR_STEP`] more, since a distant source or busy nodes never get that near.
@@ -31,7 +31,8 @@ const NEAR_STEP: Duration = Duration::from_millis(100);
 /// The number of times that the stream is followed to a marker, to get that near.
 const APPROACHES_MAX: u32 = 20;
 
-/// The timeout from closing the write fence to the decision, unless tables have to be copied again.
+/// The timeout for closing the write fence, and for following the stream to its end. Tables and large
+/// objects that have to be copied again take their own time.
 const CLOSED_MAX: Duration = Duration::from_secs(15);
 
 /// The timeout for the replicas to report that they have all writes, and the interval of looks.
@@ -179,15 +180,21 @@ impl Migration {
     async fn close_source(&mut self, agent: &Agent) -> Result<()> {
         let source = self.site.source()?;
         let runtime = self.site.cluster.runtime.clone();
+        let too_long = |_| SourceError::Busy("the cutover has taken too long".to_owned());
+        let closing = agent.switch(source.number, SwitchStep::CloseFence);
+        runtime
+            .timeout(CLOSED_MAX, closing)
+            .await
+            .map_err(too_long)??;
+        if let Some(known) = &self.known {
+            carry::stage_large_objects(&self.site, agent, self.site.schema()?, known).await?;
+        }
         let drained = runtime.timeout(CLOSED_MAX, async {
-            agent.switch(source.number, SwitchStep::CloseFence).await?;
             self.catch_up().await?;
             self.send_keyless_changes(agent, source.number).await?;
             agent.poll().await
         });
-        let polled = drained
-            .await
-            .map_err(|_| SourceError::Busy("the cutover has taken too long".to_owned()))??;
+        let polled = drained.await.map_err(too_long)??;
         let known = self
             .known
             .clone()

@@ -75,6 +75,8 @@ impl Migration {
         if !is_same {
             follower = None;
         }
+        // This does most of the work while the source still accepts writes.
+        carry::stage_large_objects(&self.site, &agent, work.schema(), &definitions).await?;
         work = if is_fenced(&source) {
             self.copy_fenced(work, &agent, &definitions).await?
         } else {
@@ -204,6 +206,7 @@ impl Migration {
             .switch(number, SwitchStep::InstallFence(work.schema()))
             .await?;
         agent.switch(number, SwitchStep::CloseFence).await?;
+        carry::stage_large_objects(&self.site, agent, work.schema(), definitions).await?;
         let request = SnapshotRequest {
             schema: work.schema(),
             fingerprint: Some(definitions.fingerprint),

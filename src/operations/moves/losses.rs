@@ -14,9 +14,6 @@ use crate::failure::{Result, refuse_any};
 /// Names what is left out. Fails if rows would not be where applications look for them, or if something
 /// is left out without the owner's consent.
 pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Result<Vec<String>> {
-    let large = schema.namespace_named(large_object::STORAGE);
-    let large = large.map(|_| "large objects".to_owned());
-    refuse_any("a hand-over cannot carry these yet", large.iter())?;
     let (of_mysql, objects): (Vec<_>, Vec<_>) = schema
         .objects
         .values()
@@ -56,7 +53,14 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     let objects = objects
         .iter()
         .map(|object| format!("{} {}", object.kind().word(), object.name));
+    let large = schema.namespace_named(large_object::STORAGE).map(|_| {
+        format!(
+            "access to large objects (their pages stay in table {})",
+            large_object::PAGES.flat_name()
+        )
+    });
     let lost: Vec<_> = views
+        .chain(large)
         .chain(routines)
         .chain(objects)
         .chain(collated(schema))

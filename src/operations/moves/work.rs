@@ -81,12 +81,14 @@ impl MoveContext {
             .source
             .as_ref()
             .and_then(|source| source.automatic);
-        let node = &self.cluster.log.node;
+        let format = self.cluster.log.node.catalog().common_format();
         Ok(Scope {
-            lacks_opaque_types: node.catalog().common_format() < Format::V0_6,
+            lacks_opaque_types: format < Format::V0_6,
             chosen: chosen.to_vec(),
             known,
             taken: Vec::new(),
+            // A leader of 0.5.0 would cut over without the latest objects.
+            takes_large_objects: format >= Format::V0_6,
             lacks_embedded: definition.no_embedded
                 || automatic.is_some_and(|options| options.copies_nothing),
         })

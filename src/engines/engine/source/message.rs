@@ -137,6 +137,18 @@ pub enum SwitchStep {
     FenceArriving(Arc<Schema>),
     /// Undoes [`SwitchStep::FenceArriving`].
     UnfenceArriving(Arc<Schema>),
+    /// Copies the large objects to the schema's tables for them, if it has any. It is only sent to an
+    /// agent that [knows it](Definitions::stages_large_objects).
+    StageLargeObjects(Arc<Schema>, LargeObjectOwners),
+}
+
+/// The oids that a source's roles have in the data cluster, where they own large objects.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
+pub struct LargeObjectOwners {
+    /// The roles that the import has created, by their names in the source.
+    pub roles: BTreeMap<String, u32>,
+    /// The owner of the data cluster, who stands for all other roles.
+    pub usual: u32,
 }
 
 /// A source whose replica is stopped by [`SwitchStep::Suspend`].
@@ -272,6 +284,10 @@ pub struct Scope {
     /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
     /// names are only unique in their tables, avoid them.
     pub taken: Vec<String>,
+    /// Whether the import can add the tables for large objects, and have them filled by
+    /// [`SwitchStep::StageLargeObjects`].
+    #[serde(default)]
+    pub takes_large_objects: bool,
     /// Whether columns of unknown types become `text`, because a node of 0.5.0 could not read an
     /// [opaque type](pyql_types::opaque). A leader of that version does not send the field.
     #[serde(default = "is_from_old_leader")]
@@ -439,7 +455,12 @@ impl SourceRequest {
                     _,
                     SnapshotStep::Summarize(_) | SnapshotStep::List(..) | SnapshotStep::View(_)
                 )
-                | SourceRequest::Switch(_, SwitchStep::NumberKeyless(_) | SwitchStep::Keyless(_))
+                | SourceRequest::Switch(
+                    _,
+                    SwitchStep::NumberKeyless(_)
+                        | SwitchStep::Keyless(_)
+                        | SwitchStep::StageLargeObjects(..)
+                )
         )
     }
 }

@@ -16,7 +16,7 @@ use pyql_types::name::{joined, quote};
 use super::added::Attributes;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
-use super::{access, closure, opaque};
+use super::{access, closure, large_objects, opaque};
 use crate::release_collations::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
@@ -67,6 +67,7 @@ pub(super) async fn read(
         .await?;
     for name in chosen.0 {
         let reason = match tables.iter().find(|table| table[2] == *name) {
+            None if large_objects::is_storage(name) => continue,
             None => Report::NO_SUCH_TABLE.to_owned(),
             Some([_, root, ..]) if !chosen.has(root) => {
                 format!("it is a partition of table {root}. Import that table.")
@@ -91,8 +92,14 @@ pub(super) async fn read(
         );
     }
     draft.offer(objects(connection, queries::BEFORE_ROWS, chosen).await?);
+    large_objects::define(connection, scope, &mut draft).await?;
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
+    add_materialized(connection, &mut draft).await?;
+    Ok(draft)
+}
+
+async fn add_materialized(connection: &mut SourceConnection, draft: &mut Draft) -> Result<()> {
     let views = format!("{COMMON}{}", queries::MATERIALIZED);
     for [namespace, name, qualified, version, readable, populated] in
         connection.texts(&views).await?
@@ -110,7 +117,7 @@ pub(super) async fn read(
             is_readable,
         });
     }
-    Ok(draft)
+    Ok(())
 }
 
 /// Puts each table after its parent, and after the tables whose row types its columns have.

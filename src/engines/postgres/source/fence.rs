@@ -11,6 +11,7 @@ use std::collections::HashSet;
 
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
+use pyql_engine::source::message::LargeObjectOwners;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::shard::Shard;
@@ -19,6 +20,7 @@ use pyql_source::{shard_tables, state};
 use super::capture::IDENTITIES;
 use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::exchange::FOR_ROWS;
+use super::large_objects;
 use super::requirements::may_silence_triggers;
 use crate::ownership::{self, FUNCTION, is_fence_of};
 use crate::write_fence::IS_OUTSIDER;
@@ -190,6 +192,9 @@ impl WriteFence for SourceConnection {
             };
             statements.extend(tables.iter().map(|table| locking(table, &restore(table))));
         }
+        if large_objects::has_rows(self).await? {
+            statements.push(crate::large_objects::DROP.to_owned());
+        }
         Ok(statements)
     }
 
@@ -246,6 +251,18 @@ impl WriteFence for SourceConnection {
             self.run(&statement).await?;
         }
         Ok(())
+    }
+
+    async fn stage_large_objects(
+        &mut self,
+        owners: &LargeObjectOwners,
+        has_tables: bool,
+    ) -> Result<()> {
+        large_objects::stage(self, owners, has_tables).await
+    }
+
+    async fn restore_large_objects(&mut self) -> Result<()> {
+        large_objects::restore(self).await
     }
 
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {

@@ -13,6 +13,7 @@ mod connection;
 mod definitions;
 mod exchange;
 mod fence;
+mod large_objects;
 mod layouts;
 mod opaque;
 mod pgoutput;

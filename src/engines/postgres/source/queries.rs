@@ -6,7 +6,7 @@
 /// whose partition it is.
 pub(super) const COMMON: &str = "
     WITH spaces AS (
-        SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept)$)'),
+        SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept|pyql_large_objects)$)'),
     members AS (SELECT classid, objid FROM pg_depend WHERE deptype = 'e'),
     named AS (
         SELECT c.*, nspname, format('%I.%I', nspname, relname) AS qualified,
@@ -46,6 +46,7 @@ pub(super) const FINGERPRINT: &str = "
         UNION ALL SELECT oid || ' ' || xmin FROM pg_policy
         UNION ALL SELECT inhrelid || ' ' || x.xmin FROM pg_inherits x JOIN named ON oid = inhrelid
         UNION ALL SELECT objoid || description FROM pg_description WHERE objoid >= 16384
+        UNION ALL SELECT 'large objects' WHERE EXISTS (SELECT FROM pg_largeobject_metadata) OR to_regnamespace('pyql_large_objects') IS NOT NULL
     ) AS parts (part)";
 
 /// The tables, each after the one whose partition it is.
@@ -310,8 +311,6 @@ pub(super) const FINDINGS: &str = "
     SELECT NULL, 'n', 'the tables of extensions are not carried: ' || string_agg(c.oid::regclass::text, ', ')
     FROM pg_class c JOIN members ON classid = 'pg_class'::regclass AND objid = c.oid AND relkind = 'r' HAVING count(*) > 0
     UNION ALL SELECT NULL, 'n', 'the schema pyql_kept is not carried' FROM pg_namespace WHERE nspname = 'pyql_kept'
-    UNION ALL
-    SELECT NULL, 'n', 'large objects are not carried' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
     UNION ALL
     SELECT DISTINCT root, 'r', format('table %s: it is partitioned by ranges of text in the locale %s of the C library, whose order pyql cannot reproduce, so queries would miss rows. '
         'Partition it with COLLATE \"C\" or an ICU collation, or import the other tables with --tables.', root, locale)

@@ -54,7 +54,7 @@ const UNREAD: &str = "
     SELECT pg_describe_object(class, id, 0) FROM unread, pg_identify_object(class, id, 0) AS o
     WHERE NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, objsubid) = (class, id, 0) AND (deptype IN ('e', 'i')
             OR deptype = 'a' AND refclassid IN ('pg_opfamily'::regclass, 'pg_opclass'::regclass) AND classid <> 'pg_opclass'::regclass))
-        AND coalesce(o.schema, '') !~ '^(pg_temp|pg_toast|(information_schema|pyql|pyql_kept)$)' AND o.identity !~ '^_?pyql'
+        AND coalesce(o.schema, '') !~ '^(pg_temp|pg_toast|(information_schema|pyql|pyql_kept|pyql_large_objects)$)' AND o.identity !~ '^_?pyql'
     ORDER BY 1";
 
 /// Notes on properties, which have no row of their own in a catalog. Each follows its table.

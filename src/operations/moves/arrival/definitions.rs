@@ -59,6 +59,8 @@ impl Migration {
             .relations()
             .filter(|relation| *relation.namespace == Namespace::Public);
         scope.taken = public.map(|relation| relation.name.to_owned()).collect();
+        // Their oids could be in use, and the source's tables are a replica while others arrive.
+        scope.takes_large_objects = false;
         let has_embedded = !scope.lacks_embedded;
         let mut definitions = agent.examine(scope).await?;
         definitions

@@ -5,6 +5,7 @@
 //! cluster's catalog do not commit together with the import.
 
 mod grants;
+mod large_objects;
 mod roles;
 mod settings;
 mod views;
@@ -28,6 +29,7 @@ use crate::define;
 use crate::failure::{Failure, Result};
 use crate::work::{ImportTransaction, MoveContext};
 
+pub(crate) use self::large_objects::stage_large_objects;
 use self::views::recompute_views;
 
 /// The maximum number of memberships and settings that a source adds to the cluster's catalog, and the

@@ -115,7 +115,7 @@ impl Importer<'_> {
         Ok(ids)
     }
 
-    async fn create_roles(
+    pub(super) async fn create_roles(
         &self,
         access: &Access,
         source: Uuid,

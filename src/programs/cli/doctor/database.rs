@@ -46,6 +46,7 @@ pub(super) async fn examine(
     }
     let scope = Scope {
         chosen: tables.to_vec(),
+        takes_large_objects: true,
         ..Scope::default()
     };
     let (examined, mut report) = forecast(&*database, &scope, runtime)

@@ -82,6 +82,7 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
     let source = setup.source;
     let scope = Scope {
         lacks_embedded: true,
+        takes_large_objects: true,
         ..Scope::default()
     };
     let found = forecast(&*source.engine, &scope, setup.runtime).await;

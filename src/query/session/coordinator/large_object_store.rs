@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::privilege::Role;
-use pyql_expression::function::large_object::STORAGE;
+use pyql_expression::function::large_object::{METADATA, PAGES, STORAGE, StorageTable, WITHHELD};
 use pyql_expression::function::roles;
 use pyql_plpgsql::ScriptHost;
 use pyql_types::{Array, Row, Type, Value};
@@ -29,15 +29,14 @@ const READ_BYTES_MAX: i64 = (1 << 30) - 1;
 /// How many random oids are tried for a new object.
 const OID_ATTEMPTS: usize = 32;
 
-const CREATION: [&str; 5] = [
-    "CREATE SCHEMA IF NOT EXISTS pyql_large_objects",
-    "CREATE TABLE IF NOT EXISTS pyql_large_objects.pg_largeobject_metadata \
-     (oid pg_catalog.oid PRIMARY KEY, lomowner pg_catalog.oid NOT NULL, lomacl pg_catalog.text[])",
-    "CREATE TABLE IF NOT EXISTS pyql_large_objects.pg_largeobject \
-     (loid pg_catalog.oid, pageno pg_catalog.int4, data pg_catalog.bytea NOT NULL, PRIMARY KEY (loid, pageno))",
-    "GRANT USAGE ON SCHEMA pyql_large_objects TO PUBLIC",
-    "GRANT SELECT ON pyql_large_objects.pg_largeobject_metadata TO PUBLIC",
-];
+/// What a function does with an object.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    Write,
+    /// It unlinks the object, or changes its owner.
+    Own,
+}
 
 pub(super) struct Store<'a> {
     /// Its statements run as the owner of the data cluster.
@@ -48,9 +47,16 @@ pub(super) struct Store<'a> {
 impl Store<'_> {
     /// Creates an empty object, and returns its oid. With 0, one is chosen.
     pub(super) async fn create(&mut self, wanted: i64) -> Result<i64> {
-        if !self.exists()? {
-            for sql in CREATION {
-                self.run(sql, Vec::new()).await?;
+        if !self.has(&PAGES)? {
+            let creation = [
+                format!("CREATE SCHEMA IF NOT EXISTS {STORAGE}"),
+                METADATA.creation(),
+                PAGES.creation(),
+                format!("GRANT USAGE ON SCHEMA {STORAGE} TO PUBLIC"),
+                format!("GRANT SELECT ON {} TO PUBLIC", METADATA.flat_name()),
+            ];
+            for sql in creation {
+                self.run(&sql, Vec::new()).await?;
             }
         }
         let sql = "INSERT INTO pyql_large_objects.pg_largeobject_metadata \
@@ -75,24 +81,47 @@ impl Store<'_> {
     }
 
     /// Fails unless the object exists and the caller owns it or the data cluster.
-    pub(super) async fn authorize(&mut self, object: i64) -> Result<()> {
+    pub(super) async fn authorize(&mut self, object: i64, access: Access) -> Result<()> {
         let sql = "SELECT lomowner FROM pyql_large_objects.pg_largeobject_metadata WHERE oid = $1";
-        let found = if self.exists()? {
+        let found = if self.has(&PAGES)? {
             self.run(sql, vec![oid(object)]).await?
         } else {
             Vec::new()
         };
         let owner = integer(&found).ok_or_else(|| missing(object))?;
         let is_owner = |role: &Role| i64::from(roles::oid(*role)) == owner;
-        if self.caller.is_database_owner() || self.caller.held().iter().any(is_owner) {
-            return Ok(());
+        let denied = || {
+            let message = format!("permission denied for large object {object}");
+            Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+        };
+        if !self.caller.is_database_owner() && !self.caller.held().iter().any(is_owner) {
+            return Err(denied());
         }
-        let message = format!("permission denied for large object {object}");
-        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+        if self.is_withheld(object, access).await? {
+            return Err(denied().detail(
+                "The role with which pyql has imported the object lacks this privilege in the source.",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn is_withheld(&mut self, object: i64, access: Access) -> Result<bool> {
+        if !self.has(&WITHHELD)? {
+            return Ok(false);
+        }
+        let sql = "SELECT may_read, may_write FROM pyql_large_objects.withheld WHERE oid = $1";
+        let found = self.run(sql, vec![oid(object)]).await?;
+        Ok(found.first().is_some_and(|row| {
+            !matches!(
+                (access, row.as_slice()),
+                (Access::Read, [Value::Bool(true), _])
+                    | (Access::Write, [Value::Bool(true), Value::Bool(true)])
+            )
+        }))
     }
 
     pub(super) async fn set_owner(&mut self, object: i64, owner: Role) -> Result<()> {
-        self.authorize(object).await?;
+        self.authorize(object, Access::Own).await?;
         if !self.caller.is_database_owner() && !self.caller.acts_as(owner) {
             let message = "must be member of the role that is to own the large object";
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
@@ -105,7 +134,7 @@ impl Store<'_> {
     }
 
     pub(super) async fn unlink(&mut self, object: i64) -> Result<()> {
-        self.authorize(object).await?;
+        self.authorize(object, Access::Own).await?;
         self.run(
             "DELETE FROM pyql_large_objects.pg_largeobject_metadata WHERE oid = $1",
             vec![oid(object)],
@@ -220,11 +249,10 @@ impl Store<'_> {
             .map(drop)
     }
 
-    fn exists(&self) -> Result<bool> {
+    fn has(&self, table: &StorageTable) -> Result<bool> {
         let schema = self.session.env.schema()?;
         let storage = schema.namespace_named(STORAGE);
-        Ok(storage
-            .is_some_and(|namespace| schema.table_named(namespace, "pg_largeobject").is_some()))
+        Ok(storage.is_some_and(|namespace| schema.table_named(namespace, table.name).is_some()))
     }
 
     async fn run(&mut self, sql: &str, parameters: Vec<(Value, Type)>) -> Result<Vec<Row>> {

@@ -7,7 +7,7 @@ use pyql_expression::invocation::Invocation;
 use pyql_types::{Type, Value};
 
 use super::Session;
-use super::large_object_store::{Store, checked_end};
+use super::large_object_store::{Access, Store, checked_end};
 use crate::identity::OwnerScope;
 use crate::transaction::descriptors::Descriptor;
 
@@ -80,7 +80,7 @@ async fn run(
             Int(1)
         }
         (Operation::Get, _) => {
-            store.authorize(oid).await?;
+            store.authorize(oid, Access::Read).await?;
             let (start, length) = match rest {
                 [Int(_), Int(length)] if *length < 0 => {
                     return Err(invalid("requested length cannot be negative".to_owned()));
@@ -91,7 +91,7 @@ async fn run(
             Bytes(store.read(oid, start, length).await?.into())
         }
         (Operation::Put, [Int(start), Bytes(bytes)]) => {
-            store.authorize(oid).await?;
+            store.authorize(oid, Access::Write).await?;
             store.write(oid, seek_target(*start)?, bytes).await?;
             Value::text("")
         }
@@ -101,11 +101,17 @@ async fn run(
                     "invalid flags for opening a large object: {mode}"
                 )));
             }
-            store.authorize(oid).await?;
+            let is_writable = mode & WRITE != 0;
+            let access = if is_writable {
+                Access::Write
+            } else {
+                Access::Read
+            };
+            store.authorize(oid, access).await?;
             let descriptor = Descriptor {
                 oid,
                 position: 0,
-                is_writable: mode & WRITE != 0,
+                is_writable,
             };
             Int(store.session.env.block.descriptors.open(descriptor)?)
         }

@@ -19,6 +19,46 @@ use crate::replay::Repetition;
 /// list it, so that pg_dump dumps the objects and not these tables.
 pub const STORAGE: &str = "pyql_large_objects";
 
+/// A table of [`STORAGE`].
+pub struct StorageTable {
+    /// The name, without the schema.
+    pub name: &'static str,
+    /// The columns and the key, as CREATE TABLE has them.
+    pub columns: &'static str,
+}
+
+/// The objects and their owners.
+pub const METADATA: StorageTable = StorageTable {
+    name: "pg_largeobject_metadata",
+    columns: "oid pg_catalog.oid PRIMARY KEY, lomowner pg_catalog.oid NOT NULL, lomacl pg_catalog.text[]",
+};
+
+/// The contents of the objects.
+pub const PAGES: StorageTable = StorageTable {
+    name: "pg_largeobject",
+    columns: "loid pg_catalog.oid, pageno pg_catalog.int4, data pg_catalog.bytea NOT NULL, PRIMARY KEY (loid, pageno)",
+};
+
+/// The imported objects on which the agent's role lacks a privilege in the source. Clients lack it
+/// too, or their changes could not be given back. Only an import creates this table.
+pub const WITHHELD: StorageTable = StorageTable {
+    name: "withheld",
+    columns: "oid pg_catalog.oid PRIMARY KEY, may_read pg_catalog.bool NOT NULL, may_write pg_catalog.bool NOT NULL",
+};
+
+impl StorageTable {
+    /// The name with the schema. It needs no quotes.
+    pub fn flat_name(&self) -> String {
+        format!("{STORAGE}.{}", self.name)
+    }
+
+    /// The statement that creates the table, unless it exists.
+    pub fn creation(&self) -> String {
+        let name = self.flat_name();
+        format!("CREATE TABLE IF NOT EXISTS {name} ({})", self.columns)
+    }
+}
+
 /// What a large object function does.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Operation {
