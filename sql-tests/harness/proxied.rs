@@ -164,7 +164,7 @@ impl Proxied {
     pub(crate) fn release(&mut self, flags: &[&str]) -> Result<String, String> {
         self.kill();
         let databases: Vec<_> = self.databases.iter().map(String::as_str).collect();
-        proxy_command(&[&["--release"], &databases[..], flags].concat())
+        release_command(&[&databases[..], flags].concat())
     }
 }
 
@@ -179,8 +179,17 @@ impl Drop for Proxied {
 
 /// Runs `pyql proxy` until it ends. Returns what it prints, as an error if it fails.
 pub(crate) fn proxy_command(flags: &[&str]) -> Result<String, String> {
+    command("proxy", flags)
+}
+
+/// Like [`proxy_command`], for `pyql release`.
+pub(crate) fn release_command(flags: &[&str]) -> Result<String, String> {
+    command("release", flags)
+}
+
+fn command(name: &str, flags: &[&str]) -> Result<String, String> {
     let output = Command::new(crate::program())
-        .arg("proxy")
+        .arg(name)
         .args(flags)
         .output()
         .expect("pyql starts");

@@ -12,7 +12,7 @@ use super::direct::Direct;
 use super::{Kind, output, refused};
 use crate::harness::agent::Agent;
 use crate::harness::group::PASSWORD;
-use crate::harness::proxied::{Proxied, proxy_command};
+use crate::harness::proxied::{Proxied, proxy_command, release_command};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
 use crate::harness::sandbox::Sandbox;
@@ -181,7 +181,7 @@ async fn round_trip(kind: Kind) {
         assert_eq!(directly(url, NAMES).await, "a b");
         refused(
             try_directly(url, "DELETE FROM items").await,
-            "pyql proxy --release",
+            "pyql release",
         );
     }
     assert!(!proxy.log.text().contains("s3cr"));
@@ -290,9 +290,9 @@ async fn empty_database_and_its_dump() {
     for url in [&restored, &source] {
         refused(
             try_directly(url, write).await,
-            "pyql proxy --release --db URL",
+            "pyql release --db URL",
         );
-        proxy_command(&["--release", "--db", url]).expect("it is released");
+        release_command(&["--db", url]).expect("it is released");
         directly(url, write).await;
     }
 }

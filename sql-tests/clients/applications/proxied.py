@@ -142,7 +142,7 @@ def exercise(name, program, source, mirror, directory):
         pushed, reads = pyql.execute("SELECT sum(whole_reads), sum(reads) FROM pyql.replicas").fetchone()
     print(f"{name}: {pushed} of {reads} reads were pushed down", flush=True)
 
-    run(*command, "--release")
+    run(program, "release", *command[2:])
     use(source.port)
     assert pushed / reads >= LOWER_SHARES.get(name, PUSHED_SHARE_MIN), name
 

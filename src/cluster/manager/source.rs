@@ -52,6 +52,19 @@ pub enum Order {
         /// Whether to go on although its engine cannot hold some objects.
         sets_aside: bool,
     },
+    /// Closes the data cluster for writes, and gives all its external replicas back.
+    ReleaseAll(ReleaseOptions),
+}
+
+/// The flags of `pyql release`.
+#[derive(Clone, Copy)]
+pub struct ReleaseOptions {
+    /// Whether only the checks are made.
+    pub is_dry_run: bool,
+    /// Whether the owner accepts that a database lacks writes.
+    pub force: bool,
+    /// Whether the owner accepts that mirrors lack objects which no source has.
+    pub sets_aside: bool,
 }
 
 /// A database that is to become the source of a data cluster.
@@ -114,7 +127,11 @@ impl SourceLink {
     /// Waits until an order is carried out, and returns its notices. If the future is dropped before
     /// that begins, it has no effect. Fails with 57P03 if too many wait, or the term ends.
     pub async fn order(&self, order: Order) -> Result<Vec<String>> {
-        let interrupts = matches!(order, Order::Detach(_));
+        let interrupts = match &order {
+            Order::Detach(_) => true,
+            Order::ReleaseAll(options) => !options.is_dry_run,
+            _ => false,
+        };
         let (reply, answer) = oneshot::channel();
         let sent = self.orders.try_send((order, reply));
         sent.map_err(|_| Error::unavailable("the source accepts no more commands now"))?;

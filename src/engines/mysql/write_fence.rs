@@ -34,7 +34,7 @@ const REFUSE: &str = "CREATE TRIGGER _pyql_refuse BEFORE INSERT ON _pyql_edits F
     DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
     IF NOT EXISTS (SELECT 1 FROM _pyql_guard WHERE NOT refuses) THEN \
     SET refusal = concat(left(concat('this table is a replica: write to ', \
-    coalesce((SELECT max(write_to) FROM _pyql_guard), 'the nodes of its pyql data cluster')), 96), '; pyql proxy --release frees it'); \
+    coalesce((SELECT max(write_to) FROM _pyql_guard), 'the nodes of its pyql data cluster')), 96), '; pyql release frees it'); \
     SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = refusal; END IF; END";
 
 /// Makes the triggers of all tables refuse writes, if the user may create triggers.

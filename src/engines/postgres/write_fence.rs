@@ -34,7 +34,7 @@ BEGIN
         RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME,
             coalesce((SELECT write_to FROM pyql.guard), 'the nodes of its pyql data cluster')
             USING ERRCODE = '25006',
-            HINT = 'If this database is a restored copy, or its cluster is lost, run: pyql proxy --release --force --db URL';
+            HINT = 'If this database is a restored copy, or its cluster is lost, run: pyql release --force --db URL';
     END IF;
     IF TG_TABLE_SCHEMA <> 'pyql_kept' AND NOT EXISTS (SELECT FROM pyql.edits) THEN
         INSERT INTO pyql.edits VALUES (TG_TABLE_NAME);

@@ -96,7 +96,7 @@ impl WriteFence for FileConnection {
             .pop()
             .unwrap_or_default();
         let message = text(&format!(
-            "this table is a replica: write to {write_to}; pyql proxy --release frees it"
+            "this table is a replica: write to {write_to}; pyql release frees it"
         ));
         for table in schema
             .tables

@@ -15,6 +15,7 @@ use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_introspection::definitions::{Definitions, Report};
 use pyql_manager::joining::known_replica;
 use pyql_manager::source::Attachment;
+use pyql_replication::replica::ReplicaHandle;
 
 use crate::agent::Agent;
 use crate::cutover::check_report;
@@ -29,6 +30,28 @@ const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
 /// The time for which a removal waits until the database is given back, and the interval of looks.
 const RELEASE_MAX: Duration = Duration::from_secs(60);
 const RELEASE_POLL: Duration = Duration::from_millis(50);
+
+/// The notice for a database whose agent has not confirmed the release.
+pub(crate) const NOT_GIVEN_BACK: &str =
+    "the database was not given back yet: start its agent with `pyql agent --release`";
+
+/// The state of a data cluster that has left its tables to a database for good.
+pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
+    Source {
+        database,
+        phase: Phase::HandedOver,
+        number: 0,
+        location,
+        has_stream: false,
+        chosen: Vec::new(),
+        automatic: None,
+        imported: BTreeMap::new(),
+        progress_table: None,
+        verification: None,
+        carried: Carried::default(),
+        share: Share::default(),
+    }
+}
 
 /// Fails with 0A000 if a report rules out the import.
 pub(crate) fn check_refusals(report: &Report) -> Result<()> {
@@ -129,7 +152,7 @@ impl Migration {
         }
     }
 
-    async fn set_source(&self, source: Option<Source>) -> Result<()> {
+    pub(crate) async fn set_source(&self, source: Option<Source>) -> Result<()> {
         let mut statements = Statements::begin(&self.site)?;
         statements
             .change(vec![SchemaChange::Source(source.map(Arc::new))])
@@ -143,8 +166,8 @@ impl Migration {
         *self.manager.source.subject.lock() = None;
     }
 
-    /// Removes the source. Returns notices.
-    pub(crate) async fn detach(&mut self) -> Result<Vec<String>> {
+    /// Removes the source. With `closes`, the data cluster accepts no writes afterwards. Returns notices.
+    pub(crate) async fn detach(&mut self, closes: bool) -> Result<Vec<String>> {
         let source = self.site.source()?;
         let mut notices = Vec::new();
         let mut has_counters = false;
@@ -178,10 +201,16 @@ impl Migration {
             );
         }
         self.follower = None;
+        if !source.hides_all() {
+            let catalog = self.site.cluster.log.node.catalog();
+            let schema = self.site.schema()?;
+            let cluster = self.site.cluster.id;
+            notices.extend(catalog.only_in_pyql(cluster, &schema, Some(&*source), |_| false));
+        }
         if self.replica_state(&source)?.is_some() {
             notices.extend(self.give_back(source.database).await?);
         }
-        self.forget_source(has_counters).await?;
+        self.forget_source(has_counters, closes).await?;
         Ok(notices)
     }
 
@@ -204,24 +233,30 @@ impl Migration {
             .joins
             .remove_endpoint(&definition, database)
             .await?;
-        let released = cluster.runtime.timeout(RELEASE_MAX, async {
+        let is_released = match handle {
+            Some(handle) => self.await_release(&handle).await,
+            None => false,
+        };
+        Ok((!is_released).then(|| NOT_GIVEN_BACK.to_owned()))
+    }
+
+    /// Waits until the agent of a removed replica has answered. Returns whether it has released the tables.
+    pub(crate) async fn await_release(&self, handle: &ReplicaHandle) -> bool {
+        let runtime = &self.site.cluster.runtime;
+        let released = runtime.timeout(RELEASE_MAX, async {
             loop {
-                match handle
-                    .as_ref()
-                    .map_or(Some(false), |handle| handle.status().released)
-                {
+                let released = handle.status().released;
+                match released {
                     Some(is_released) => return is_released,
-                    None => cluster.runtime.sleep(RELEASE_POLL).await,
+                    None => runtime.sleep(RELEASE_POLL).await,
                 }
             }
         });
-        let notice =
-            "the database was not given back yet: start its agent with `pyql agent --release`";
-        Ok((!released.await.unwrap_or(false)).then(|| notice.to_owned()))
+        released.await.unwrap_or(false)
     }
 
     /// Ends the state of a source that has no replica. Tables whose import is complete stay.
-    pub(crate) async fn forget_source(&mut self, has_counters: bool) -> Result<()> {
+    pub(crate) async fn forget_source(&mut self, has_counters: bool, closes: bool) -> Result<()> {
         let mut work = ImportTransaction::begin(&self.site).await?;
         if work.source.hides_all() {
             define::drop_all(&mut work).await?;
@@ -232,7 +267,11 @@ impl Migration {
         }
         work.drop_progress_table().await?;
         arrival::drop_hidden(&mut work).await?;
-        let removal = work.schema().source_change(work.source.database, None);
+        // A source that leaves in this phase is being released, even if the leader has changed since.
+        let closes = closes || work.source.phase == Phase::CuttingBack;
+        let database = work.source.database;
+        let closed = closes.then(|| handed_over(database, work.source.location.clone()));
+        let removal = work.schema().source_change(database, closed.as_ref());
         work.statements.change(vec![removal]).await?;
         work.statements.commit().await?;
         self.reset();
@@ -276,25 +315,8 @@ impl Migration {
             .map_err(|fault| Error::unavailable(fault.to_string()))?;
         let mut lost = losses::check(&definition.schema, described.engine, sets_aside)?;
         let catalog = self.site.cluster.log.node.catalog();
-        lost.extend(losses::of_sessions(
-            &catalog,
-            definition.id,
-            &definition.schema,
-        ));
-        let source = Source {
-            database,
-            phase: Phase::HandedOver,
-            number: 0,
-            location: described.location,
-            has_stream: false,
-            chosen: Vec::new(),
-            automatic: None,
-            imported: BTreeMap::new(),
-            progress_table: None,
-            verification: None,
-            carried: Carried::default(),
-            share: Share::default(),
-        };
+        lost.extend(catalog.only_in_pyql(definition.id, &definition.schema, None, |_| false));
+        let source = handed_over(database, described.location);
         self.set_source(Some(source)).await?;
         Ok([lost, self.end_release().await?].concat())
     }

@@ -8,7 +8,7 @@
 //!
 //! The modules, from the driver down to its helpers:
 //! - `driver` takes orders and chooses the next step;
-//! - `attachment`, `cutover` and `cutback` change the phase, and `losses` checks a release;
+//! - `attachment`, `cutover`, `cutback` and `release` change the phase, and `losses` checks a release;
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
 //! - `arrival` imports tables into a data cluster that serves others;
 //! - `migration` is what the steps share, with `lag`;
@@ -45,6 +45,7 @@ mod migration;
 mod native;
 mod pipeline;
 mod refill;
+mod release;
 mod verify;
 mod verify_views;
 mod work;
@@ -53,6 +54,8 @@ use std::sync::Arc;
 
 use pyql_base::runtime::TaskSet;
 use pyql_manager::NodeServices;
+
+pub use losses::left_out_of_mirror;
 
 /// Starts a driver in each term in which this node leads a data cluster.
 pub fn start(node_services: &Arc<NodeServices>, tasks: &TaskSet) {

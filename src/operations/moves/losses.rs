@@ -3,11 +3,10 @@
 use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{Catalog, EngineKind};
+use pyql_catalog::EngineKind;
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_introspection::generated::is_generated;
-use pyql_types::id::ClusterId;
 
 use crate::failure::{Result, refuse_any};
 
@@ -76,31 +75,9 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
 }
 
-/// Names the default settings and the privileges, which pyql never changes in a server.
-pub(crate) fn of_sessions(catalog: &Catalog, cluster: ClusterId, schema: &Schema) -> Vec<String> {
-    let mut notices = Vec::new();
-    for defaults in catalog
-        .defaults
-        .iter()
-        .filter(|defaults| defaults.of.cluster == Some(cluster))
-    {
-        let user = defaults.of.user.and_then(|id| catalog.users.get(&id));
-        let of = user.map_or("the database".to_owned(), |user| {
-            format!("role {}", user.name)
-        });
-        notices.extend(defaults.settings.iter().map(|(name, _)| {
-            format!("setting {name} of {of} is left out: set it in the new database, as pg_db_role_setting shows it")
-        }));
-    }
-    let mut privileges = schema.privileges.values();
-    if privileges.any(|privileges| {
-        privileges.owner.is_some() || privileges.grants.is_some() || !privileges.columns.is_empty()
-    }) {
-        notices.push(
-            "roles, owners and grants are left out: pg_dump --schema-only shows them".to_owned(),
-        );
-    }
-    notices
+/// Names what a mirror lacks after a release that needs no consent, since a source has it all.
+pub fn left_out_of_mirror(schema: &Schema, engine: EngineKind) -> Vec<String> {
+    check(schema, engine, true).unwrap_or_else(|failure| vec![failure.reason().replace('\n', " ")])
 }
 
 fn changes_in_postgres(schema: &Schema) -> Vec<String> {

@@ -22,6 +22,7 @@ mod original;
 mod proxy;
 mod quantities;
 mod recover;
+mod release;
 pub mod run;
 mod s3;
 mod sandbox;
@@ -87,11 +88,19 @@ enum Command {
     ///
     /// Your tables stay where they are, and each --mirror gets a copy. A write goes to all
     /// databases, and a read to one. Applications connect to pyql's port with the user, password
-    /// and database name of --db. Your database refuses direct writes until you run --release.
+    /// and database name of --db. Your database refuses direct writes until you run "pyql release".
     ///
     /// The proxy is one node with its agents in one process, so it is not highly available until
     /// you add nodes and run the agents separately.
     Proxy(Box<proxy::Proxy>),
+    /// Gives your database and its mirrors back, so that they accept direct writes again.
+    ///
+    /// Stop a proxy first, and name its databases with --db and --mirror. For a cluster with
+    /// agents, keep everything running, and name the pyql database with --cluster.
+    ///
+    /// The command lists what exists only in pyql, such as roles and passwords. A release is
+    /// final: a restart of the proxy or of an agent does not take your database back.
+    Release(Box<release::Release>),
     /// Starts a node of a cluster.
     ///
     /// Start the first node with --init, and the other nodes with --join. Clients can connect to
@@ -170,6 +179,7 @@ pub fn run() -> ExitCode {
             match arguments.command {
                 Command::Sandbox(sandbox) => sandbox.run(runtime).await,
                 Command::Proxy(proxy) => Box::pin(proxy.run(runtime)).await,
+                Command::Release(release) => Box::pin(release.run(runtime)).await,
                 Command::Node(node) => node.run(runtime).await,
                 Command::Agent(agent) => agent.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,

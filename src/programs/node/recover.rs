@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, set_timeout_scale};
 use pyql_catalog::placement::{Assignment, PendingRecovery, majority_of};
-use pyql_catalog::{Catalog, Cluster};
+use pyql_catalog::{Catalog, Cluster, ClusterState};
 use pyql_executor::memory;
 use pyql_manager::monitoring::ask_system_end;
 use pyql_manager::recovery::{RecoverySource, Remains};
@@ -74,34 +75,41 @@ pub async fn recover(
     recovered
 }
 
-/// The last entry with which the log of a stopped node changes a data cluster; `None` if the node has
-/// no such log. The caller must have locked the directory.
-pub async fn last_write(
+/// What the logs of a stopped node say.
+pub struct StoppedState {
+    /// The users and the directory of data clusters.
+    pub catalog: Arc<Catalog>,
+    /// The state of the data cluster that was asked for; `None` if the node has no such log.
+    pub cluster: Option<Arc<ClusterState>>,
+}
+
+/// Reads the logs of a stopped node; `None` if the directory has no node. The caller must have
+/// locked the directory.
+pub async fn stopped_state(
     data: &Path,
-    cluster: ClusterId,
+    cluster: Option<ClusterId>,
     runtime: &Runtime,
-) -> Result<Option<Index>> {
+) -> Result<Option<StoppedState>> {
     let Some(group_file) = GroupFile::read(runtime, data)? else {
         return Ok(None);
     };
     check_format(data, runtime)?;
     prepare_log(data, runtime).await?;
     let logs = StoppedLogs::open(runtime, &data.join("log")).await?;
-    let found: Result<Option<Index>> = async {
+    let found: Result<StoppedState> = async {
         let catalog = logs.load(0).await?.catalog();
-        let member = catalog
-            .clusters
-            .get(&cluster)
+        let member = cluster
+            .and_then(|id| catalog.clusters.get(&id))
             .and_then(|cluster| catalog.member_on(cluster, group_file.id));
-        let Some(member) = member.filter(|member| logs.has(member.number)) else {
-            return Ok(None);
+        let cluster = match member.filter(|member| logs.has(member.number)) {
+            Some(member) => logs.load(member.number).await?.state().cluster.clone(),
+            None => None,
         };
-        let state = logs.load(member.number).await?.state();
-        Ok(state.cluster.as_ref().map(|cluster| cluster.last_write))
+        Ok(StoppedState { catalog, cluster })
     }
     .await;
     logs.close().await;
-    found
+    found.map(Some)
 }
 
 struct Survivor<'a> {

@@ -281,6 +281,10 @@ pub fn remove<'a>(
             return manager.source.order(Order::Detach(Some(database))).await;
         }
         manager.joins.remove_endpoint(cluster, database).await?;
-        Ok(Vec::new())
+        // The owner goes on with pyql, so the owner's password is still needed only there.
+        let catalog = services.catalog();
+        let owner = catalog.cluster(cluster.id).map(|entry| entry.owner);
+        let is_owner = |user: &User| Some(user.id) == owner;
+        Ok(catalog.only_in_pyql(cluster.id, &cluster.schema, None, is_owner))
     })
 }

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use pyql_catalog::source::{CutoverOptions, VerifiedTable};
-use pyql_manager::source::Order;
+use pyql_manager::source::{Order, ReleaseOptions};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -38,6 +38,14 @@ enum Step {
     Remove {},
     HandOver {
         endpoint: uuid::Uuid,
+        #[serde(default)]
+        set_aside: bool,
+    },
+    Release {
+        #[serde(default)]
+        dry_run: bool,
+        #[serde(default)]
+        force: bool,
         #[serde(default)]
         set_aside: bool,
     },
@@ -126,7 +134,19 @@ async fn take_step(
             database: endpoint,
             sets_aside: set_aside,
         },
+        Step::Release {
+            dry_run,
+            force,
+            set_aside,
+        } => Order::ReleaseAll(ReleaseOptions {
+            is_dry_run: dry_run,
+            force,
+            sets_aside: set_aside,
+        }),
     };
+    // A release may drop the data cluster, and must still be answered.
+    let replicas = http.manager()?.cluster.replicas.clone();
+    let _serving = matches!(order, Order::ReleaseAll(_)).then(|| replicas.hold());
     let _lead = http.services.group.pin_leadership();
     let notes = http.manager()?.source.order(order).await;
     Ok(ok(

@@ -369,8 +369,7 @@ impl Groups {
         {
             if dropped_at.is_some()
                 && let Some(led) = self.parts().led(cluster)
-                && !led.replicas.release_all()
-                && waits_for_release
+                && (!led.replicas.release_all() && waits_for_release || led.replicas.is_held())
             {
                 return Ok(false);
             }

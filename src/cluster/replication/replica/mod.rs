@@ -113,6 +113,8 @@ pub struct Replicas {
     pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
     to_pass: AtomicU64,
+    /// Shared with those who [hold](Replicas::hold) the term.
+    holders: Arc<()>,
     tasks: TaskSet,
 }
 
@@ -224,6 +226,7 @@ impl Replicas {
             deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
             idle: IdleState::default(),
+            holders: Arc::default(),
             to_pass: 0.into(),
             tasks,
         })
@@ -354,7 +357,8 @@ impl Replicas {
         if is_dropped {
             // No replica will report an outcome any more.
             self.acks.abandon();
-            handle.endpoint.release(sequence_values.clone()).await;
+            let is_released = handle.endpoint.release(sequence_values.clone()).await;
+            handle.update(|status| status.released = Some(is_released));
         }
         self.handles.rcu(|handles| {
             let mut handles = BTreeMap::clone(handles);
@@ -377,6 +381,16 @@ impl Replicas {
     pub fn release_all(&self) -> bool {
         self.idle.note_use();
         self.handles.load().is_empty()
+    }
+
+    /// Keeps the term going after its data cluster is dropped, for as long as the result lives.
+    pub fn hold(&self) -> Arc<()> {
+        self.holders.clone()
+    }
+
+    /// Whether a result of [`Replicas::hold`] lives.
+    pub fn is_held(&self) -> bool {
+        Arc::strong_count(&self.holders) > 1
     }
 
     pub(crate) fn stopped(&self) -> &CancellationToken {

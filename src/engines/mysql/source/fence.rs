@@ -47,7 +47,7 @@ fn body(shard: Shard) -> String {
         "BEGIN \
     DECLARE closed, refusing BOOL; DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
     IF @pyql_{writer} IS NULL THEN \
-        SELECT is_closed, refuses, concat('this table is a replica: write to ', left(write_to, 62), '; pyql proxy --release frees it') \
+        SELECT is_closed, refuses, concat('this table is a replica: write to ', left(write_to, 62), '; pyql release frees it') \
         INTO closed, refusing, refusal FROM _pyql_{guard} WHERE id = 0 LOCK IN SHARE MODE; \
         IF closed AND refusing THEN SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = refusal; \
         ELSEIF closed THEN INSERT IGNORE INTO _pyql_{edits} VALUES (connection_id()); END IF; \

@@ -47,7 +47,7 @@ fn create_function(shard: Shard) -> String {
         END IF;
         IF state.is_closed AND state.refuses THEN
             RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME, state.write_to USING ERRCODE = '25006',
-                HINT = 'To use this database without pyql, run: pyql proxy --release --db URL (with --force if it is a restored copy).';
+                HINT = 'To use this database without pyql, run: pyql release --db URL (with --force if it is a restored copy).';
         ELSIF state.is_closed THEN
             INSERT INTO pyql.{edits} VALUES (pg_backend_pid()) ON CONFLICT DO NOTHING;
         END IF;

@@ -23,7 +23,7 @@ pub(crate) fn install(connection: &Connection, schema: &Schema) -> Result<(), St
                 "CREATE TABLE IF NOT EXISTS {FENCE} AS SELECT true AS refuses; \
                  CREATE TRIGGER IF NOT EXISTS {FENCE}_{}_{event} BEFORE {event} ON {} \
                  WHEN NOT EXISTS (SELECT 1 FROM {FENCE} WHERE NOT refuses) BEGIN \
-                 SELECT RAISE(ABORT, 'this table is a replica: write to the nodes of its pyql data cluster; pyql proxy --release frees it'); END",
+                 SELECT RAISE(ABORT, 'this table is a replica: write to the nodes of its pyql data cluster; pyql release frees it'); END",
                 table.id.0,
                 quote(&name)
             ))?;

@@ -290,7 +290,7 @@ impl Migration {
             .is_some_and(|arrival| arrival.is_joining)
         {
             self.give_back(source.database).await?;
-            return self.forget_source(false).await;
+            return self.forget_source(false, false).await;
         }
         self.undo_arrival(false).await.map(drop)
     }

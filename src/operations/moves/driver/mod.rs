@@ -170,6 +170,10 @@ impl Driver {
 
     async fn step(&mut self, source: &Source) -> Result<Option<Duration>> {
         if !source.share.is_whole() {
+            if source.phase == Phase::CuttingBack && self.migration.replica_state(source)?.is_some() {
+                // A release has failed before it was decided.
+                self.migration.end_cutback(None).await?;
+            }
             return Box::pin(self.step_shared()).await.map(Some);
         }
         let migration = &mut self.migration;
@@ -177,7 +181,7 @@ impl Driver {
         match (source.phase, state, source.automatic) {
             (Phase::HandedOver, None, _) => return Ok(None),
             (Phase::HandedOver, ..) => drop(migration.end_release().await?),
-            (_, None, _) => migration.forget_source(false).await?,
+            (_, None, _) => migration.forget_source(false, false).await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
                 Box::pin(self.accept_direct_changes()).await?;
@@ -430,6 +434,7 @@ impl Driver {
                 database,
                 sets_aside,
             } => self.migration.release_to(database, sets_aside).await,
+            Order::ReleaseAll(options) => Box::pin(self.migration.release_all(options)).await,
             Order::Cutback { discards } => {
                 self.show_error(None);
                 self.migration.cut_back(discards).await

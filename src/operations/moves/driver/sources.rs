@@ -146,7 +146,7 @@ impl Driver {
         } else {
             &mut other
         };
-        let notices = migration.detach().await;
+        let notices = migration.detach(false).await;
         if source.share.arrival.is_some() {
             self.answer_awaiting(&Err(Failure::refused(
                 "the source was removed during its import",

@@ -6,9 +6,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::Scope;
 
-use super::database::Database;
+use super::database::{Database, Role};
 use super::refused;
-use super::setup::{Progress, Setup};
+use super::setup::{OTHER_DIRECTORY, Progress, Setup};
 use crate::doctor::{findings, forecast};
 use crate::run::print;
 use crate::secret::{is_interactive, prompt};
@@ -35,6 +35,10 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
     let source = setup.source;
     let runtime = setup.runtime;
     let progress = Progress::read(&setup.config.data)?;
+    if progress.is_released {
+        let message = format!("{} was released, and a restart does not take it back", source.name);
+        return Err(refused(message).hint(OTHER_DIRECTORY));
+    }
     let role = if progress.has_served {
         // The mirrors serve while the source is down.
         let Ok(Ok(role)) = runtime.timeout(SOURCE_WAIT, source.role(runtime)).await else {
@@ -59,21 +63,37 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
             }
             ask(setup)
         }
-        None if setup.consent.force => Ok(()),
+        None if setup.consent.force && !looks_released(setup).await => Ok(()),
         None => {
             let message = format!(
                 "{} was released, or is not the database that {} was used for",
                 source.name,
                 setup.config.data.display()
             );
-            Err(refused(message).hint("To put pyql in front of it, use an empty --data directory. If it has lost its data, add --force to serve from the mirrors."))
+            Err(refused(message).hint(format!(
+                "{OTHER_DIRECTORY} If your database has lost its data, add --force to serve from the mirrors."
+            )))
         }
     }
 }
 
+/// Whether a source without pyql's marks still has its tables, and all mirrors have left too. That
+/// is what a release without the directory leaves, and --force would have nothing to serve from.
+async fn looks_released(setup: &Setup<'_>) -> bool {
+    let runtime = setup.runtime;
+    for mirror in setup.mirrors.iter().filter(|mirror| !mirror.is_missing()) {
+        let role = runtime.timeout(SOURCE_WAIT, mirror.role(runtime)).await;
+        if !matches!(role, Ok(Ok(Role::Free))) {
+            return false;
+        }
+    }
+    let described = setup.source.engine.describe(runtime).await;
+    described.is_ok_and(|(_, tables)| !tables.is_empty())
+}
+
 pub(super) fn of_another_cluster(database: &Database) -> Error {
     refused(format!("{} belongs to another pyql cluster", database.name)).hint(
-        "Start the proxy with its earlier --data directory. If that is lost, run `pyql proxy --release` first.",
+        "Start the proxy with its earlier --data directory. If that is lost, run `pyql release` first.",
     )
 }
 
@@ -192,7 +212,7 @@ async fn check_mirror(setup: &Setup<'_>, mirror: &Database, schema: &Schema) -> 
 
 fn ask(setup: &Setup<'_>) -> Result<()> {
     print(&format!(
-        "{} will refuse direct writes until you run `pyql proxy --release`.\n",
+        "{} will refuse direct writes until you run `pyql release`.\n",
         setup.source.name
     ));
     let is_yes = |answer: String| ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());

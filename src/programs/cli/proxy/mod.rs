@@ -25,6 +25,7 @@ use super::run::until_stopped;
 use super::secret::secret;
 use super::tls::Hangups;
 use database::Database;
+pub(crate) use release::OfflineRelease;
 use setup::Setup;
 
 /// How long the node waits for the agents before it starts. It takes the replicas of later agents
@@ -38,7 +39,7 @@ Examples:
     --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
 
   # After you have stopped the proxy, give the databases back
-  pyql proxy --release --db postgres://ann:password@db1/shop \\
+  pyql release --db postgres://ann:password@db1/shop \\
     --mirror postgres://ann:password@db2/shop --data /var/lib/pyql";
 
 #[derive(Args)]
@@ -61,7 +62,7 @@ pub(super) struct Proxy {
         required_unless_present = "release"
     )]
     data: Option<PathBuf>,
-    /// Gives your database and its mirrors back, and exits. Stop the proxy first. Works without --data
+    /// Does the same as "pyql release" with these --db, --mirror and --data, and exits
     #[arg(long)]
     release: bool,
     #[command(flatten)]
@@ -149,8 +150,15 @@ impl Proxy {
             return Ok(());
         }
         if self.release {
-            let data = self.data.as_deref();
-            return release::run(&source, &mirrors, data, self.consent.force, &runtime).await;
+            let release = OfflineRelease {
+                db: &self.db,
+                mirrors: &self.mirror,
+                data: self.data.as_deref(),
+                force: self.consent.force,
+                is_dry_run: false,
+                runtime: &runtime,
+            };
+            return release.run().await;
         }
         if self.data.is_none() {
             return Err(refused("the data directory is missing: set --data"));

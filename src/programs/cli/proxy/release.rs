@@ -1,23 +1,27 @@
-//! `pyql proxy --release`: gives the databases back, without a running node.
+//! Gives the databases of a stopped proxy back, without a running node.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_agent::{AgentOptions, AgentReplica};
+use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::SequenceValues;
+use pyql_catalog::{SequenceValues, User};
 use pyql_endpoint::directory::failed;
-use pyql_node::recover::last_write;
+use pyql_node::recover::{StoppedState, stopped_state};
 use pyql_source::shard_tables::identity;
 use pyql_source::standing::{Standing, sequence_values};
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;
 use uuid::Uuid;
 
+use super::checks::refuse_repeated;
 use super::database::{Database, Role};
 use super::refused;
+use super::setup::Progress;
+use crate::release::print_notes;
 use crate::run::print;
 
 /// How often, and at which interval, a release looks whether a writer has gone. A server needs a
@@ -39,111 +43,218 @@ struct CheckedMirror<'a> {
     is_behind: bool,
 }
 
-pub(super) async fn run(
-    source: &Database,
-    mirrors: &[Database],
-    data: Option<&Path>,
-    force: bool,
-    runtime: &Runtime,
-) -> Result<()> {
-    let shards = source.shards(runtime).await?;
-    let parts = if shards.is_empty() {
-        std::slice::from_ref(source)
-    } else {
-        shards.as_slice()
-    };
-    for part in parts {
-        release(part, mirrors, data, force, runtime).await?;
-    }
-    Ok(())
+/// A release of databases whose proxy or agents are stopped.
+pub(crate) struct OfflineRelease<'a> {
+    /// The URL of the source.
+    pub(crate) db: &'a str,
+    /// The URLs of the mirrors.
+    pub(crate) mirrors: &'a [String],
+    /// The proxy's directory, unless it is lost.
+    pub(crate) data: Option<&'a Path>,
+    /// Whether the owner accepts that writes may be lost.
+    pub(crate) force: bool,
+    /// Whether only the checks are made.
+    pub(crate) is_dry_run: bool,
+    pub(crate) runtime: &'a Runtime,
 }
 
-async fn release(
-    source: &Database,
-    mirrors: &[Database],
-    data: Option<&Path>,
-    force: bool,
-    runtime: &Runtime,
-) -> Result<()> {
-    let mut risks = Vec::new();
-    let mut checked = Vec::new();
-    if let Some(missing) = data.filter(|directory| !directory.exists()) {
-        risks.push(format!(
-            "{} does not exist. If the directory is lost, leave --data out.",
-            missing.display()
-        ));
+impl OfflineRelease<'_> {
+    pub(crate) async fn run(&self) -> Result<()> {
+        let source = Database::new(self.db)?;
+        let mirrors = self.mirrors.iter().map(|url| Database::new(url));
+        let mirrors = mirrors.collect::<Result<Vec<_>>>()?;
+        refuse_repeated(&[&source].into_iter().chain(&mirrors).collect::<Vec<_>>())?;
+        if source.is_missing() {
+            return Err(refused(format!("{} does not exist", source.name))
+                .hint("Check the path in --db."));
+        }
+        let shards = source.shards(self.runtime).await?;
+        let parts = if shards.is_empty() {
+            std::slice::from_ref(&source)
+        } else {
+            shards.as_slice()
+        };
+        for part in parts {
+            self.release(part, &mirrors).await?;
+        }
+        Ok(())
     }
-    let data = data.filter(|directory| directory.exists());
-    let lock = data.map(|directory| runtime.disk().lock(directory));
-    if let Some(Err(error)) = &lock {
-        risks.push(format!("The proxy may still run: {error}."));
-    }
-    match source.role(runtime).await? {
-        Role::Free => {
-            print(&format!(
-                "{} does not belong to a pyql cluster. Nothing was changed.\n",
-                source.name
+
+    async fn release(&self, source: &Database, mirrors: &[Database]) -> Result<()> {
+        let runtime = self.runtime;
+        let mut risks = Vec::new();
+        if let Some(missing) = self.data.filter(|directory| !directory.exists()) {
+            risks.push(format!(
+                "{} does not exist. If the directory is lost, leave --data out.",
+                missing.display()
             ));
-            return refuse_fenced(mirrors, runtime).await;
         }
-        Role::Mirror(_) => {
-            risks.push("It is a mirror, and other replicas may have later writes.".to_owned())
+        let data = self.data.filter(|directory| directory.exists());
+        let lock = data.map(|directory| runtime.disk().lock(directory));
+        if let Some(Err(error)) = &lock {
+            risks.push(format!("The proxy may still run: {error}."));
         }
-        Role::Source(_) => {
+        let data = if matches!(lock, Some(Ok(_))) { data } else { None };
+
+        let mut role = source.role(runtime).await?;
+        if matches!(role, Role::Source(_)) {
             if has_writer(source, runtime).await? {
                 risks.push("A proxy or an agent still writes to it.".to_owned());
             }
             // The position is final only once the writer has gone.
-            if let Role::Source(standing) = source.role(runtime).await? {
-                checked = check_mirrors(&standing, mirrors, &mut risks, runtime).await;
-                if !matches!(lock, Some(Err(_))) {
-                    risks.extend(check_log(&standing, data, runtime).await);
-                }
+            role = source.role(runtime).await?;
+        }
+        let log = read_log(data, role.cluster(), &mut risks, runtime).await;
+        let mut checked = Vec::new();
+        match &role {
+            Role::Free => {
+                print(&format!(
+                    "{} does not belong to a pyql cluster. Nothing was changed.\n",
+                    source.name
+                ));
+                print_other_databases(data.zip(log.as_ref()), None);
+                return refuse_fenced(mirrors, runtime).await;
+            }
+            Role::Mirror(_) => {
+                risks.push("It is a mirror, and other replicas may have later writes.".to_owned())
+            }
+            Role::Source(standing) => {
+                checked = check_mirrors(standing, mirrors, &mut risks, runtime).await;
+                risks.extend(data.and_then(|data| check_log(standing, data, log.as_ref())));
             }
         }
+        self.accept(source, &risks)?;
+
+        if self.is_dry_run {
+            let all = checked.iter().map(|mirror| mirror.database);
+            for database in [source].into_iter().chain(all) {
+                print(&format!("{} would be released.\n", database.name));
+            }
+        } else {
+            release_all(source, &checked, runtime).await?;
+            if let Some((data, cluster)) = data.zip(role.cluster()) {
+                Progress::note_release(data, cluster, runtime)?;
+            }
+        }
+        if checked.len() < mirrors.len() {
+            print("The other mirrors stay as they are. Release each by itself, with --db and --force.\n");
+        }
+        print_only_in_pyql(source, &role, &checked, log.as_ref())?;
+        print_other_databases(data.zip(log.as_ref()), role.cluster());
+        if self.is_dry_run {
+            print("This was a dry run. Nothing was changed.\n");
+        }
+        Ok(())
     }
-    if !risks.is_empty() && !force {
-        let error = refused(format!(
-            "{} was not released, because writes could be lost",
-            source.name
+
+    /// Fails if there are risks, unless the owner accepts them.
+    fn accept(&self, source: &Database, risks: &[String]) -> Result<()> {
+        if !risks.is_empty() && !self.force {
+            let error = refused(format!(
+                "{} was not released, because writes could be lost",
+                source.name
+            ));
+            return Err(error.detail(risks.join("\n")).hint(
+                "Let the proxy run until all databases are in sync, stop it, and name each mirror with --mirror. \
+                 If the nodes and agents keep running, use --cluster instead of --db. \
+                 Add --force to accept the loss, or if this database is a restored copy.",
+            ));
+        }
+        for risk in risks {
+            print(&format!("Warning: {risk}\n"));
+        }
+        Ok(())
+    }
+}
+
+/// Reads the logs in the proxy's directory, and adds a risk if that fails.
+async fn read_log(
+    data: Option<&Path>,
+    cluster: Option<ClusterId>,
+    risks: &mut Vec<String>,
+    runtime: &Runtime,
+) -> Option<StoppedState> {
+    let read = stopped_state(data?, cluster, runtime).await;
+    read.unwrap_or_else(|error| {
+        risks.push(format!(
+            "The proxy's log cannot be read: {}.",
+            error.message()
         ));
-        return Err(error.detail(risks.join("\n")).hint(
-            "Let the proxy run until all databases are in sync, stop it, and name each mirror with --mirror. \
-             Add --force to accept the loss, or if this database is a restored copy.",
-        ));
-    }
-    for risk in &risks {
-        print(&format!("Warning: {risk}\n"));
-    }
-    release_all(source, &checked, runtime).await?;
-    if checked.len() < mirrors.len() {
-        print(
-            "The other mirrors were not changed. Release each by itself, with --db and --force.\n",
-        );
-    }
-    if let Some(data) = data {
-        print(&format!(
-            "A new proxy needs an empty directory in place of {}.\n",
-            data.display()
-        ));
-    }
-    Ok(())
+        None
+    })
 }
 
 /// Returns a risk if the log in the proxy's directory may have writes that the source lacks.
-async fn check_log(standing: &Standing, data: Option<&Path>, runtime: &Runtime) -> Option<String> {
+fn check_log(standing: &Standing, data: &Path, log: Option<&StoppedState>) -> Option<String> {
     let applied = standing.position?.applied;
-    let Some(data) = data else {
-        print("Without the proxy's --data directory, its log is not checked for later writes.\n");
-        return None;
+    match log.and_then(|log| log.cluster.as_ref()) {
+        Some(state) => {
+            (state.last_write > applied).then(|| "The proxy's log has later writes.".to_owned())
+        }
+        None => Some(format!("{} does not have its log.", data.display())),
+    }
+}
+
+/// Prints what the released databases do not get.
+fn print_only_in_pyql(
+    source: &Database,
+    role: &Role,
+    mirrors: &[CheckedMirror<'_>],
+    log: Option<&StoppedState>,
+) -> Result<()> {
+    let Some((catalog, state)) = log.and_then(|log| Some((&log.catalog, log.cluster.as_ref()?)))
+    else {
+        print(
+            "Without the proxy's --data directory, its log is not checked for later writes, and sequences may skip some numbers.\n\
+             Roles, passwords, grants and settings that you have changed through pyql are not carried.\n",
+        );
+        return Ok(());
     };
-    match last_write(data, standing.cluster, runtime).await {
-        Ok(Some(last)) => (last > applied).then(|| "The proxy's log has later writes.".to_owned()),
-        Ok(None) => Some(format!("{} does not have its log.", data.display())),
-        Err(error) => Some(format!(
-            "The proxy's log cannot be read: {}.",
-            error.message()
-        )),
+    let login = source.location.login()?;
+    let has_password = |user: &User| {
+        let given = login.password.as_ref().zip(user.verifier.as_ref());
+        login.user.as_ref() == Some(&user.name)
+            && given.is_some_and(|(given, verifier)| password::check(given, verifier))
+    };
+    let schema = &state.schema;
+    let imported = match role {
+        Role::Source(_) => schema.source.as_deref(),
+        Role::Mirror(_) | Role::Free => None,
+    };
+    let mut notes = catalog.only_in_pyql(state.id, schema, imported, has_password);
+    let mut all: Vec<_> = mirrors.iter().map(|mirror| mirror.database).collect();
+    all.extend(matches!(role, Role::Mirror(_)).then_some(source));
+    for mirror in all {
+        let left_out = pyql_moves::left_out_of_mirror(schema, mirror.engine.engine());
+        let name = &mirror.name;
+        notes.extend(left_out.iter().map(|note| format!("in {name}, {note}")));
+    }
+    print_notes(&notes);
+    Ok(())
+}
+
+/// Names the other databases in the proxy's directory, which may be their only copy.
+fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Option<ClusterId>) {
+    let Some((data, log)) = directory else {
+        return;
+    };
+    // A database that an earlier command has released needs no warning.
+    let progress = Progress::read(data).unwrap_or_default();
+    let released = if progress.is_released {
+        released.or(progress.cluster)
+    } else {
+        released
+    };
+    let clusters = log.catalog.clusters.values();
+    let others = clusters.filter(|cluster| Some(cluster.id) != released);
+    let names: Vec<_> = others.map(|cluster| cluster.name.as_str()).collect();
+    if !names.is_empty() {
+        print(&format!(
+            "Warning: keep {data}. It has databases that are not released, and may be their only copy: {}.\n\
+             `pyql node --data {data}` serves them, so that you can dump them or back them up.\n",
+            names.join(", ").replace(char::is_control, " "),
+            data = data.display()
+        ));
     }
 }
 

@@ -31,6 +31,11 @@ use crate::run::print;
 /// The file in the data directory with the [`Progress`].
 const PROGRESS_FILE: &str = "proxy";
 
+/// The advice for a directory that cannot serve this source. It may hold the only copy of other
+/// databases.
+pub(super) const OTHER_DIRECTORY: &str =
+    "To put pyql in front of your database, give --data a new directory, and keep this directory.";
+
 /// The user of the application if the URL names none.
 const DEFAULT_USER: &str = "app";
 
@@ -51,6 +56,9 @@ pub(super) struct Progress {
     pub(super) cluster: Option<ClusterId>,
     /// Whether the data cluster has taken over the writes of the source.
     pub(super) has_served: bool,
+    /// Whether the source was released, after which the proxy never starts again.
+    #[serde(default)]
+    pub(super) is_released: bool,
     /// The last password of the URL, so that a restart does not undo an ALTER USER.
     password: Option<ScramVerifier>,
 }
@@ -65,6 +73,21 @@ impl Progress {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Progress::default()),
             Err(error) => Err(failed("read", &path, &error)),
         }
+    }
+
+    /// Records the release of a data cluster's source, if the directory is that of its proxy.
+    pub(super) fn note_release(data: &Path, cluster: ClusterId, runtime: &Runtime) -> Result<()> {
+        let mut progress = Progress::read(data)?;
+        if progress.cluster != Some(cluster) {
+            return Ok(());
+        }
+        progress.is_released = true;
+        progress.store(data, runtime)
+    }
+
+    fn store(&self, data: &Path, runtime: &Runtime) -> Result<()> {
+        let text = serde_json::to_vec(self).map_err(|error| Error::internal(error.to_string()))?;
+        keep(runtime, &data.join(PROGRESS_FILE), &text)
     }
 }
 
@@ -120,17 +143,12 @@ impl Setup<'_> {
     }
 
     fn store_progress(&self, id: ClusterId, has_served: bool) -> Result<()> {
-        self.store(&Progress {
+        let progress = Progress {
             cluster: Some(id),
             has_served,
-            password: None,
-        })
-    }
-
-    fn store(&self, progress: &Progress) -> Result<()> {
-        let text = serde_json::to_vec(progress);
-        let text = text.map_err(|error| Error::internal(error.to_string()))?;
-        keep(self.runtime, &self.config.data.join(PROGRESS_FILE), &text)
+            ..Progress::default()
+        };
+        progress.store(&self.config.data, self.runtime)
     }
 
     /// Creates the admin, the application's user, and the data cluster of that user.
@@ -185,7 +203,7 @@ impl Setup<'_> {
                 "{} was used for another database",
                 self.config.data.display()
             );
-            return Err(refused(message).hint("Use an empty --data directory."));
+            return Err(refused(message).hint(OTHER_DIRECTORY));
         }
         let options = JoinOptions {
             tables: None,
@@ -242,10 +260,11 @@ impl Setup<'_> {
         {
             system.admin().set_password(owner, verifier.clone()).await?;
         }
-        self.store(&Progress {
+        let progress = Progress {
             password: Some(verifier),
             ..progress
-        })
+        };
+        progress.store(&self.config.data, self.runtime)
     }
 
     async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) {
@@ -351,7 +370,7 @@ fn show_password(user: &str, password: &str) {
 fn entry(node: &Node, id: ClusterId) -> Result<Arc<Cluster>> {
     let catalog = node.groups.parts().logs.node.catalog();
     let dropped =
-        || refused("the proxy's pyql database was dropped").hint("Use an empty --data directory.");
+        || refused("the proxy's pyql database was dropped").hint(OTHER_DIRECTORY);
     catalog.clusters.get(&id).cloned().ok_or_else(dropped)
 }
 

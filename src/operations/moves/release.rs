@@ -1,0 +1,251 @@
+//! Gives all external replicas of a data cluster back, for `pyql release --cluster`.
+//!
+//! The data cluster closes for writes first, so that both sides never accept them at once. With a
+//! source it closes as for a cutback, which the driver undoes unless the source has left.
+
+use pyql_catalog::source::Phase;
+use pyql_catalog::{ClusterState, Replica, ReplicaState};
+use pyql_engine::source::message::SourceRequest;
+use pyql_manager::admin::CatalogAdmin;
+use pyql_manager::source::ReleaseOptions;
+
+use crate::agent::Agent;
+use crate::attachment::{NOT_GIVEN_BACK, handed_over};
+use crate::failure::{Failure, Result, refuse_any};
+use crate::losses;
+use crate::migration::Migration;
+
+/// An external replica that is about to be released.
+struct Leaving {
+    replica: Replica,
+    /// The database's address without a password, or else its agent's endpoint id.
+    name: String,
+}
+
+impl Migration {
+    /// Returns notes on what exists only in pyql. It can be repeated after any failure.
+    pub(crate) async fn release_all(&mut self, options: ReleaseOptions) -> Result<Vec<String>> {
+        let definition = self.site.cluster.definition()?;
+        let all = self.external_replicas(&definition, options).await?;
+        let phase = definition.schema.source.as_ref().map(|source| source.phase);
+        let Some(first) = all.first() else {
+            if phase == Some(Phase::HandedOver) {
+                return Ok(vec!["nothing is left to release".to_owned()]);
+            }
+            return Err(Failure::refused(
+                "the database has no source and no mirror, so there is nothing to release",
+            ));
+        };
+        self.check_release(&all, options)?;
+        let mut notes = self.left_behind(&definition, &all, options)?;
+        if options.is_dry_run {
+            notes.extend(all.iter().map(|leaving| format!("{} would be released", leaving.name)));
+            return Ok(notes);
+        }
+
+        // Once this entry is acknowledged, each replica that is still in sync has all writes.
+        match phase {
+            None => {
+                let closed = handed_over(first.replica.endpoint, first.name.clone());
+                self.set_source(Some(closed)).await?;
+            }
+            Some(Phase::Serving) => {
+                self.site
+                    .update(|source| source.phase = Phase::CuttingBack)
+                    .await?;
+            }
+            Some(_) => {}
+        }
+        let checked = self.check_release(&all, options);
+        if checked.is_err() && phase.is_none() {
+            self.set_source(None).await?;
+        }
+        checked?;
+
+        for leaving in &all {
+            if let Some(handle) = self.site.cluster.replicas.handle(leaving.replica.id) {
+                // An agent that misses this leaves only its endpoint id in a mirror.
+                let agent = Agent(handle.endpoint.clone());
+                let _ = agent.tell(SourceRequest::LeaveNoTrace).await;
+            }
+        }
+        let fenced = if keeps_copy(&definition) {
+            self.remove_each(&all, &mut notes).await?
+        } else {
+            self.drop_cluster(&all).await?
+        };
+        refuse_any(
+            "these databases may still refuse direct writes. Stop the agent of each, and run `pyql release --force --db URL`",
+            fenced.iter(),
+        )?;
+        notes.extend(all.iter().map(|leaving| format!("{} was released", leaving.name)));
+        Ok(notes)
+    }
+
+    /// Fails if an agent does not answer, since its database could not be released.
+    async fn external_replicas(
+        &self,
+        definition: &ClusterState,
+        options: ReleaseOptions,
+    ) -> Result<Vec<Leaving>> {
+        let joins = &self.manager.joins;
+        let mut all = Vec::new();
+        for replica in definition.replicas.values() {
+            if !replica.location.is_remote() {
+                continue;
+            }
+            let endpoint = replica.endpoint;
+            let agent = joins.connect_to_replica(definition, endpoint)?;
+            let name = match agent.describe().await {
+                Ok(found) => found.location,
+                Err(_) if options.force => format!("endpoint {endpoint}"),
+                Err(fault) => {
+                    return Err(Failure::refused(format!(
+                        "the agent of endpoint {endpoint} does not answer: {fault}. Start it, or add --force to release the other databases"
+                    )));
+                }
+            };
+            all.push(Leaving {
+                replica: replica.clone(),
+                name,
+            });
+        }
+        Ok(all)
+    }
+
+    /// Fails if a database would lack writes, unless the owner accepts that.
+    fn check_release(&self, all: &[Leaving], options: ReleaseOptions) -> Result<()> {
+        let cluster = &self.site.cluster;
+        let definition = cluster.definition()?;
+        let has_prepared = cluster
+            .log
+            .with_signals(|signals| !signals.prepared.all().is_empty());
+        let has_copy_in_sync = definition
+            .in_sync()
+            .any(|replica| !replica.location.is_remote());
+        let refusal = if has_prepared {
+            Some("there are prepared transactions: commit them or roll them back")
+        } else if definition.schema.arriving_source().is_some() {
+            Some("tables are being imported: wait for that, or remove their source")
+        } else if keeps_copy(&definition) && !has_copy_in_sync {
+            Some("the replicas on the nodes are not in sync yet: wait for that")
+        } else {
+            None
+        };
+        refusal.map_or(Ok(()), |refusal| Err(Failure::refused(refusal)))?;
+        if options.force {
+            return Ok(());
+        }
+        let behind = all.iter().filter(|leaving| {
+            let replica = definition.replicas.get(&leaving.replica.id);
+            replica.is_none_or(|replica| !has_all_writes(replica))
+        });
+        let behind: Vec<_> = behind.map(|leaving| leaving.name.clone()).collect();
+        refuse_any(
+            "nothing was released, because these databases are not in sync. Wait for them, or add --force to accept that they lack writes",
+            behind.iter(),
+        )
+    }
+
+    /// Lists what the databases do not get. Fails if only pyql would have an object afterwards,
+    /// unless the owner accepts that.
+    fn left_behind(
+        &self,
+        definition: &ClusterState,
+        all: &[Leaving],
+        options: ReleaseOptions,
+    ) -> Result<Vec<String>> {
+        let schema = &definition.schema;
+        let source = schema.sources().find(|source| schema.is_source(source.database));
+        let catalog = self.site.cluster.log.node.catalog();
+        let imported = source.map(|source| &**source);
+        let mut notes = catalog.only_in_pyql(definition.id, schema, imported, |_| false);
+        for Leaving { replica, name } in all {
+            if !has_all_writes(replica) {
+                notes.push(format!("{name} is not in sync, so it may lack writes"));
+            }
+            if schema.is_source(replica.endpoint) {
+                continue;
+            }
+            let left_out = match source {
+                Some(_) => losses::left_out_of_mirror(schema, replica.engine),
+                None => losses::check(schema, replica.engine, options.sets_aside)?,
+            };
+            notes.extend(left_out.iter().map(|note| format!("in {name}, {note}")));
+        }
+        let rest = if keeps_copy(definition) {
+            "the pyql database stays as a read-only copy: drop it once your application works without pyql"
+        } else {
+            "the nodes have no copy of the rows, so the release drops the pyql database"
+        };
+        notes.push(rest.to_owned());
+        Ok(notes)
+    }
+
+    /// Removes the sources and then the mirrors. Returns the databases that may still be fenced.
+    async fn remove_each(&mut self, all: &[Leaving], notes: &mut Vec<String>) -> Result<Vec<String>> {
+        let schema = self.site.schema()?;
+        let first = self.site.source()?.database;
+        let mut ordered: Vec<_> = all.iter().collect();
+        // The first source has the phase, so its removal decides the release.
+        ordered.sort_by_key(|leaving| {
+            let endpoint = leaving.replica.endpoint;
+            (!schema.is_source(endpoint), endpoint == first)
+        });
+        let mut fenced = Vec::new();
+        for leaving in ordered {
+            let endpoint = leaving.replica.endpoint;
+            let cluster = &self.site.cluster;
+            let handle = cluster.replicas.handle(leaving.replica.id);
+            if !schema.is_source(endpoint) {
+                self.give_back(endpoint).await?;
+            } else {
+                let more = if endpoint == first {
+                    self.detach(true).await?
+                } else {
+                    self.of(endpoint).detach(false).await?
+                };
+                for note in more {
+                    if note != NOT_GIVEN_BACK && !notes.contains(&note) {
+                        notes.push(note);
+                    }
+                }
+            }
+            if handle.is_none_or(|handle| handle.status().released != Some(true)) {
+                fenced.push(leaving.name.clone());
+            }
+        }
+        Ok(fenced)
+    }
+
+    /// The last replica cannot be removed, but dropping the data cluster releases it too. Returns
+    /// the databases that may still be fenced.
+    async fn drop_cluster(&self, all: &[Leaving]) -> Result<Vec<String>> {
+        let cluster = &self.site.cluster;
+        let handles: Vec<_> = all
+            .iter()
+            .map(|leaving| cluster.replicas.handle(leaving.replica.id))
+            .collect();
+        CatalogAdmin::new(&self.site.group)
+            .drop_cluster(cluster.id)
+            .await?;
+        let mut fenced = Vec::new();
+        for (leaving, handle) in all.iter().zip(handles) {
+            match handle {
+                Some(handle) if self.await_release(&handle).await => {}
+                _ => fenced.push(leaving.name.clone()),
+            }
+        }
+        Ok(fenced)
+    }
+}
+
+fn keeps_copy(definition: &ClusterState) -> bool {
+    let mut replicas = definition.replicas.values();
+    replicas.any(|replica| !replica.location.is_remote())
+}
+
+/// A source that is followed accepts the writes itself.
+fn has_all_writes(replica: &Replica) -> bool {
+    matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed)
+}

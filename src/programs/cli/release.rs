@@ -1,0 +1,151 @@
+//! The command `pyql release`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::ask::{Nodes, URL};
+use super::proxy::OfflineRelease;
+use super::run::print;
+use super::secret::Login;
+use super::tls::ClientFlags;
+
+/// The time limit for a release through the nodes. A mirror may have to rewrite all its rows.
+const RELEASE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+const EXAMPLES: &str = "\
+Examples:
+  # After you have stopped the proxy, check what a release would do
+  pyql release --dry-run --db postgres://ann:password@db1/shop \\
+    --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
+
+  # Give the databases of the stopped proxy back
+  pyql release --db postgres://ann:password@db1/shop \\
+    --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
+
+  # Give back the databases of \"shop\", while its nodes and agents are running
+  pyql release --cluster shop --user ann --password-file password";
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Release {
+    /// Your database, as you gave it to the proxy
+    #[arg(
+        long,
+        env = "PYQL_DB",
+        value_name = "URL",
+        hide_env_values = true,
+        help_heading = "A stopped proxy"
+    )]
+    db: Option<String>,
+    /// A mirror of that database. Repeat the flag for each mirror
+    #[arg(
+        long,
+        env = "PYQL_MIRROR",
+        value_name = "URL",
+        hide_env_values = true,
+        help_heading = "A stopped proxy"
+    )]
+    mirror: Vec<String>,
+    /// The proxy's directory. Leave it out only if it is lost
+    #[arg(
+        long,
+        env = "PYQL_DATA",
+        value_name = "DIR",
+        help_heading = "A stopped proxy"
+    )]
+    data: Option<PathBuf>,
+    /// The pyql database whose source and mirrors you get back, as NAME or OWNER/NAME
+    #[arg(
+        long,
+        alias = "database",
+        value_name = "NAME",
+        conflicts_with_all = ["db", "mirror"],
+        help_heading = "A running cluster"
+    )]
+    cluster: Option<String>,
+    /// The REST addresses of one or more nodes, separated by commas
+    #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL,
+        help_heading = "A running cluster")]
+    url: Vec<String>,
+    /// Accepts that MySQL or SQLite mirrors lack the views, routines and triggers, if no source has them
+    #[arg(long, requires = "cluster", help_heading = "A running cluster")]
+    set_aside: bool,
+    /// Makes all checks, lists what exists only in pyql, and changes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Releases the databases even if writes could be lost, or if your database is a restored copy
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
+}
+
+/// A node's answer to a step.
+#[derive(Deserialize)]
+struct Answer {
+    notes: Vec<String>,
+}
+
+impl Release {
+    pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
+        if let Some(cluster) = self.cluster.take() {
+            return self.through_nodes(&cluster, &runtime).await;
+        }
+        let db = self.db.as_deref().ok_or_else(|| {
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, "the database is missing")
+                .hint("Set --db for a stopped proxy, or --cluster for a running cluster.")
+        })?;
+        let release = OfflineRelease {
+            db,
+            mirrors: &self.mirror,
+            data: self.data.as_deref(),
+            force: self.force,
+            is_dry_run: self.dry_run,
+            runtime: &runtime,
+        };
+        release.run().await
+    }
+
+    async fn through_nodes(self, cluster: &str, runtime: &Runtime) -> Result<()> {
+        let mut nodes = Nodes::new(&self.url, self.trust.roots()?, runtime)?;
+        nodes.post_max = RELEASE_MAX;
+        let login = self.login.required()?;
+        let name = utf8_percent_encode(cluster, NON_ALPHANUMERIC);
+        let path = format!("/cluster/{name}/source/step");
+        let step = json!({
+            "step": "release",
+            "dry_run": self.dry_run,
+            "force": self.force,
+            "set_aside": self.set_aside,
+        });
+        let answer = nodes.post(&path, &login, &step).await?;
+        let answer: Answer = serde_json::from_str(&answer).map_err(|error| {
+            Error::internal(format!(
+                "the node gives another answer than expected: {error}"
+            ))
+        })?;
+        print_notes(&answer.notes);
+        print(&if self.dry_run {
+            "This was a dry run. Nothing was changed.\n".to_owned()
+        } else {
+            format!("The databases of {cluster} were released, and accept direct writes. You can stop their agents.\n")
+        });
+        Ok(())
+    }
+}
+
+/// Prints texts that may quote names which other users have chosen.
+pub(super) fn print_notes(notes: &[String]) {
+    for note in notes {
+        print(&format!("Note: {}\n", note.replace(char::is_control, " ")));
+    }
+}
