@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::Catalog;
@@ -62,6 +62,8 @@ pub struct NodeParts {
     pub scaling: ScalingConfig,
     /// The time without use after which a data cluster that this node leads hibernates.
     pub close_after: Duration,
+    /// Whether the node runs in `pyql proxy`.
+    pub is_proxy: bool,
     /// The counters of the whole node, which `/metrics` shows.
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
@@ -89,6 +91,19 @@ pub struct ArchiveStatus {
 }
 
 impl NodeParts {
+    /// Fails with 0A000 if a new database would exist only in the directory of a proxy, whose owner
+    /// expects all data to be in the source.
+    pub fn check_stores_databases(&self, name: &str) -> Result<()> {
+        if !self.is_proxy || self.logs.node.catalog().nodes.len() > 1 {
+            return Ok(());
+        }
+        let message = format!(
+            "database \"{name}\" cannot be created through the proxy: it would exist only in the proxy's directory"
+        );
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .hint("Create it directly on your server, and start another proxy for it."))
+    }
+
     /// Says why this node does not write to the store that the cluster expects, if it does not.
     pub fn archive_mismatch(&self) -> Option<String> {
         let catalog = self.logs.node.catalog();

@@ -114,6 +114,7 @@ impl Listen {
             replace_after: pyql_manager::REPLACE_AFTER,
             scaling: pyql_manager::ScalingConfig::DEFAULT,
             close_after: self.close_after,
+            is_proxy: false,
             timeout_scale: 1,
             tls: self.tls.config(),
             origins: AllowedOrigins::new(&self.cors_origins)?,

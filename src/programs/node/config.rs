@@ -37,6 +37,8 @@ pub struct NodeConfig {
     pub scaling: pyql_manager::ScalingConfig,
     /// The time without use after which a data cluster that this node leads hibernates.
     pub close_after: Duration,
+    /// Whether the node runs in `pyql proxy`, which creates no databases of its own.
+    pub is_proxy: bool,
     /// The factor for all timeouts and leases between nodes.
     pub timeout_scale: u32,
     /// The approximate number of bytes that an open transaction keeps in

@@ -464,6 +464,7 @@ fn parts(
         replace_after: config.replace_after,
         scaling: config.scaling,
         close_after: config.close_after,
+        is_proxy: config.is_proxy,
         led: Default::default(),
         join_turns: Default::default(),
         archive: Default::default(),

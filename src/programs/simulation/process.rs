@@ -127,6 +127,7 @@ impl Process {
             join_turns: Default::default(),
             archive: Default::default(),
             measuring: Default::default(),
+            is_proxy: false,
             logs: logs.clone(),
             runtime,
         });

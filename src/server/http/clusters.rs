@@ -33,6 +33,8 @@ async fn create(
     _: NoBody,
 ) -> Result<Response, Failure> {
     if let Creation::Due(request) = creation {
+        let allowed = http.services.group.parts.check_stores_databases(&name);
+        allowed.map_err(|error| Failure::request(&error))?;
         create_named(&http, &caller, &name, request, None).await?;
     }
     let message = json!({"message": format!("cluster {name} created successfully")});

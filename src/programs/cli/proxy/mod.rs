@@ -137,6 +137,7 @@ impl Proxy {
         let peer = address(&self.peer)?;
         let config = NodeConfig {
             archive: self.archive.config()?,
+            is_proxy: true,
             group: Some(GroupConfig {
                 listen: peer,
                 advertise: self.advertise,

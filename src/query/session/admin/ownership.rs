@@ -208,6 +208,13 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
+        let services = &self.env.services;
+        let catalog = services.catalog();
+        let mut existing = catalog.clusters.values();
+        // Tools that create their database unless it exists rely on duplicate_database (42P04).
+        if !existing.any(|cluster| cluster.owner == owner && cluster.name == name) {
+            services.group.parts.check_stores_databases(name)?;
+        }
         let id = match template {
             Some((template, sets_locale)) => {
                 Box::pin(self.clone_database(name, owner, template, sets_locale.then_some(&locale)))
