@@ -179,10 +179,7 @@ async fn round_trip(kind: Kind) {
     );
     for url in [&source, &mirror] {
         assert_eq!(directly(url, NAMES).await, "a b");
-        refused(
-            try_directly(url, "DELETE FROM items").await,
-            "pyql release",
-        );
+        refused(try_directly(url, "DELETE FROM items").await, "pyql release");
     }
     assert!(!proxy.log.text().contains("s3cr"));
     assert!(!proxy.log.text().contains("differ from the others"));
@@ -288,10 +285,7 @@ async fn empty_database_and_its_dump() {
     )
     .expect("it is restored");
     for url in [&restored, &source] {
-        refused(
-            try_directly(url, write).await,
-            "pyql release --db URL",
-        );
+        refused(try_directly(url, write).await, "pyql release --db URL");
         release_command(&["--db", url]).expect("it is released");
         directly(url, write).await;
     }

@@ -437,6 +437,10 @@ pub struct DatabaseDescription {
     /// The endpoint ids of all table shards in the database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<uuid::Uuid>,
+    /// Whether the database lacks the permission to move its owner's tables aside, as it does after
+    /// a release. An agent of 0.5.0 does not tell.
+    #[serde(default)]
+    pub forbids_replace: bool,
 }
 
 /// The disk space that a node needs for tables of these sizes: in its log and in its replica.

@@ -45,7 +45,7 @@ impl Applicant {
 }
 
 /// The timeout for the previous agent of a database to answer. It has usually stopped.
-const SECOND_MAX: Duration = Duration::from_secs(2);
+pub(super) const SECOND_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum number of joins of one user that run on a node at the same time. Each holds answers in memory.
 const JOINS_PER_USER_MAX: usize = 16;
@@ -59,7 +59,7 @@ const LIST_MAX: Duration = Duration::from_secs(10);
 
 /// Examines the databases that ask to join, and adds them as replicas.
 pub struct JoinManager {
-    group: Arc<GroupHandle>,
+    pub(super) group: Arc<GroupHandle>,
     open: Arc<OpenCluster>,
     /// The replicas at the time when each source last stored its list of them.
     listed: Mutex<BTreeMap<uuid::Uuid, Vec<ReplicaId>>>,

@@ -27,6 +27,7 @@ mod call;
 pub mod clones;
 mod cluster;
 mod compact;
+pub mod consent;
 mod drain;
 mod endpoints;
 mod group;

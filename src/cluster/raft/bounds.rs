@@ -111,7 +111,9 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::RotateKey(_)
         | C::SetSystemCluster(_)
         | C::AlterUser { .. }
-        | C::Joins(JoinChange::AddToken(..) | JoinChange::RevokeToken(_))
+        | C::Joins(
+            JoinChange::AddToken(..) | JoinChange::RevokeToken(_) | JoinChange::UseConsent(..),
+        )
         | C::Defaults(..)
         | C::DropUser { .. }
         | C::DropCluster { .. }

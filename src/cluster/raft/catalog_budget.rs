@@ -159,7 +159,9 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::SetAccess { cluster, .. }
         | C::BindName { cluster, .. } => owner(cluster),
         // These replace a value of bounded size, or keep the nodes running.
-        C::Joins(JoinChange::SetUsers(_) | JoinChange::SetNetworks(_))
+        C::Joins(
+            JoinChange::SetUsers(_) | JoinChange::SetNetworks(_) | JoinChange::UseConsent(..),
+        )
         | C::AddNode { .. }
         | C::DismissNode(_)
         | C::RemoveNode(_)

@@ -356,6 +356,7 @@ impl CatalogCommand {
             {
                 Format::SIMULATED
             }
+            CatalogCommand::Joins(JoinChange::UseConsent(..)) => Format::V0_6,
             _ => Format::OLDEST,
         }
     }

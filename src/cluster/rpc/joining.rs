@@ -167,6 +167,8 @@ async fn attempt<T: Serialize>(
         Failure::Refused(SqlState::INVALID_PASSWORD, reason)
     } else if has_state(&text, SqlState::PAIRED_ELSEWHERE) {
         Failure::Refused(SqlState::PAIRED_ELSEWHERE, reason)
+    } else if has_state(&text, SqlState::WAS_RELEASED) {
+        Failure::Refused(SqlState::WAS_RELEASED, reason)
     } else if status.is_client_error() || FINAL.contains(&status) {
         Failure::Refused(SqlState::INVALID_PARAMETER_VALUE, reason)
     } else {

@@ -13,6 +13,11 @@ use uuid::Uuid;
 /// The maximum number of join tokens of one user that have not expired.
 const TOKENS_MAX: usize = 100;
 
+/// The maximum number of [`UsedConsent`]s of one user, and of those with the same flags, which the
+/// pods of one deployment share. The oldest are forgotten.
+const CONSENTS_MAX: usize = 1024;
+const EQUAL_CONSENTS_MAX: usize = 32;
+
 /// The maximum number of networks in the rules.
 const NETWORKS_MAX: usize = 256;
 
@@ -32,6 +37,25 @@ pub struct Joins {
     pub networks: Option<Vec<Network>>,
     /// The issued tokens, by id.
     pub tokens: BTreeMap<Uuid, JoinToken>,
+    /// The flags with which databases have joined, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consents: Vec<UsedConsent>,
+}
+
+/// Records that the flags of an agent have made its database a replica.
+///
+/// It outlasts the replica and its data cluster. A released database keeps nothing of pyql's, and
+/// its agent may lose its directory, so nothing else could tell a restart from a first join.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct UsedConsent {
+    /// The account on whose behalf the agent has joined.
+    pub user: UserId,
+    /// The hash of the flags, with the database's location.
+    pub flags: u64,
+    /// The endpoint id that the database had as a replica.
+    pub endpoint: Uuid,
+    /// The random number with which the owner lets the database join once more.
+    pub code: u32,
 }
 
 /// A join token that was issued. Its text is not stored.
@@ -59,6 +83,8 @@ pub enum JoinChange {
     AddToken(Uuid, JoinToken),
     /// Removes the token with this id.
     RevokeToken(Uuid),
+    /// Adds a consent. It replaces those with the same flags that have its endpoint or this code.
+    UseConsent(UsedConsent, Option<u32>),
 }
 
 /// An IP network: the addresses whose first `prefix` bits are those of `address`.
@@ -92,8 +118,28 @@ impl Joins {
                 self.tokens.insert(*id, new.clone());
             }
             JoinChange::RevokeToken(id) => drop(self.tokens.remove(id)),
+            JoinChange::UseConsent(new, replaced) => self.use_consent(*new, *replaced),
         }
         Ok(())
+    }
+
+    fn use_consent(&mut self, new: UsedConsent, replaced: Option<u32>) {
+        let is_equal = |old: &UsedConsent| old.user == new.user && old.flags == new.flags;
+        self.consents.retain(|old| {
+            !is_equal(old) || old.endpoint != new.endpoint && Some(old.code) != replaced
+        });
+        self.make_room(is_equal, EQUAL_CONSENTS_MAX);
+        self.make_room(|old| old.user == new.user, CONSENTS_MAX);
+        self.consents.push(new);
+    }
+
+    /// Forgets the oldest of the consents that count, if there are `limit` of them.
+    fn make_room(&mut self, counts: impl Fn(&UsedConsent) -> bool, limit: usize) {
+        if self.consents.iter().filter(|old| counts(old)).count() >= limit
+            && let Some(oldest) = self.consents.iter().position(counts)
+        {
+            self.consents.remove(oldest);
+        }
     }
 
     /// Removes the join tokens of a user, which a change of the password has invalidated.

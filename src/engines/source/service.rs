@@ -119,6 +119,13 @@ impl SourceService {
         Ok(found)
     }
 
+    /// Whether a mirror may move its owner's objects aside.
+    pub async fn may_replace(&self) -> Result<bool, StorageError> {
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        let shard = connection.syntax().shard;
+        state::exists(&mut *connection, shard, "may_replace").await
+    }
+
     /// The source's tables as a replica.
     pub fn replica(&self) -> Arc<dyn Server> {
         Arc::new(InPlace::new(

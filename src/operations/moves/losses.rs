@@ -1,9 +1,9 @@
 //! What a database would lack if the data cluster were released to it.
 
+use pyql_catalog::EngineKind;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::EngineKind;
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_introspection::generated::is_generated;

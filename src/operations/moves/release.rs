@@ -39,7 +39,10 @@ impl Migration {
         self.check_release(&all, options)?;
         let mut notes = self.left_behind(&definition, &all, options)?;
         if options.is_dry_run {
-            notes.extend(all.iter().map(|leaving| format!("{} would be released", leaving.name)));
+            notes.extend(
+                all.iter()
+                    .map(|leaving| format!("{} would be released", leaving.name)),
+            );
             return Ok(notes);
         }
 
@@ -78,7 +81,10 @@ impl Migration {
             "these databases may still refuse direct writes. Stop the agent of each, and run `pyql release --force --db URL`",
             fenced.iter(),
         )?;
-        notes.extend(all.iter().map(|leaving| format!("{} was released", leaving.name)));
+        notes.extend(
+            all.iter()
+                .map(|leaving| format!("{} was released", leaving.name)),
+        );
         Ok(notes)
     }
 
@@ -156,7 +162,9 @@ impl Migration {
         options: ReleaseOptions,
     ) -> Result<Vec<String>> {
         let schema = &definition.schema;
-        let source = schema.sources().find(|source| schema.is_source(source.database));
+        let source = schema
+            .sources()
+            .find(|source| schema.is_source(source.database));
         let catalog = self.site.cluster.log.node.catalog();
         let imported = source.map(|source| &**source);
         let mut notes = catalog.only_in_pyql(definition.id, schema, imported, |_| false);
@@ -183,7 +191,11 @@ impl Migration {
     }
 
     /// Removes the sources and then the mirrors. Returns the databases that may still be fenced.
-    async fn remove_each(&mut self, all: &[Leaving], notes: &mut Vec<String>) -> Result<Vec<String>> {
+    async fn remove_each(
+        &mut self,
+        all: &[Leaving],
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<String>> {
         let schema = self.site.schema()?;
         let first = self.site.source()?.database;
         let mut ordered: Vec<_> = all.iter().collect();

@@ -69,6 +69,8 @@ pub struct JoinConfig {
     pub set_aside: bool,
     /// Whether nodes keep replicas of the data cluster. `None` changes nothing.
     pub embedded: Option<bool>,
+    /// The codes with which the owner lets released databases join again.
+    pub rejoin: Vec<String>,
 }
 
 /// The tables to import from the database into the data cluster.
@@ -195,7 +197,7 @@ pub(super) async fn join(
         TablesToImport::Some(names) => json!(names),
         TablesToImport::All => json!("ALL"),
     };
-    let body = json!({
+    let mut body = json!({
         "name": joining.address.replace(['.', ':'], "-"),
         "path": joining.address,
         "token": served.access.pairing.token(),
@@ -206,6 +208,10 @@ pub(super) async fn join(
         "follow": joining.follow,
         "set_aside": joining.set_aside,
     });
+    // Nodes of 0.5.0 refuse this member.
+    if !joining.rejoin.is_empty() {
+        body["rejoin"] = json!(joining.rejoin);
+    }
     let request = joining::Request {
         url: &joining.service,
         roots: joining.roots.as_ref(),

@@ -222,6 +222,16 @@ struct Cluster {
     /// Stores the tables only in external replicas, and not on the nodes
     #[arg(long, env = "PYQL_NO_EMBEDDED", help_heading = "Replication")]
     no_embedded: bool,
+    /// Lets a released database join again with the same flags. Give the code that the error message
+    /// names. A code works only once, so you can leave this flag in place
+    #[arg(
+        long,
+        env = "PYQL_REJOIN",
+        value_name = "CODE",
+        value_delimiter = ',',
+        help_heading = "Replication"
+    )]
+    rejoin: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -329,6 +339,7 @@ impl Cluster {
             follow: self.action == Action::Follow,
             set_aside: self.set_aside,
             embedded: self.no_embedded.then_some(false),
+            rejoin: self.rejoin.clone(),
         }))
     }
 }
@@ -376,7 +387,9 @@ impl Agent {
         let agent = RunningAgent::start(config, &runtime).await?;
         if self.release {
             agent.release().await?;
-            print("The tables were released. Roles, passwords, grants and settings that you have changed through pyql are not carried, and sequences may skip some numbers.\n");
+            print(
+                "The tables were released. Roles, passwords, grants and settings that you have changed through pyql are not carried, and sequences may skip some numbers.\n",
+            );
         }
         let address = agent.http;
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));
@@ -386,10 +399,7 @@ impl Agent {
             if shares_list && !joins.is_empty() {
                 divide_list(&mut joins, &agent.table_names().await?);
             }
-            for (position, joining) in joins.iter_mut().enumerate() {
-                joining.address.clone_from(&reached);
-                join(&agent, position, joining, &runtime).await?;
-            }
+            join_all(&agent, &mut joins, &reached, &runtime).await?;
             std::future::pending().await
         };
         let stopped = tokio::select! {
@@ -440,6 +450,28 @@ fn greet(agent: &RunningAgent, reached: &str, joining: Option<&JoinConfig>) {
             format!("pyql agent is ready: {scheme}://{reached}/pyql/node.{advice}\n")
         }
     });
+}
+
+/// Lets each database join. One that was released ends the agent only if all were.
+async fn join_all(
+    agent: &RunningAgent,
+    joins: &mut [JoinConfig],
+    address: &str,
+    runtime: &Runtime,
+) -> Result<()> {
+    let count = joins.len();
+    let mut released = 0;
+    for (position, joining) in joins.iter_mut().enumerate() {
+        address.clone_into(&mut joining.address);
+        match join(agent, position, joining, runtime).await {
+            Err(error) if error.state() == SqlState::WAS_RELEASED && released + 1 < count => {
+                released += 1;
+                tracing::error!(%error, "a database has not joined");
+            }
+            joined => joined?,
+        }
+    }
+    Ok(())
 }
 
 async fn join(

@@ -137,7 +137,9 @@ impl Release {
         print(&if self.dry_run {
             "This was a dry run. Nothing was changed.\n".to_owned()
         } else {
-            format!("The databases of {cluster} were released, and accept direct writes. You can stop their agents.\n")
+            format!(
+                "The databases of {cluster} were released, and accept direct writes. You can stop their agents.\n"
+            )
         });
         Ok(())
     }

@@ -12,11 +12,14 @@ use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_catalog::{ClusterState, User};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::rows_of_another;
+use pyql_manager::consent::Consent;
 use pyql_manager::joining::{Applicant, has_table, known_replica, new_tables};
 use pyql_manager::source::{Attachment, NO_STREAM, Order};
 use pyql_manager::{ClusterManager, GroupServices};
 use pyql_transaction::error::cancelled;
+use pyql_types::id::UserId;
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The interval at which a join looks whether the import has ended.
 const IMPORT_POLL: Duration = Duration::from_millis(20);
@@ -37,6 +40,39 @@ pub struct JoinOptions {
     pub imports_empty: bool,
     /// Ends the import, and gives the database back.
     pub cancel: CancellationToken,
+    /// Set if the options are the flags of a process, which repeats them at each start. A user's
+    /// command is a new consent each time.
+    pub start: Option<StartFlags>,
+}
+
+/// The flags of a starting agent or proxy that are no options of the join itself.
+pub struct StartFlags {
+    /// The name of the data cluster as the process has given it.
+    pub cluster: String,
+    /// The codes with which the owner lets released databases join again.
+    pub rejoin: Vec<String>,
+}
+
+impl JoinOptions {
+    fn consent(&self, account: UserId, found: &DatabaseDescription) -> Option<Consent> {
+        let start = self.start.as_ref()?;
+        let replace = self.applicant.replace;
+        let tables = self.tables.as_ref();
+        // The hash is stored, so this text must never change.
+        let flags = format!(
+            "{}\0{}\0{replace}\0{}\0{}",
+            start.cluster,
+            found.location,
+            self.follow,
+            tables.map_or("\0".to_owned(), |names| names.join(","))
+        );
+        Some(Consent {
+            user: account,
+            flags: xxh3_64(flags.as_bytes()),
+            replace,
+            rejoin: start.rejoin.clone(),
+        })
+    }
 }
 
 /// Adds the database to the data cluster, or tells the nodes the new address of its agent. Waits for
@@ -58,59 +94,30 @@ pub fn join<'a>(
         let _turn = joins.begin_join(user.id)?;
         let _lead = services.group.pin_leadership();
         let found = examine(manager, cluster, applicant).await?;
-        let is_new = known_replica(cluster, found.database).is_none();
-        let mut notes = Vec::new();
-        if is_new {
-            notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
-        } else {
-            // A replica goes on at its new address even if its new tables are refused.
-            joins.add_agent(cluster, applicant, &found).await?;
-            notes.extend(unchanged_list(cluster, &found, &joining));
+        let account = services.catalog().account_of(user.id);
+        let consent = joining.consent(account, &found);
+        if let Some(consent) = &consent {
+            joins.refuse_released(cluster, &found, consent).await?;
         }
-        if imports(cluster, &found, &joining) {
-            let copies_nothing = joining.embedded == Some(false)
-                && cluster
-                    .replicas
-                    .values()
-                    .all(|replica| !replica.location.is_remote());
-            let attachment = Attachment {
-                applicant: applicant.clone(),
-                admin: applicant.by_admin.then_some(user.id),
-                found: found.clone(),
-                imports_empty: joining.imports_empty,
-                chosen: joining.tables.clone().unwrap_or_default(),
-                automatic: (!joining.follow).then_some(CutoverOptions {
-                    sets_aside: joining.set_aside,
-                    copies_nothing,
-                }),
-            };
-            let ordered = manager.source.order(Order::Attach(Box::new(attachment)));
-            let Some(attached) = joining.cancel.run_until_cancelled(ordered).await else {
-                if is_new {
-                    // This fails if the database has not become a source.
-                    let _ = manager
-                        .source
-                        .order(Order::Detach(Some(found.database)))
-                        .await;
-                }
-                return Err(cancelled());
-            };
-            attached?;
+        let found = leave_earlier(manager, cluster, applicant, found).await?;
+        let endpoint = found.database;
+        let joined = admit(manager, user, cluster, &joining, found).await;
+
+        // The owner may have removed the source while the join was waiting for its import.
+        let has_joined = match &joined {
+            Ok(_) => true,
+            Err(error) => error.state() == SqlState::QUERY_CANCELED,
+        };
+        let is_replica = manager
+            .cluster
+            .definition()
+            .is_ok_and(|cluster| known_replica(&cluster, endpoint).is_some());
+        if let Some(consent) = &consent
+            && (has_joined || is_replica)
+        {
+            joins.use_consent(endpoint, consent).await?;
         }
-        let cluster = manager.cluster.definition()?;
-        if is_new {
-            joins.add_agent(&cluster, applicant, &found).await?;
-        }
-        if cluster.schema.is_source(found.database) {
-            notes.extend(await_import(manager, found.database, &joining.cancel, is_new).await?);
-        }
-        if let Some(embedded) = joining.embedded {
-            manager
-                .set_embedded(&*manager.cluster.definition()?, embedded)
-                .await?;
-        }
-        joins.list_replicas_in_source().await?;
-        Ok(notes)
+        joined
     })
 }
 
@@ -133,7 +140,72 @@ pub fn only_returns<'a>(
     })
 }
 
-/// Describes a database, after it has left a data cluster that does not count on it any more.
+/// Makes an examined database a replica, and imports its tables.
+async fn admit(
+    manager: &ClusterManager,
+    user: &User,
+    cluster: &ClusterState,
+    joining: &JoinOptions,
+    found: DatabaseDescription,
+) -> Result<Vec<String>> {
+    let joins = &manager.joins;
+    let applicant = &joining.applicant;
+    let is_new = known_replica(cluster, found.database).is_none();
+    let mut notes = Vec::new();
+    if is_new {
+        notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
+    } else {
+        // A replica goes on at its new address even if its new tables are refused.
+        joins.add_agent(cluster, applicant, &found).await?;
+        notes.extend(unchanged_list(cluster, &found, joining));
+    }
+    if imports(cluster, &found, joining) {
+        let copies_nothing = joining.embedded == Some(false)
+            && cluster
+                .replicas
+                .values()
+                .all(|replica| !replica.location.is_remote());
+        let attachment = Attachment {
+            applicant: applicant.clone(),
+            admin: applicant.by_admin.then_some(user.id),
+            found: found.clone(),
+            imports_empty: joining.imports_empty,
+            chosen: joining.tables.clone().unwrap_or_default(),
+            automatic: (!joining.follow).then_some(CutoverOptions {
+                sets_aside: joining.set_aside,
+                copies_nothing,
+            }),
+        };
+        let ordered = manager.source.order(Order::Attach(Box::new(attachment)));
+        let Some(attached) = joining.cancel.run_until_cancelled(ordered).await else {
+            if is_new {
+                // This fails if the database has not become a source.
+                let _ = manager
+                    .source
+                    .order(Order::Detach(Some(found.database)))
+                    .await;
+            }
+            return Err(cancelled());
+        };
+        attached?;
+    }
+    let cluster = manager.cluster.definition()?;
+    if is_new {
+        joins.add_agent(&cluster, applicant, &found).await?;
+    }
+    if cluster.schema.is_source(found.database) {
+        notes.extend(await_import(manager, found.database, &joining.cancel, is_new).await?);
+    }
+    if let Some(embedded) = joining.embedded {
+        manager
+            .set_embedded(&*manager.cluster.definition()?, embedded)
+            .await?;
+    }
+    joins.list_replicas_in_source().await?;
+    Ok(notes)
+}
+
+/// Describes a database that asks to join.
 async fn examine(
     manager: &ClusterManager,
     cluster: &ClusterState,
@@ -142,13 +214,22 @@ async fn examine(
     let is_expected = applicant
         .database
         .is_some_and(|database| cluster.schema.is_source(database));
-    let found = match manager.joins.examine(cluster, applicant).await {
+    match manager.joins.examine(cluster, applicant).await {
         // It has answered before, so its agent should ask again.
         Err(error) if is_expected && error.state() == SqlState::CONNECTION_FAILURE => {
-            return Err(Error::unavailable(error.message()));
+            Err(Error::unavailable(error.message()))
         }
-        found => found?,
-    };
+        found => found,
+    }
+}
+
+/// Takes a database from a data cluster that does not count on it any more, and describes it again.
+async fn leave_earlier(
+    manager: &ClusterManager,
+    cluster: &ClusterState,
+    applicant: &Applicant,
+    found: DatabaseDescription,
+) -> Result<DatabaseDescription> {
     let earlier = found
         .source_of
         .or(found.cluster.filter(|id| *id != cluster.id));

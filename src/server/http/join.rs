@@ -12,7 +12,7 @@ use pyql_catalog::{ReplicaState, SYSTEM_CLUSTER};
 use pyql_json::{Json, check_description};
 use pyql_manager::admission::NodeRecord;
 use pyql_manager::joining::{Applicant, known_replica};
-use pyql_session::joining::{self, JoinOptions};
+use pyql_session::joining::{self, JoinOptions, StartFlags};
 use pyql_types::id::{ClusterId, NodeId};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +37,7 @@ const JOIN_MEMBERS: &[&str] = &[
     "embedded",
     "follow",
     "set_aside",
+    "rejoin",
 ];
 
 pub(super) fn routes() -> Router {
@@ -322,6 +323,7 @@ async fn join(
         follow: matches!(body.get("follow"), Some(Json::Bool(true))),
         set_aside: matches!(body.get("set_aside"), Some(Json::Bool(true))),
         cancel: CancellationToken::new(),
+        start: Some(start_flags(&name, &body)?),
     };
     let joined = match administered_cluster(&http, &caller, &name) {
         Ok(NamedCluster::Data(cluster)) => {
@@ -356,6 +358,23 @@ async fn join_existing(
         );
     }
     joining::join(&http.services, &caller.user, &cluster.state, joining).await
+}
+
+/// An agent sends its request at each start, so the request counts as a consent only once.
+fn start_flags(cluster: &str, body: &Json) -> Result<StartFlags, Failure> {
+    let codes = match body.get("rejoin") {
+        None | Some(Json::Null) => Some(Vec::new()),
+        Some(Json::List(codes)) => codes
+            .iter()
+            .map(|code| code.as_text().map(str::to_owned))
+            .collect(),
+        Some(_) => None,
+    };
+    let wrong = || Failure::error(StatusCode::BAD_REQUEST, "rejoin must be a list of codes");
+    Ok(StartFlags {
+        cluster: cluster.to_owned(),
+        rejoin: codes.ok_or_else(wrong)?,
+    })
 }
 
 /// Joins a data cluster that was created for this, and drops it again after a failure.

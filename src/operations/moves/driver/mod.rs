@@ -170,7 +170,8 @@ impl Driver {
 
     async fn step(&mut self, source: &Source) -> Result<Option<Duration>> {
         if !source.share.is_whole() {
-            if source.phase == Phase::CuttingBack && self.migration.replica_state(source)?.is_some() {
+            if source.phase == Phase::CuttingBack && self.migration.replica_state(source)?.is_some()
+            {
                 // A release has failed before it was decided.
                 self.migration.end_cutback(None).await?;
             }

@@ -400,6 +400,7 @@ impl AgentReplica {
                 .map(|claim| claim.cluster),
             location: self.source.location(),
             shards: self.source.shards().await.map_err(failed)?,
+            forbids_replace: !self.source.may_replace().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,
             engine: self.database.engine(),
             database: self.uuid,

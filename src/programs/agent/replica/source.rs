@@ -225,6 +225,7 @@ impl AgentReplica {
             return Ok(());
         }
         self.has_left.store(true, Ordering::Relaxed);
+        self.serves.store(false, Ordering::Relaxed);
         connection.forget_identity().await
     }
 

@@ -36,7 +36,10 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
     let runtime = setup.runtime;
     let progress = Progress::read(&setup.config.data)?;
     if progress.is_released {
-        let message = format!("{} was released, and a restart does not take it back", source.name);
+        let message = format!(
+            "{} was released, and a restart does not take it back",
+            source.name
+        );
         return Err(refused(message).hint(OTHER_DIRECTORY));
     }
     let role = if progress.has_served {

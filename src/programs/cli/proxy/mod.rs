@@ -67,6 +67,9 @@ pub(super) struct Proxy {
     release: bool,
     #[command(flatten)]
     consent: Consent,
+    /// Lets a mirror that you have removed join again. Give the code that the error message names
+    #[arg(long, env = "PYQL_REJOIN", value_name = "CODE", value_delimiter = ',')]
+    rejoin: Vec<String>,
     /// The password of the user "admin" [default: generated and printed once]
     #[arg(
         long,
@@ -174,6 +177,7 @@ impl Proxy {
             mirrors: &mirrors,
             config: &config,
             consent: self.consent,
+            rejoin: &self.rejoin,
             runtime: &runtime,
         };
         checks::before_start(&setup).await?;

@@ -65,8 +65,9 @@ impl OfflineRelease<'_> {
         let mirrors = mirrors.collect::<Result<Vec<_>>>()?;
         refuse_repeated(&[&source].into_iter().chain(&mirrors).collect::<Vec<_>>())?;
         if source.is_missing() {
-            return Err(refused(format!("{} does not exist", source.name))
-                .hint("Check the path in --db."));
+            return Err(
+                refused(format!("{} does not exist", source.name)).hint("Check the path in --db.")
+            );
         }
         let shards = source.shards(self.runtime).await?;
         let parts = if shards.is_empty() {
@@ -94,7 +95,11 @@ impl OfflineRelease<'_> {
         if let Some(Err(error)) = &lock {
             risks.push(format!("The proxy may still run: {error}."));
         }
-        let data = if matches!(lock, Some(Ok(_))) { data } else { None };
+        let data = if matches!(lock, Some(Ok(_))) {
+            data
+        } else {
+            None
+        };
 
         let mut role = source.role(runtime).await?;
         if matches!(role, Role::Source(_)) {
@@ -137,7 +142,9 @@ impl OfflineRelease<'_> {
             }
         }
         if checked.len() < mirrors.len() {
-            print("The other mirrors stay as they are. Release each by itself, with --db and --force.\n");
+            print(
+                "The other mirrors stay as they are. Release each by itself, with --db and --force.\n",
+            );
         }
         print_only_in_pyql(source, &role, &checked, log.as_ref())?;
         print_other_databases(data.zip(log.as_ref()), role.cluster());

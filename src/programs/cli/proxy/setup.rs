@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_auth::password::{self, random_verifier};
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Cluster, ReplicaLocation, ScramVerifier, UserKind};
@@ -16,7 +16,7 @@ use pyql_manager::GroupServices;
 use pyql_manager::joining::{Applicant, known_replica};
 use pyql_manager::source::Order;
 use pyql_node::{Node, NodeConfig};
-use pyql_session::joining::{self, JoinOptions};
+use pyql_session::joining::{self, JoinOptions, StartFlags};
 use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +96,7 @@ pub(super) struct Setup<'a> {
     pub(super) mirrors: &'a [Database],
     pub(super) config: &'a NodeConfig,
     pub(super) consent: Consent,
+    pub(super) rejoin: &'a [String],
     pub(super) runtime: &'a Runtime,
 }
 
@@ -270,6 +271,9 @@ impl Setup<'_> {
     async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) {
         let mut pause = RETRY_PAUSE;
         while let Err(error) = self.announce(node, id, database).await {
+            if error.state() == SqlState::WAS_RELEASED {
+                return tracing::error!(reason = explained(&error), "a database has not joined");
+            }
             tracing::error!(
                 database = database.name,
                 reason = explained(&error),
@@ -313,7 +317,14 @@ impl Setup<'_> {
         let is_new = !entry(node, id)?
             .joined
             .contains(&applicant.database.unwrap_or_default());
-        join(node, id, self.options(applicant)).await?;
+        let options = JoinOptions {
+            start: Some(StartFlags {
+                cluster: id.0.to_string(),
+                rejoin: self.rejoin.to_vec(),
+            }),
+            ..self.options(applicant)
+        };
+        join(node, id, options).await?;
         if is_new {
             print(&format!(
                 "{} has joined as a mirror. `pyql status` shows when it is in sync.\n",
@@ -343,6 +354,7 @@ impl Setup<'_> {
             set_aside: false,
             imports_empty: false,
             cancel: Default::default(),
+            start: None,
         }
     }
 
@@ -369,8 +381,7 @@ fn show_password(user: &str, password: &str) {
 
 fn entry(node: &Node, id: ClusterId) -> Result<Arc<Cluster>> {
     let catalog = node.groups.parts().logs.node.catalog();
-    let dropped =
-        || refused("the proxy's pyql database was dropped").hint(OTHER_DIRECTORY);
+    let dropped = || refused("the proxy's pyql database was dropped").hint(OTHER_DIRECTORY);
     catalog.clusters.get(&id).cloned().ok_or_else(dropped)
 }
 

@@ -123,6 +123,7 @@ impl Administration<'_> {
                     follow: *follow == Value::Bool(true),
                     set_aside: *set_aside == Value::Bool(true),
                     cancel: self.env.control.token(),
+                    start: None,
                 };
                 for note in join(
                     &self.env.services,

@@ -375,6 +375,7 @@ impl CatalogMachine {
         self.forget_role(id);
         Arc::make_mut(&mut self.catalog).forget_limits(id);
         self.joins_mut().forget_tokens(id);
+        self.joins_mut().consents.retain(|used| used.user != id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters
