@@ -66,18 +66,19 @@ pub fn failed(error: StorageError) -> Fault {
     }
 }
 
-/// The sequences that an entry has moved, with their positions.
-pub fn moved_sequences(
-    entry: &Delivery,
-) -> &[(pyql_types::id::ObjectId, pyql_catalog::SequenceValue)] {
-    match &entry.content {
+/// The positions of the sequences that a delivery moves. Entries up to `applied` do not count, since
+/// a repeated entry has older positions.
+pub fn moved_sequences(request: &Apply, applied: Index) -> pyql_catalog::SequenceValues {
+    let entries = request.entries.iter().filter(|entry| entry.index > applied);
+    let moved = entries.flat_map(|entry| match &entry.content {
         DeliveryContent::Batch(batch) | DeliveryContent::Chunked(batch, _) => {
             &batch.sequence_values
         }
         DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
             &change.sequence_values
         }
-    }
+    });
+    moved.copied().collect()
 }
 
 /// Converts a request to the type that the engine uses.

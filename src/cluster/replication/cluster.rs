@@ -172,7 +172,9 @@ impl DataCluster {
             system: is_system.then(|| definition.clone()),
         };
         cluster.note_engines(definition);
-        Arc::new(cluster)
+        let cluster = Arc::new(cluster);
+        let _ = cluster.replicas.data_cluster.set(Arc::downgrade(&cluster));
+        cluster
     }
 
     /// Records which engines the data cluster's replicas use.

@@ -27,6 +27,7 @@ pub mod replica_choice;
 mod schema_job;
 pub mod schema_turn;
 mod sequencer;
+mod sequences;
 pub mod stable;
 pub mod statistics;
 pub mod submit;

@@ -63,6 +63,17 @@ impl SequenceAllocator {
             .extend(moved.iter().map(|(id, _)| *id));
     }
 
+    /// Makes the next log entry carry the positions of all sequences.
+    pub fn mark_all_moved(&self) {
+        let mut state = self.state.lock();
+        state.dirty = state.values.keys().copied().collect();
+    }
+
+    /// Whether a position is not logged yet.
+    pub fn has_moved(&self) -> bool {
+        !self.state.lock().dirty.is_empty()
+    }
+
     fn next(&self, sequence: &Sequence) -> Result<i64> {
         let mut state = self.state.lock();
         let sequence_value = state.values.entry(sequence.id);

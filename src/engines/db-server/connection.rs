@@ -195,6 +195,8 @@ pub struct Commit<'a> {
     pub outcomes: Outcomes,
     /// The outcomes of entries before this one are deleted.
     pub oldest_outcomes: Option<Index>,
+    /// The sequences that have moved, whose positions a release without the log needs.
+    pub sequences: &'a SequenceValues,
 }
 
 /// The only connection that writes to a database. Statements may be queued, so that their
@@ -259,9 +261,6 @@ pub trait WriteConnection: Send {
         false
     }
 
-    /// Learns the positions of sequences that the next commit reaches.
-    fn note_sequences(&mut self, _moved: &[(ObjectId, pyql_catalog::SequenceValue)]) {}
-
     /// Called before the steps of a schema entry, which is alone in its transaction.
     async fn begin_steps(&mut self, _before: &Schema, _steps: &[DdlBatch<'_>]) -> Result<()> {
         Ok(())
@@ -301,6 +300,9 @@ pub trait WriteConnection: Send {
         source: &mut dyn CopyReader,
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()>;
+
+    /// Reads the positions of sequences that the commits have stored.
+    async fn load_sequences(&mut self) -> Result<SequenceValues>;
 
     /// Makes the tables ordinary ones, and removes pyql's own.
     async fn release(

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::{Outcomes, Result};
 use pyql_engine::StorageError;
 use pyql_engine::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
-use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
+use pyql_types::id::{ClusterId, Index, ObjectId, SchemaVersion, TableId, Term};
 
 use super::column_types::Literal;
 use super::rows::Inserts;
@@ -15,8 +16,12 @@ use super::session::{Record, Session};
 use super::write_fence;
 
 /// The names and definitions of pyql's own tables.
-pub(super) const TABLES: [(&str, &str); 6] = [
+pub(super) const TABLES: [(&str, &str); 7] = [
     write_fence::FENCE,
+    (
+        "_pyql_sequences",
+        "id BIGINT PRIMARY KEY, last_number BIGINT NOT NULL, is_called BOOL NOT NULL",
+    ),
     (
         "_pyql_outcomes",
         "log_index BIGINT PRIMARY KEY, outcomes LONGBLOB NOT NULL",
@@ -212,6 +217,46 @@ pub(super) async fn store_outcomes(session: &mut Session, outcomes: Outcomes) ->
         ]);
     }
     inserts.queue(session).await
+}
+
+/// Queues the statements that store the sequences which have moved, and forget those that a new
+/// schema lacks.
+pub(super) async fn store_sequences(
+    session: &mut Session,
+    moved: &SequenceValues,
+    new_schema: Option<&Schema>,
+) -> Result<()> {
+    if let Some(schema) = new_schema {
+        let ids = schema.sequences.keys();
+        let kept: String = ids.map(|id| format!(", {}", id.0)).collect();
+        let sql = format!("DELETE FROM _pyql_sequences WHERE id NOT IN (0{kept})");
+        session.queue(&sql).await?;
+    }
+    if moved.is_empty() {
+        return Ok(());
+    }
+    let mut inserts = Inserts::new("REPLACE INTO _pyql_sequences (id, last_number, is_called)");
+    for (id, value) in moved {
+        inserts.add(&[
+            Literal::Integer(id.0.into()),
+            Literal::Integer(value.last_value),
+            Literal::Integer(value.is_called.into()),
+        ]);
+    }
+    inserts.queue(session).await
+}
+
+pub(super) async fn load_sequences(session: &mut Session) -> Result<SequenceValues> {
+    let sql = "SELECT id, last_number, is_called FROM _pyql_sequences";
+    let mut stored = SequenceValues::default();
+    for row in session.fetch(sql).await? {
+        let value = SequenceValue {
+            last_value: row.parsed(1)?,
+            is_called: row.parsed::<i64>(2)? != 0,
+        };
+        stored.insert(ObjectId(row.parsed(0)?), value);
+    }
+    Ok(stored)
 }
 
 /// The outcomes of at most `limit` entries after an index.

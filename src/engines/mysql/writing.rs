@@ -357,6 +357,7 @@ impl WriteConnection for MysqlWriter {
                 ))
                 .await?;
         }
+        position::store_sequences(session, commit.sequences, commit.schema).await?;
         position::store(session, &commit.position).await?;
         match std::mem::take(&mut self.switch) {
             switch if switch.is_empty() => session.run("COMMIT").await,
@@ -371,6 +372,10 @@ impl WriteConnection for MysqlWriter {
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
         copy::replace(&mut self.session, old, source, on_progress).await
+    }
+
+    async fn load_sequences(&mut self) -> Result<SequenceValues> {
+        position::load_sequences(&mut self.session).await
     }
 
     async fn release(&mut self, _: &Arc<Schema>, sequence_values: &SequenceValues) -> Result<()> {

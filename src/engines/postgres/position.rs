@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::{Outcomes, unless_damaged};
 use pyql_engine::StorageError;
 use pyql_engine::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
-use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
+use pyql_types::id::{ClusterId, Index, ObjectId, SchemaVersion, Term};
 use pyql_types::{Type, Value};
 
 use super::session::Session;
@@ -34,7 +35,12 @@ CREATE TABLE IF NOT EXISTS pyql.schema (
 CREATE TABLE IF NOT EXISTS pyql.outcomes (
     log_index int8 PRIMARY KEY,
     outcomes bytea NOT NULL
-);";
+);
+CREATE TABLE IF NOT EXISTS pyql.sequences (
+    id int8 PRIMARY KEY,
+    last_value int8 NOT NULL,
+    is_called bool NOT NULL
+) WITH (fillfactor = 50);";
 
 const STORE_OUTCOMES: &str = "INSERT INTO pyql.outcomes SELECT unnest($1::int8[]), unnest($2::bytea[]) \
     ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
@@ -46,7 +52,8 @@ WITH own (name, columns) AS (VALUES
     (to_regclass('pyql.position'), '{id integer, layout bigint, applied bigint, term bigint, \
         chain bytea, schema_version bigint, cluster text}'::text[]),
     (to_regclass('pyql.schema'), '{id integer, content bytea}'),
-    (to_regclass('pyql.outcomes'), '{log_index bigint, outcomes bytea}')),
+    (to_regclass('pyql.outcomes'), '{log_index bigint, outcomes bytea}'),
+    (to_regclass('pyql.sequences'), '{id bigint, last_value bigint, is_called boolean}')),
 found AS (SELECT own.*, attname, attnum, attname || ' ' || format_type(atttypid, atttypmod) AS shown
     FROM own JOIN pg_attribute ON attrelid = name AND attnum > 0 AND NOT attisdropped)
 SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', name, conname), 1
@@ -146,6 +153,54 @@ pub(super) async fn store(
         Parameter::integer(log_position.schema.0),
     ];
     session.queue(&sql, parameters).await
+}
+
+/// Queues the statements that store the sequences which have moved, and forget those that a new
+/// schema lacks.
+pub(super) async fn store_sequences(
+    session: &mut Session,
+    moved: &SequenceValues,
+    new_schema: Option<&Schema>,
+) -> Result<(), StorageError> {
+    if let Some(schema) = new_schema {
+        let ids = schema.sequences.keys();
+        let rows: Vec<_> = ids.map(|id| vec![Value::Int(id.0.into())]).collect();
+        let sql = "DELETE FROM pyql.sequences WHERE id <> ALL ($1::int8[])";
+        let kept = Parameter::column(&rows, 0, &Type::Int8);
+        session.queue(sql, vec![kept]).await?;
+    }
+    if moved.is_empty() {
+        return Ok(());
+    }
+    let row = |(id, value): (&ObjectId, &SequenceValue)| {
+        vec![
+            Value::Int(id.0.into()),
+            Value::Int(value.last_value),
+            Value::Bool(value.is_called),
+        ]
+    };
+    let rows: Vec<_> = moved.iter().map(row).collect();
+    let sql = "INSERT INTO pyql.sequences SELECT unnest($1::int8[]), unnest($2::int8[]), unnest($3::bool[]) \
+        ON CONFLICT (id) DO UPDATE SET last_value = excluded.last_value, is_called = excluded.is_called";
+    let parameters = vec![
+        Parameter::column(&rows, 0, &Type::Int8),
+        Parameter::column(&rows, 1, &Type::Int8),
+        Parameter::column(&rows, 2, &Type::Bool),
+    ];
+    session.queue(sql, parameters).await
+}
+
+pub(super) async fn load_sequences(session: &mut Session) -> Result<SequenceValues, StorageError> {
+    let sql = "SELECT id, last_value, is_called FROM pyql.sequences";
+    let mut stored = SequenceValues::default();
+    for row in session.fetch(sql, Vec::new()).await? {
+        let value = SequenceValue {
+            last_value: row.field(1)?,
+            is_called: row.field(2)?,
+        };
+        stored.insert(ObjectId(row.field::<i64>(0)? as u32), value);
+    }
+    Ok(stored)
 }
 
 /// The data cluster whose rows the database has; `None` in a new one.

@@ -3,9 +3,6 @@
 //! A replica has only what pyql needs: columns, keys and indexes. Defaults,
 //! sequences, constraints and comments are added, so that other programs can go on
 //! with the tables as with those of the data cluster.
-//!
-//! Not handled: sequences that no column uses, whose position the replica does not
-//! know.
 
 use std::sync::Arc;
 
@@ -93,7 +90,7 @@ pub(super) async fn release(
     }
     super::large_objects::release_mirror(session).await?;
     session
-        .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
+        .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.sequences, pyql.privileges; COMMIT")
         .await
 }
 
@@ -196,6 +193,10 @@ fn complete_sequence(
         let last = sequence_value.last_value;
         let called = sequence_value.is_called;
         statements.push(format!("SELECT setval({name}, {last}, {called})"));
+        // Its highest number in the rows may be from an earlier round.
+        if sequence.cycle {
+            return;
+        }
     }
     statements.extend(position(sequence, schema));
 }

@@ -144,6 +144,7 @@ impl WriteConnection for Session {
             let sql = "DELETE FROM pyql.outcomes WHERE log_index < $1";
             self.queue(sql, vec![Parameter::integer(oldest.0)]).await?;
         }
+        position::store_sequences(self, commit.sequences, commit.schema).await?;
         position::store(self, &commit.position, commit.outcomes).await?;
         self.queue("COMMIT", Vec::new()).await?;
         self.send_pipeline().await.map(drop)
@@ -156,6 +157,10 @@ impl WriteConnection for Session {
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
         copy::replace(self, old, source, on_progress).await
+    }
+
+    async fn load_sequences(&mut self) -> Result<SequenceValues> {
+        position::load_sequences(self).await
     }
 
     async fn release(

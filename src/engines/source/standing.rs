@@ -3,12 +3,13 @@
 use pyql_catalog::SequenceValues;
 use pyql_db_server::connection::Result;
 use pyql_engine::position::LogPosition;
+use pyql_engine::sequences::{at_release, later};
 use pyql_engine::source::message::Counter;
 use pyql_types::id::ClusterId;
 use uuid::Uuid;
 
 use crate::engine::Connection;
-use crate::in_place::FreeSequences;
+use crate::in_place::SequenceEntries;
 use crate::ownership::stored_schema;
 use crate::state::{self, entry};
 
@@ -39,15 +40,27 @@ impl Standing {
     }
 }
 
-/// The positions of the sequences that a source knows. Those of columns may be behind the rows.
-pub async fn sequence_values(connection: &mut dyn Connection) -> Result<SequenceValues> {
+/// The positions at which a source's sequences continue after its release. `logged` has those in
+/// the log, and is empty without it. Changes nothing.
+pub async fn sequences_at_release(
+    connection: &mut dyn Connection,
+    logged: &SequenceValues,
+) -> Result<SequenceValues> {
     let schema = stored_schema(connection).await?;
+    let mut known = SequenceEntries::positions(connection).await?;
     let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
     let found = connection.counters(&counters).await?;
-    let free = FreeSequences::load(connection).await?.positions;
-    let found = ids
-        .into_iter()
-        .zip(found)
-        .filter_map(|(id, value)| Some((id, value?)));
-    Ok(found.chain(free).collect())
+    for (id, found) in ids.into_iter().zip(found) {
+        let Some((found, sequence)) = found.zip(schema.sequences.get(&id)) else {
+            continue;
+        };
+        // The database's own counter may be from before a RESTART. It counts unless the log and
+        // the last commit agree.
+        match known.get(&id).copied() {
+            Some(stored) if logged.get(&id) == Some(&stored) => {}
+            Some(stored) => known.insert(id, later(sequence, stored, found)),
+            None => known.insert(id, found),
+        }
+    }
+    Ok(at_release(&schema, logged, &known))
 }

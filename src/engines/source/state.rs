@@ -53,7 +53,9 @@ pub(crate) mod entry {
     /// Exists from a suspension until the log has accepted the changes of other programs. It has
     /// the tables whose shapes are not checked meanwhile.
     pub(crate) const ALTERED: &str = "altered";
-    /// The positions of the sequences that no column owns, as of the applied index.
+    /// The beginning of the entries with the position of one sequence. Their number is its id.
+    pub(crate) const SEQUENCE: &str = "position of ";
+    /// The positions of the sequences that no column owns, as version 0.5.0 has stored them.
     pub(crate) const SEQUENCES: &str = "sequences";
     /// The other replicas of the data cluster, which may have writes that the source lacks.
     pub(crate) const REPLICAS: &str = "replicas";

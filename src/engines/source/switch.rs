@@ -3,13 +3,14 @@
 //! Each can be repeated. Each has the number of its cutover or cutback, and the source keeps the
 //! highest, so that a step which arrives late cannot undo a later one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
-use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{
     Counter, KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,
@@ -25,6 +26,7 @@ use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
 use crate::shard_tables;
+use crate::standing;
 use crate::state::{self, Claim, entry};
 
 /// The time for which a statement that needs a table's lock is tried, and the pause in which the
@@ -270,13 +272,12 @@ impl Switch<'_> {
             entry::ALTERED,
             entry::SEQUENCES,
         ];
-        self.transaction(
-            number,
-            &entries
-                .map(|entry| state::removal(syntax, entry))
-                .join("; "),
-        )
-        .await?;
+        let removals = entries
+            .map(|entry| state::removal(syntax, entry))
+            .join("; ");
+        let of_sequences = in_place::SequenceEntries::removal(syntax);
+        self.transaction(number, &format!("{removals}; {of_sequences}"))
+            .await?;
         let statements = self.connection.restoration().await?;
         self.run_where_possible(&statements).await?;
         let fence = syntax.own("guard");
@@ -327,7 +328,7 @@ impl Switch<'_> {
         Ok(next.unsigned_abs())
     }
 
-    /// Sets the counters that differ. They only rise if other programs may have used them, and in the
+    /// Sets the counters that differ. They only advance if other programs may have used them, and in the
     /// engines that have raised them for the keys of rows.
     async fn set_counters(
         &mut self,
@@ -348,13 +349,20 @@ impl Switch<'_> {
                 .is_none_or(|source| source.chosen.is_empty());
         let counters: Vec<_> = wanted.iter().map(|(counter, _)| counter.clone()).collect();
         let found = self.connection.counters(&counters).await?;
+        let sequences: BTreeMap<_, _> = schema
+            .sequences
+            .values()
+            .map(|sequence| (sequence.qualified(), sequence))
+            .collect();
         let changed = wanted
             .iter()
             .zip(found)
             .filter(|((counter, wanted), found)| {
+                let known = found.zip(sequences.get(&counter.sequence));
                 own.contains(&counter.sequence)
-                    && found.is_some_and(|counter| {
-                        counter != *wanted && (may_fall || counter.last_value < wanted.last_value)
+                    && known.is_some_and(|(found, sequence)| {
+                        let is_free = may_fall || is_exact && sequence.cycle;
+                        found != *wanted && (is_free || Counter::is_ahead(sequence, *wanted, found))
                     })
             });
         let syntax = self.connection.syntax();
@@ -364,25 +372,17 @@ impl Switch<'_> {
         Ok(run_each(self.connection, &statements, self.runtime).await?)
     }
 
-    /// Moves the counters past all numbers that the rows may have, without asking a node.
-    async fn advance_counters(&mut self, schema: &Schema) -> Result<(), SourceError> {
-        let stored = in_place::FreeSequences::load(self.connection)
-            .await?
-            .positions;
-        let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
-        let found = self.connection.counters(&counters).await?;
-        let own = ownership::own_counters(self.connection, schema).await?;
-        for ((id, counter), found) in ids.iter().zip(&counters).zip(found) {
-            if let (Some(sequence), Some(wanted), Some(found)) =
-                (schema.sequences.get(id), stored.get(id), found)
-                && own.contains(&counter.sequence)
-                && Counter::is_ahead(sequence, *wanted, found)
-            {
-                let statement = (self.connection.syntax().set_counter)(counter, *wanted);
-                run_each(self.connection, &[statement], self.runtime).await?;
-            }
+    /// Moves the counters past all numbers that were used. `logged` is empty without the log.
+    async fn release_counters(&mut self, logged: &SequenceValues) -> Result<(), SourceError> {
+        if logged.is_empty() {
+            self.connection.raise_counters().await?;
         }
-        Ok(self.connection.raise_counters().await?)
+        let values = standing::sequences_at_release(self.connection, logged).await?;
+        let schema = ownership::stored_schema(self.connection).await?;
+        let wanted: Vec<_> = Counter::of(&schema)
+            .filter_map(|(id, counter)| Some((counter, *values.get(&id)?)))
+            .collect();
+        self.set_counters(&wanted).await
     }
 
     async fn drain(
@@ -410,7 +410,7 @@ impl Switch<'_> {
     pub(crate) async fn release(
         &mut self,
         claim: Claim,
-        values: &pyql_catalog::SequenceValues,
+        values: &SequenceValues,
     ) -> Result<(), SourceError> {
         // An earlier attempt may have dropped some of the tables that the steps below need.
         if state::get::<()>(self.connection, entry::SWITCH)
@@ -424,14 +424,7 @@ impl Switch<'_> {
         self.transaction(i64::MAX as u64, &end).await?;
         self.undo_join().await?;
         if state::schema(self.connection).await?.is_some() {
-            let schema = ownership::stored_schema(self.connection).await?;
-            let known =
-                Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
-            self.set_counters(&known.into_iter().collect::<Vec<_>>())
-                .await?;
-            if values.is_empty() {
-                self.advance_counters(&schema).await?;
-            }
+            self.release_counters(values).await?;
         }
         state::put(
             self.connection,

@@ -61,7 +61,12 @@ pub(super) static SYNTAX: Syntax = Syntax {
     set_counter: |counter, value| {
         let last = value.last_value.saturating_sub(i64::from(!value.is_called));
         let table = values::text(counter.table.as_deref().unwrap_or_default());
-        format!("UPDATE {COUNTERS} SET seq = {last} WHERE name = {table}")
+        // A table has no counter before its first row.
+        format!(
+            "INSERT INTO {COUNTERS} SELECT name, 0 FROM sqlite_schema WHERE type = 'table' AND name = {table} \
+             AND sql LIKE '%AUTOINCREMENT%' AND name NOT IN (SELECT name FROM {COUNTERS}); \
+             UPDATE {COUNTERS} SET seq = {last} WHERE name = {table}"
+        )
     },
 };
 

@@ -69,6 +69,9 @@ fn create(connection: &Connection, born: Index, is_users: bool) -> Result<(), St
         return Err(StorageError::Unreadable(what.to_owned()));
     }
     connection.execute_batch(CREATE)?;
+    if is_users {
+        connection.execute_batch(super::user_file::sequences::CREATE)?;
+    }
     connection.execute(
         "INSERT OR IGNORE INTO _pyql_position VALUES (0, ?1, ?2, 0, ?3, 0)",
         params![LAYOUT, signed(born.0), 0u128.to_be_bytes()],

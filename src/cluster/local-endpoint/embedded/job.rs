@@ -33,7 +33,7 @@ pub(super) enum WriterJob {
     /// Answers whether an index is being built ahead.
     IsBuilding(JobReply<bool>),
     Adopt(Box<ConvertedFile>, JobReply<()>),
-    Release(JobReply<()>),
+    Release(pyql_catalog::SequenceValues, JobReply<()>),
 }
 
 /// A snapshot that is to be taken at an index of the log.

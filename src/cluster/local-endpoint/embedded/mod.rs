@@ -531,9 +531,9 @@ impl LocalEndpoint for Embedded {
     }
 
     /// Leaves the tables of a user's file to its owner.
-    async fn release(&self, _: SequenceValues) -> bool {
+    async fn release(&self, logged: SequenceValues) -> bool {
         if self.user_copies.is_some()
-            && let Err(fault) = self.ask(WriterJob::Release).await
+            && let Err(fault) = self.ask(|reply| WriterJob::Release(logged, reply)).await
         {
             tracing::warn!(%fault, "the file still has what belongs to a replica");
             return false;

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
-use pyql_endpoint::apply_batch::{FailureStreak, batch_of};
+use pyql_catalog::SequenceValues;
+use pyql_endpoint::apply_batch::{FailureStreak, batch_of, moved_sequences};
 use pyql_endpoint::{
     Apply, ApplyResult, CopyProgress, CopySource, EmbeddedConfig, Fault, Gate, ReplicaPosition,
 };
@@ -182,8 +183,8 @@ impl WriterThread {
             WriterJob::Adopt(new, reply) => {
                 let _ = reply.send(self.adopt(*new));
             }
-            WriterJob::Release(reply) => {
-                let _ = reply.send(self.release());
+            WriterJob::Release(logged, reply) => {
+                let _ = reply.send(self.release(&logged));
             }
         }
     }
@@ -291,6 +292,7 @@ impl WriterThread {
             return Ok(());
         }
         self.speculative = None;
+        writer.note_sequences(|applied| moved_sequences(&request, applied));
         if let Err(error) = speculate(writer, &batch_of(&request)) {
             tracing::debug!(%error, "an entry could not be applied speculatively");
             return Err(request);
@@ -364,7 +366,8 @@ impl WriterThread {
 
         // Readers must know which rows are about to change before any change is committed.
         let mut batch = batch_of(request);
-        if let Some(writer) = &self.writer {
+        if let Some(writer) = &mut self.writer {
+            writer.note_sequences(|applied| moved_sequences(request, applied));
             self.recent.expect(&batch.entries, writer.schema());
             self.gate.announce_rows(request, writer.schema());
         }
@@ -570,11 +573,11 @@ impl WriterThread {
     }
 
     /// Makes the tables of a user's file ordinary ones.
-    fn release(&mut self) -> Result<(), Fault> {
+    fn release(&mut self, logged: &SequenceValues) -> Result<(), Fault> {
         self.writer()?;
         let writer = self.writer.take();
         self.close_file();
-        let released = writer.map_or(Ok(()), Writer::release);
+        let released = writer.map_or(Ok(()), |writer| writer.release(logged));
         self.released = released.is_ok();
         released.map_err(failed)
     }

@@ -407,12 +407,7 @@ impl ApplyEndpoint for ServerEndpoint {
             writer.set_cluster(self.cluster).await.map_err(failed)?;
         }
 
-        // Only entries that are not applied yet count, since a repeated entry has older sequence
-        // values.
-        let reached = writer.log_position().applied;
-        for entry in request.entries.iter().filter(|entry| entry.index > reached) {
-            writer.note_sequences(moved_sequences(entry));
-        }
+        writer.note_sequences(moved_sequences(&request, writer.log_position().applied));
 
         // A delivery is valid only for the state that its leader knows, and only if neither a later
         // leader nor a later attempt has come first.

@@ -66,7 +66,7 @@ impl Sender {
         let mut applied = replicas.log.applied();
         let mut appended = replicas.log.appended();
         let stopped = replicas.stopped().clone();
-        let mut last = None;
+        let mut last = replicas.definition();
 
         if handle.endpoint.queries() == QueryMode::Run {
             // It would ask for its lease before the first proof, and get it a tick later.
@@ -79,9 +79,7 @@ impl Sender {
             // The data cluster may have been dropped.
             last = replicas.definition().or(last);
             if replicas.replica(handle.id).is_none() {
-                let sequence_values = last
-                    .map(|last| last.sequence_values.clone())
-                    .unwrap_or_default();
+                let sequence_values = replicas.final_sequences(last.as_deref());
                 return replicas.remove(handle, sequence_values).await;
             }
             if busy {

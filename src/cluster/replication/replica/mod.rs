@@ -113,6 +113,8 @@ pub struct Replicas {
     pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
     to_pass: AtomicU64,
+    /// The data cluster that uses these replicas, and has its sequences.
+    pub(crate) data_cluster: std::sync::OnceLock<std::sync::Weak<crate::cluster::DataCluster>>,
     /// Shared with those who [hold](Replicas::hold) the term.
     holders: Arc<()>,
     tasks: TaskSet,
@@ -226,6 +228,7 @@ impl Replicas {
             deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
             idle: IdleState::default(),
+            data_cluster: Default::default(),
             holders: Arc::default(),
             to_pass: 0.into(),
             tasks,

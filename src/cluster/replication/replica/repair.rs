@@ -288,6 +288,10 @@ impl Repair<'_> {
             status.save_differences = false;
             status.copying_after = None;
         });
+        let replica = replicas.replica(handle.id);
+        if replica.is_some_and(|replica| replica.location.is_remote()) {
+            Box::pin(replicas.log_all_sequences()).await;
+        }
         Ok(position)
     }
 

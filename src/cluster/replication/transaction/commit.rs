@@ -36,6 +36,11 @@ impl OpenTransaction {
         self.at_commit.used_sequence = true;
     }
 
+    /// Whether [`OpenTransaction::log_sequences_at_commit`] was called.
+    pub fn has_used_sequence(&self) -> bool {
+        self.at_commit.used_sequence
+    }
+
     /// Sets the record that is logged with the changes, by which a retry finds their result.
     pub fn set_idempotency_record(&mut self, record: Option<Arc<IdempotencyRecord>>) {
         self.at_commit.idempotency_record = record;

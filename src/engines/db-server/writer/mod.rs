@@ -61,6 +61,7 @@ pub struct Writer {
     refusal: Option<Refusal>,
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
+    moved_sequences: SequenceValues,
 }
 
 /// What the writer knows about its connection. A call leaves [`State::Ready`] before it sends
@@ -122,6 +123,7 @@ impl Writer {
             state: State::Ready,
             speculation: None,
             refusal: None,
+            moved_sequences: SequenceValues::default(),
             is_damaged,
         };
         writer.durable().await?;
@@ -155,21 +157,20 @@ impl Writer {
         Ok(())
     }
 
-    /// See [`WriteConnection::note_sequences`].
-    pub fn note_sequences(
-        &mut self,
-        moved: &[(pyql_types::id::ObjectId, pyql_catalog::SequenceValue)],
-    ) {
-        self.session.note_sequences(moved);
+    /// Learns the positions of the sequences that the next delivery moves.
+    pub fn note_sequences(&mut self, moved: SequenceValues) {
+        self.moved_sequences = moved;
     }
 
     /// Ends the replica. Its tables stay as ordinary tables.
     pub async fn release(&mut self, sequence_values: &SequenceValues) -> Result<(), StorageError> {
         self.recover_position().await?;
         let schema = Arc::clone(&self.schema);
+        let stored = self.session.load_sequences().await?;
+        let sequence_values = pyql_engine::sequences::at_release(&schema, sequence_values, &stored);
         let mut done = self
             .session_to_replace()
-            .release(&schema, sequence_values)
+            .release(&schema, &sequence_values)
             .await;
         if let Err(error) = &mut done {
             self.recover_position().await?;
@@ -389,6 +390,7 @@ impl Writer {
             schema: alters.then_some(&*run.schema),
             outcomes: packed.collect::<Result<_, _>>()?,
             oldest_outcomes: oldest_outcomes(self.log_position.applied, upto),
+            sequences: &self.moved_sequences,
         };
 
         // Readers must know of a change before they can see it.

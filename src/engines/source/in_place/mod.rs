@@ -39,7 +39,7 @@ use pyql_types::id::Index;
 
 pub(crate) use self::alter::accept;
 pub(crate) use self::managed::ReadableTables;
-pub(crate) use self::sequences::FreeSequences;
+pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
 use crate::engine::{Connection, Engine};
 use crate::fingerprint::shape_statements;

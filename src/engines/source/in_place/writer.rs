@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::{Commit, Outcomes, Result, Schemas, TableSearch, WriteConnection};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
@@ -18,14 +18,14 @@ use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
-use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
+use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::{Row, Type, Value};
 
 use super::alter::{Journal, SchemaEntry, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::managed::{ManagedChange, ReadableTables};
 use super::rows::RowChanges;
-use super::sequences::FreeSequences;
+use super::sequences::SequenceEntries;
 use super::tables::{LayoutCache, Search, Tables, shapes};
 use super::{read_back, referenced, repair, rows};
 use crate::arrival;
@@ -64,7 +64,7 @@ pub(super) struct Writer {
     /// The foreign keys of the tables that were not imported, as of the last such check.
     outside_keys: Vec<ForeignKey>,
     own: OwnTables,
-    sequences: FreeSequences,
+    sequences: SequenceEntries,
     batch: Batch,
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
@@ -92,7 +92,7 @@ impl Writer {
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
             batch: Batch::default(),
-            sequences: FreeSequences::default(),
+            sequences: SequenceEntries::default(),
             can_roll_back: true,
         }
     }
@@ -506,12 +506,9 @@ impl WriteConnection for Writer {
             return Ok(None);
         };
 
-        // Sequence values that have moved since the last commit are newer than the stored ones.
         connection.become_writer(&schema).await?;
         upgrade_shapes(connection).await?;
-        if !self.sequences.has_moved {
-            self.sequences = FreeSequences::load(self.connection()).await?;
-        }
+        self.sequences = SequenceEntries::load(self.connection()).await?;
         self.readable = ReadableTables::load(self.connection()).await?;
         let syntax = self.connection().syntax();
         self.readable.want(syntax, &schema, self.tables.database);
@@ -665,10 +662,6 @@ impl WriteConnection for Writer {
         self.connection().check_deferred().await
     }
 
-    fn note_sequences(&mut self, moved: &[(ObjectId, SequenceValue)]) {
-        self.sequences.note(&self.tables.schema, moved);
-    }
-
     fn may_refuse(&self) -> bool {
         self.can_roll_back
     }
@@ -744,8 +737,8 @@ impl WriteConnection for Writer {
         // The schema is stored with the shapes that the tables have now, so that the next check
         // does not blame another program for this entry.
         if let Some(schema) = commit.schema {
-            self.sequences.forget_dropped(schema);
-            let sql = self.storing(schema).await?;
+            let mut sql = self.storing(schema).await?;
+            sql.push_str(&self.sequences.forget_dropped(syntax, schema));
             self.connection().run(&sql).await?;
             self.update_readable().await?;
             self.record_versions().await?;
@@ -757,14 +750,16 @@ impl WriteConnection for Writer {
             Value::Int(commit.position.applied.0 as i64),
             Value::Bytes(pack(&commit.position)?.into()),
         ];
+        let sequences = self.sequences.rows(commit.sequences)?;
         let mut last = vec![Statement::Rows(
             self.own.entries.clone(),
             Action::Update(vec![1, 2]),
-            [position]
-                .into_iter()
-                .chain(self.sequences.row()?)
-                .collect(),
+            [position].into_iter().chain(sequences.updated).collect(),
         )];
+        if !sequences.inserted.is_empty() {
+            let entries = self.own.entries.clone();
+            last.push(Statement::Rows(entries, Action::Insert, sequences.inserted));
+        }
         if commit.oldest_outcomes.is_some() {
             last.push(Statement::Fixed(format!(
                 "DELETE FROM {} WHERE log_index < (SELECT number - {OUTCOME_WINDOW} FROM {} WHERE name = '{}')",
@@ -779,7 +774,6 @@ impl WriteConnection for Writer {
         std::mem::take(&mut self.batch)
             .send(self.connection(), last)
             .await?;
-        self.sequences.has_moved = false;
 
         // The new schema may have tables whose triggers and foreign keys are not silenced yet.
         if let Some(schema) = commit.schema {
@@ -800,6 +794,10 @@ impl WriteConnection for Writer {
     ) -> Result<()> {
         let may_overwrite = self.may_repair.swap(false, Ordering::Relaxed);
         self.take_copy(copy, may_overwrite, on_progress).await
+    }
+
+    async fn load_sequences(&mut self) -> Result<SequenceValues> {
+        SequenceEntries::positions(self.connection()).await
     }
 
     async fn release(&mut self, _: &Arc<Schema>, _: &SequenceValues) -> Result<()> {

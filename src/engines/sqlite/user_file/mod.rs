@@ -15,6 +15,7 @@ mod inventory;
 mod load;
 mod name_conflicts;
 mod release;
+pub(crate) mod sequences;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

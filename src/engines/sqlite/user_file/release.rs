@@ -8,9 +8,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::Error;
-use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Namespace, Schema, Table};
+use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Namespace, Schema, Sequence, Table};
 use pyql_engine::StorageError;
 use pyql_engine::ownership::releasable;
+use pyql_engine::sequences::at_release;
 use pyql_executor::layout::{all_names, key_columns, names as column_names};
 use pyql_executor::values::stored_row;
 use pyql_expression::stored;
@@ -21,7 +23,7 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::inventory::{MAY_REPLACE, MIRROR, inventory};
 use super::name_conflicts::free_name;
-use super::{OWN, fence, names, stays};
+use super::{OWN, fence, names, sequences, stays};
 use crate::database::{create_table, exact_number, ordinary};
 use crate::stored_schema;
 use crate::writer::Writer;
@@ -30,8 +32,9 @@ use crate::writer::Writer;
 const OLD: &str = "_pyql_old";
 
 impl Writer {
-    /// Ends the replica in a user's file.
-    pub fn release(self) -> Result<(), StorageError> {
+    /// Ends the replica in a user's file. `logged` has the positions of sequences in the log, and is
+    /// empty without it.
+    pub fn release(self, logged: &SequenceValues) -> Result<(), StorageError> {
         self.change_all(|connection| {
             // Only the tables themselves are renamed, not what refers to them.
             connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
@@ -43,8 +46,15 @@ impl Writer {
                 connection.execute_batch(&format!("DROP TABLE IF EXISTS {name}"))?;
             }
             let ordinary = ordinary_schema(connection, &schema)?;
+            let positions = at_release(&schema, logged, &sequences::load(connection)?);
             for table in schema.visible_tables() {
                 convert(connection, table, &ordinary)?;
+                if let Some(new) = ordinary.table(table.id)
+                    && let Some(sequence) = counted_by(table, new, &schema)
+                    && let Some(value) = positions.get(&sequence.id)
+                {
+                    sequences::raise_counter(connection, &new.storage_name(), sequence, *value)?;
+                }
             }
             for name in names(connection, &["table"])? {
                 if name.starts_with(OWN) && !stays(&name) {
@@ -60,6 +70,14 @@ impl Writer {
             Ok(())
         })
     }
+}
+
+/// The sequence that numbered the column which has AUTOINCREMENT in the ordinary table.
+fn counted_by<'a>(old: &'a Table, new: &Table, schema: &'a Schema) -> Option<&'a Sequence> {
+    let (position, _) = new
+        .visible()
+        .find(|(_, column)| column.identity.is_some())?;
+    stored::numbering_sequence(old.columns.get(position)?, schema)
 }
 
 /// Creates a table again as other programs would, with its rows.

@@ -185,7 +185,7 @@ fn a_replica_leaves_ordinary_tables() {
     assert_eq!(file.read("SELECT count(*) FROM _pyql_kept_orders_2"), "2");
     let writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
     assert_eq!(writer.log_position().applied, Index(5));
-    writer.release().unwrap();
+    writer.release(&Default::default()).unwrap();
     for (sql, expected) in ORDINARY {
         assert_eq!(file.read(sql), expected, "{sql}");
     }

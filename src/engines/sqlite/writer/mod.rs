@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use pyql_base::invariant;
 use pyql_base::limits::scope;
+use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::Schema;
 use pyql_engine::apply::{
     Announce, ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, checksum_after,
@@ -74,6 +75,8 @@ pub struct Writer {
     work: Option<Arc<AtomicU64>>,
     /// The error for all entries, if a user has replaced one of the replica's tables, or refers to it.
     refusal: Option<StorageError>,
+    /// The sequences that the next entries move; `None` in an embedded replica, which is never released.
+    moved_sequences: Option<SequenceValues>,
 }
 
 /// Entries that were executed in a database transaction that is still open.
@@ -149,7 +152,16 @@ impl Writer {
             speculative: None,
             work: None,
             refusal,
+            moved_sequences: is_users.then(SequenceValues::default),
         })
+    }
+
+    /// Learns the positions of the sequences that the next entries move. Only a user's file needs
+    /// them, and calls `moved` with its applied index.
+    pub fn note_sequences(&mut self, moved: impl FnOnce(Index) -> SequenceValues) {
+        if let Some(known) = &mut self.moved_sequences {
+            *known = moved(self.log_position.applied);
+        }
     }
 
     /// The path of the database file.
@@ -342,6 +354,9 @@ impl Writer {
         position::forget_outcomes(&self.database, self.log_position.applied, upto)
             .map_err(ApplyError::Failed)?;
         after.schema = schema.version;
+        if let Some(moved) = &self.moved_sequences {
+            user_file::sequences::store(&self.database, moved, alters.then_some(&*schema))?;
+        }
         position::store(&self.database, &after)?;
         entries
             .iter()

@@ -337,7 +337,7 @@ impl AgentReplica {
             let message = format!("the tables are still those of a replica: {reason}");
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         };
-        let as_source = self.release_source(None, &SequenceValues::default()).await;
+        let as_source = self.release_source(None, values).await;
         if as_source.map_err(|fault| failed(fault.to_string()))? {
             tracing::warn!(
                 "the source accepts writes again. If its data cluster still serves, remove the source there: the two differ from now on"

@@ -184,14 +184,14 @@ impl AgentReplica {
         self.replica(cluster).await?.replica.position().await
     }
 
-    /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too, and its sequences
-    /// continue after these positions.
+    /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too. `values` has the
+    /// positions of sequences in the log, and is empty without it.
     pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<(), Error> {
         let failed = |fault: Fault| Error::unavailable(fault.to_string());
         if !self.is_source().await.map_err(failed)? {
             self.release_at(values).await?;
         }
-        let forgotten = self.forget_identity(&SequenceValues::default()).await;
+        let forgotten = self.forget_identity(values).await;
         forgotten.map_err(failed)
     }
 

@@ -12,7 +12,7 @@ use pyql_catalog::{SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_node::recover::{StoppedState, stopped_state};
 use pyql_source::shard_tables::identity;
-use pyql_source::standing::{Standing, sequence_values};
+use pyql_source::standing::{Standing, sequences_at_release};
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -136,7 +136,9 @@ impl OfflineRelease<'_> {
                 print(&format!("{} would be released.\n", database.name));
             }
         } else {
-            release_all(source, &checked, runtime).await?;
+            let state = log.as_ref().and_then(|log| log.cluster.as_ref());
+            let logged = state.map(|state| state.sequence_values.clone());
+            release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
             if let Some((data, cluster)) = data.zip(role.cluster()) {
                 Progress::note_release(data, cluster, runtime)?;
             }
@@ -268,9 +270,11 @@ fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Op
 async fn release_all(
     source: &Database,
     checked: &[CheckedMirror<'_>],
+    logged: &SequenceValues,
     runtime: &Runtime,
 ) -> Result<()> {
-    let mut values = SequenceValues::default();
+    // The source may know later positions than a mirror.
+    let mut values = logged.clone();
     if !checked.is_empty() {
         let unread = |error| source.unread(&error);
         let mut connection = source
@@ -279,12 +283,18 @@ async fn release_all(
             .connect(runtime)
             .await
             .map_err(unread)?;
-        values = sequence_values(&mut *connection).await.map_err(unread)?;
+        let known = sequences_at_release(&mut *connection, logged).await;
+        values.extend(
+            known
+                .map_err(unread)?
+                .iter()
+                .map(|(id, value)| (*id, *value)),
+        );
     }
     Offline::open(source, runtime)
         .await?
         .replica
-        .release_without_trace(&values)
+        .release_without_trace(logged)
         .await?;
     print(&format!(
         "{} was released, and accepts direct writes.\n",

@@ -2,6 +2,7 @@
 //! audit, before it is dispatched by its kind.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -51,6 +52,8 @@ impl Session {
         self.env.calls.begin_client_statement();
         let began = self.activity.begin_statement(&self.env);
         let parameters: Arc<[Value]> = parameters.into();
+        let open = self.env.block.transaction();
+        let had_drawn = open.is_some_and(|transaction| transaction.has_used_sequence());
         let mut reply = match self.env.time_statement() {
             Some(Duration::ZERO) => Err(pyql_transaction::error::cancelled()),
             None => self.execute_plan(plan, parameters).await,
@@ -68,6 +71,18 @@ impl Session {
         // As in PostgreSQL, any error fails the whole block.
         if reply.is_err() {
             self.env.fail();
+        }
+
+        // As in PostgreSQL, the numbers of a transaction that does not commit stay used.
+        let rolls_back = matches!(
+            plan.statement,
+            Statement::Transaction(TransactionStatement::Rollback { .. })
+        );
+        if (reply.is_err() || rolls_back)
+            && (had_drawn || self.env.database.used_sequence().load(Ordering::Relaxed))
+        {
+            let cluster = self.env.database.cluster().clone();
+            Box::pin(cluster.log_moved_sequences()).await;
         }
         self.env.time_transaction();
         self.env.calls.end_client_statement();
