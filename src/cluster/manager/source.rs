@@ -3,6 +3,7 @@
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
+use pyql_catalog::consent::Consent;
 use pyql_catalog::source::{CutoverOptions, Verification};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_system_views::source::SourceView;
@@ -23,7 +24,7 @@ pub enum Order {
     /// answer waits for the end of the import.
     Attach(Box<Attachment>),
     /// Fences the source against writes, catches up with it, and lets pyql accept writes.
-    Cutover(CutoverOptions),
+    Cutover(Consent),
     /// With `discards`, the rows of a source that is out of sync replace those of the data cluster.
     Cutback {
         /// Whether the owner accepts the loss of writes that the source lacks.
@@ -81,6 +82,8 @@ pub struct Attachment {
     pub chosen: Vec<String>,
     /// If set, a cutover with these options follows the import without another command.
     pub automatic: Option<CutoverOptions>,
+    /// What the owner accepts for that cutover.
+    pub consent: Consent,
 }
 
 /// Receives the notices of an order, or its error.

@@ -16,6 +16,7 @@ pub mod budget;
 mod certificate;
 pub mod change;
 pub mod collation;
+pub mod consent;
 pub mod defaults;
 pub mod definitions;
 pub mod extension;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use pyql_catalog::collation;
+use pyql_catalog::consent::{Finding, SET_ASIDE};
 use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::Msgpack;
@@ -223,6 +224,9 @@ pub struct Report {
     /// The triggers that a cutover must set aside, and the [rules](Importance::Rule) that are not
     /// carried.
     pub set_aside: Vec<String>,
+    /// What else stops working when pyql takes over the writes, and needs the owner's consent.
+    #[serde(default)]
+    pub needs_consent: Vec<Finding>,
     /// What is limited, altered or ignored.
     pub notes: Vec<String>,
 }
@@ -289,6 +293,9 @@ impl Definitions {
         report.notes.extend_from_slice(&self.failing.notes);
         report.set_aside.extend_from_slice(&self.failing.set_aside);
         report
+            .needs_consent
+            .extend_from_slice(&self.failing.needs_consent);
+        report
     }
 
     /// All definitions, in the order in which they are created.
@@ -323,6 +330,24 @@ impl Report {
         let start = format!("{object} {NOT_CARRIED}");
         let mut lines = self.notes.iter().chain(&self.set_aside);
         lines.find(|line| line.starts_with(&start))
+    }
+
+    /// Records that a cutover needs consent by name; see [`Finding::new`].
+    pub fn ask_consent(&mut self, kind: &str, object: &str, text: String) {
+        self.needs_consent.push(Finding::new(kind, object, text));
+    }
+
+    /// All that a cutover needs consent for.
+    pub fn findings(&self) -> Vec<Finding> {
+        [self.needs_consent.clone(), self.set_aside_findings()].concat()
+    }
+
+    /// The findings that are named [`SET_ASIDE`].
+    pub fn set_aside_findings(&self) -> Vec<Finding> {
+        let lines = self.set_aside.iter();
+        lines
+            .map(|line| Finding::new(SET_ASIDE, "", line.clone()))
+            .collect()
     }
 
     /// Records a foreign key of which only one table is imported. With `is_refused` that prevents the

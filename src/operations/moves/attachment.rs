@@ -18,7 +18,7 @@ use pyql_manager::source::Attachment;
 use pyql_replication::replica::ReplicaHandle;
 
 use crate::agent::Agent;
-use crate::cutover::check_report;
+use crate::cutover::check_consent;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{ImportTransaction, Statements};
@@ -89,6 +89,7 @@ impl Migration {
             imports_empty,
             chosen,
             automatic,
+            consent,
         } = attachment;
         let agent = Agent(Arc::new(self.manager.joins.connect(&applicant, &found)?));
         let definitions = agent
@@ -100,7 +101,7 @@ impl Migration {
         }
         check_refusals(report)?;
         match automatic {
-            Some(options) => check_report(report, options)?,
+            Some(_) => check_consent(report, &consent)?,
             None => refuse_any(
                 "the database's changes cannot be followed",
                 report.stream_obstacles.iter(),

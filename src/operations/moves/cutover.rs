@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::try_join;
 use pyql_catalog::ReplicaState;
+use pyql_catalog::consent::{Consent, Finding, flags_for, names_for};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
@@ -39,17 +40,30 @@ const CLOSED_MAX: Duration = Duration::from_secs(15);
 const APPLIED_MAX: Duration = Duration::from_secs(10);
 const APPLIED_POLL: Duration = Duration::from_millis(2);
 
-/// Fails if a report rules out a cutover with these options.
+/// Fails if a report rules out a cutover, or has findings that the owner's order does not accept.
+pub(crate) fn check_consent(report: &Report, consent: &Consent) -> Result<()> {
+    refuse_cutover(report, &consent.missing(report.findings()))
+}
+
+/// Like [`check_consent`], for the later steps of an automatic cutover, whose order was checked when
+/// it was given. The import itself can find more to set aside.
 pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<()> {
+    let consent = Consent::new(Vec::new(), options.sets_aside);
+    refuse_cutover(report, &consent.missing(report.set_aside_findings()))
+}
+
+fn refuse_cutover(report: &Report, unaccepted: &[Finding]) -> Result<()> {
     refuse_any(
         "there can be no cutover",
         report.refusals.iter().chain(&report.cutover_obstacles),
     )?;
-    if options.sets_aside {
-        return Ok(());
-    }
-    let consent = "a cutover needs --set-aside, or set_aside => true, because of these";
-    refuse_any(consent, report.set_aside.iter())
+    let title = format!(
+        "a cutover needs {}, or in SQL accept => '{{{}}}', because of these",
+        flags_for(unaccepted),
+        names_for(unaccepted).join(",")
+    );
+    let lines: Vec<_> = unaccepted.iter().map(Finding::to_string).collect();
+    refuse_any(&title, lines.iter())
 }
 
 /// Fails if an automatic cutover would take the source away from programs that write to it.
@@ -72,16 +86,25 @@ fn has_same_tables(before: &Schema, after: &Schema) -> bool {
 }
 
 impl Migration {
-    /// Cuts over from a source that is followed. Returns notices.
-    pub(crate) async fn cut_over(&mut self, options: CutoverOptions) -> Result<Vec<String>> {
+    /// Cuts over from a source that is followed. An automatic cutover has no `consent` of its own.
+    /// Returns notices.
+    pub(crate) async fn cut_over(
+        &mut self,
+        options: CutoverOptions,
+        consent: Option<Consent>,
+    ) -> Result<Vec<String>> {
+        let check = |report: &Report| match &consent {
+            Some(consent) => check_consent(report, consent),
+            None => check_report(report, options),
+        };
         // This also tries the constraints that are missing, and the privileges.
         self.import().await?;
-        check_report(&self.report, options)?;
+        check(&self.report)?;
         let source = self.site.source()?;
         check_unattended(&ImportTransaction::begin(&self.site).await?)?;
         let compared = Box::pin(self.verify_while_following()).await?;
         let mut notices = compared.verdict(options.sets_aside)?;
-        check_report(&self.report, options)?;
+        check(&self.report)?;
         self.show_activity(Some("preparing the cutover"));
         let agent = self.agent()?;
         self.approach(&agent, source.number).await?;

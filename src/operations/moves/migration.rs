@@ -135,10 +135,13 @@ impl Migration {
     }
 
     pub(crate) fn show_report(&mut self, report: Report) {
+        let named = report.needs_consent.iter().map(ToString::to_string);
+        let named: Vec<_> = named.collect();
         let kinds = [
             ("refused", &report.refusals),
             (NO_STREAM, &report.stream_obstacles),
             ("no cutover", &report.cutover_obstacles),
+            ("needs consent", &named),
             ("set aside", &report.set_aside),
             ("note", &report.notes),
         ];
@@ -147,7 +150,9 @@ impl Migration {
                 .iter()
                 .map(move |note| (kind.to_owned(), note.clone()))
         });
-        self.manager.source.status.lock().notes = notes.take(NOTES_MAX).collect();
+        let mut status = self.manager.source.status.lock();
+        status.notes = notes.take(NOTES_MAX).collect();
+        status.findings = report.findings().into_iter().take(NOTES_MAX).collect();
         self.report = report;
     }
 

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::{Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::group::Format;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
 use pyql_endpoint::message::{CallResult, EndpointCall, FORMAT_HEADER, PATH};
@@ -65,8 +66,8 @@ pub struct JoinConfig {
     pub replace: bool,
     /// Whether the database stays the writer after its import.
     pub follow: bool,
-    /// See [`pyql_catalog::source::CutoverOptions::sets_aside`].
-    pub set_aside: bool,
+    /// What the owner accepts for the cutover.
+    pub consent: Consent,
     /// Whether nodes keep replicas of the data cluster. `None` changes nothing.
     pub embedded: Option<bool>,
     /// The codes with which the owner lets released databases join again.
@@ -206,11 +207,16 @@ pub(super) async fn join(
         "replace": joining.replace,
         "embedded": joining.embedded,
         "follow": joining.follow,
-        "set_aside": joining.set_aside,
+        "set_aside": joining.consent.sets_aside(),
     });
     // Nodes of 0.5.0 refuse this member.
     if !joining.rejoin.is_empty() {
         body["rejoin"] = json!(joining.rejoin);
+    }
+    // A node of version 0.5.0 refuses the member, even if it is empty.
+    let accepted = joining.consent.other_names();
+    if !accepted.is_empty() {
+        body["accept"] = json!(accepted);
     }
     let request = joining::Request {
         url: &joining.service,

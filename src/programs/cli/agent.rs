@@ -12,6 +12,7 @@ use pyql_agent::{
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::ListenerTls;
+use pyql_catalog::consent::Consent;
 use pyql_rpc::joining::JoinCredentials;
 
 use super::config::ConfigFlags;
@@ -215,8 +216,18 @@ struct Cluster {
     /// the schema pyql_kept in PostgreSQL, and is renamed in SQLite and MySQL
     #[arg(long, help_heading = "Replication")]
     replace: bool,
-    /// With --action init: allows pyql to disable your database's triggers until you cut back.
-    /// For a mirror: allows it to end native mode
+    /// With --action init: accepts that something stops working. Give the name that the error shows in
+    /// brackets, such as job:nightly, or a whole kind, such as job. Repeat the flag for more names
+    #[arg(
+        long,
+        env = "PYQL_ACCEPT",
+        value_name = "NAME",
+        value_delimiter = ',',
+        help_heading = "Replication"
+    )]
+    accept: Vec<String>,
+    /// Short for --accept set-aside. With --action init: allows pyql to disable your database's triggers
+    /// until you cut back. For a mirror: allows it to end native mode
     #[arg(long, env = "PYQL_SET_ASIDE", help_heading = "Replication")]
     set_aside: bool,
     /// Stores the tables only in external replicas, and not on the nodes
@@ -337,7 +348,7 @@ impl Cluster {
             tables,
             replace: self.replace,
             follow: self.action == Action::Follow,
-            set_aside: self.set_aside,
+            consent: Consent::new(self.accept.clone(), self.set_aside),
             embedded: self.no_embedded.then_some(false),
             rejoin: self.rejoin.clone(),
         }))

@@ -11,6 +11,7 @@ mod archive;
 mod ask;
 mod backup;
 mod config;
+mod consent;
 mod doctor;
 mod k8s;
 mod listen;

@@ -6,11 +6,13 @@ use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::consent::Consent;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::ask::{Nodes, URL};
 use super::backup::meter::say;
+use super::consent::ask_for;
 use super::run::print;
 use super::secret::Login;
 use super::status::table::{cell, table};
@@ -66,7 +68,13 @@ enum Step {
     /// Switches writes to pyql. The source then refuses direct writes
     #[command(after_help = example("cutover --set-aside"))]
     Cutover {
-        /// Allows pyql to disable the source's triggers until you cut back
+        /// Accepts that something stops working. Give the name that "pyql move" shows in brackets, such as
+        /// job:nightly, or a whole kind, such as job. Repeat the flag for more names
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        // A node of version 0.5.0 refuses the member, even if it is empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        accept: Vec<String>,
+        /// Short for --accept set-aside: allows pyql to disable the source's triggers until you cut back
         #[arg(long)]
         set_aside: bool,
     },
@@ -101,6 +109,18 @@ enum Step {
 }
 
 impl Step {
+    /// On a terminal, asks for the consent that the flags lack. The leader checks the result.
+    fn ask_for_consent(&mut self, state: &Json) {
+        let Step::Cutover { accept, set_aside } = self else {
+            return;
+        };
+        let findings = serde_json::from_value(state["source"]["findings"].clone());
+        let mut consent = Consent::new(std::mem::take(accept), *set_aside);
+        ask_for(&mut consent, findings.unwrap_or_default());
+        *accept = consent.other_names();
+        *set_aside = consent.sets_aside();
+    }
+
     /// Says which rows the step overwrites, and with what.
     fn overwrites(&self, cluster: &str, state: &Json) -> Option<String> {
         let sources = source_count(state);
@@ -144,7 +164,7 @@ fn source_count(state: &Json) -> usize {
 }
 
 impl Move {
-    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+    pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
         // clap cannot require a global flag.
         let missing = || {
             Error::new(
@@ -161,7 +181,7 @@ impl Move {
             utf8_percent_encode(&cluster, NON_ALPHANUMERIC)
         );
         let mut taken = Ok(());
-        if let Some(step) = &self.step {
+        if let Some(step) = &mut self.step {
             // If this fails, the step itself gives the better error.
             let before = nodes.ask(&path, Some(&login)).await;
             let before = before
@@ -170,6 +190,7 @@ impl Move {
             if let Some(plan) = step.overwrites(&cluster, &before) {
                 say(&plan);
             }
+            step.ask_for_consent(&before);
             let answer = nodes
                 .post(&format!("{path}/step"), &login, &json!(step))
                 .await;

@@ -34,8 +34,8 @@ pub struct JoinOptions {
     pub embedded: Option<bool>,
     /// Whether the database stays the writer after its import.
     pub follow: bool,
-    /// See [`CutoverOptions::sets_aside`]. For a mirror, the consent to end native mode.
-    pub set_aside: bool,
+    /// What the owner accepts for the cutover. For a mirror, `set-aside` accepts the end of native mode.
+    pub consent: pyql_catalog::consent::Consent,
     /// Whether a database without tables becomes the source, too, and not a mirror.
     pub imports_empty: bool,
     /// Ends the import, and gives the database back.
@@ -153,7 +153,9 @@ async fn admit(
     let is_new = known_replica(cluster, found.database).is_none();
     let mut notes = Vec::new();
     if is_new {
-        notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
+        notes = manager
+            .prepare_mode_for(&found, joining.consent.sets_aside())
+            .await?;
     } else {
         // A replica goes on at its new address even if its new tables are refused.
         joins.add_agent(cluster, applicant, &found).await?;
@@ -172,9 +174,10 @@ async fn admit(
             imports_empty: joining.imports_empty,
             chosen: joining.tables.clone().unwrap_or_default(),
             automatic: (!joining.follow).then_some(CutoverOptions {
-                sets_aside: joining.set_aside,
+                sets_aside: joining.consent.sets_aside(),
                 copies_nothing,
             }),
+            consent: joining.consent.clone(),
         };
         let ordered = manager.source.order(Order::Attach(Box::new(attachment)));
         let Some(attached) = joining.cancel.run_until_cancelled(ordered).await else {

@@ -23,7 +23,8 @@ use super::error::Failure;
 use super::request_id;
 
 /// The members of a body whose values are logged, at any depth. Any other may be a secret.
-const SHOWN: [&str; 15] = [
+const SHOWN: [&str; 16] = [
+    "accept",
     "address",
     "allow",
     "cluster",

@@ -7,6 +7,7 @@ use axum::response::Response;
 use axum::routing::{delete, get, post};
 use pyql_auth::account;
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::consent::Consent;
 use pyql_catalog::group::Version;
 use pyql_catalog::{ReplicaState, SYSTEM_CLUSTER};
 use pyql_json::{Json, check_description};
@@ -38,6 +39,7 @@ const JOIN_MEMBERS: &[&str] = &[
     "follow",
     "set_aside",
     "rejoin",
+    "accept",
 ];
 
 pub(super) fn routes() -> Router {
@@ -321,7 +323,7 @@ async fn join(
         },
         embedded: embedded(&body)?,
         follow: matches!(body.get("follow"), Some(Json::Bool(true))),
-        set_aside: matches!(body.get("set_aside"), Some(Json::Bool(true))),
+        consent: consent(&body).map_err(|error| Failure::request(&error))?,
         cancel: CancellationToken::new(),
         start: Some(start_flags(&name, &body)?),
     };
@@ -395,6 +397,21 @@ async fn join_new(
         let _ = http.services.admin().drop_cluster(id).await;
     }
     joined
+}
+
+/// The consent that the members `accept` and `set_aside` give.
+fn consent(body: &Json) -> Result<Consent, Error> {
+    let names: Option<Vec<String>> = match body.get("accept") {
+        None | Some(Json::Null) => Some(Vec::new()),
+        Some(Json::List(names)) => names
+            .iter()
+            .map(|name| name.as_text().map(str::to_owned))
+            .collect(),
+        Some(_) => None,
+    };
+    let wrong = || Error::new(SqlState::SYNTAX_ERROR, "accept must be a list of names");
+    let sets_aside = matches!(body.get("set_aside"), Some(Json::Bool(true)));
+    Ok(Consent::new(names.ok_or_else(wrong)?, sets_aside))
 }
 
 /// Checks the members of a request to join that are not read one by one.

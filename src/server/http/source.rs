@@ -5,7 +5,8 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
-use pyql_catalog::source::{CutoverOptions, VerifiedTable};
+use pyql_catalog::consent::Consent;
+use pyql_catalog::source::VerifiedTable;
 use pyql_manager::source::{Order, ReleaseOptions};
 use serde::Deserialize;
 use serde_json::json;
@@ -25,6 +26,8 @@ enum Step {
     Cutover {
         #[serde(default)]
         set_aside: bool,
+        #[serde(default)]
+        accept: Vec<String>,
     },
     Cutback {
         #[serde(default)]
@@ -119,10 +122,7 @@ async fn take_step(
     let order = match step {
         Step::Verify {} => Order::Verify,
         Step::CatchUp {} => Order::CatchUp,
-        Step::Cutover { set_aside } => Order::Cutover(CutoverOptions {
-            sets_aside: set_aside,
-            copies_nothing: false,
-        }),
+        Step::Cutover { set_aside, accept } => Order::Cutover(Consent::new(accept, set_aside)),
         Step::Cutback { discard } => Order::Cutback { discards: discard },
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,

@@ -155,11 +155,12 @@ impl Procedure {
                 vec![
                     parameter("address", Type::Text, None),
                     parameter("token", Type::Text, None),
-                    parameter("tables", texts, Some(Value::Null)),
+                    parameter("tables", texts.clone(), Some(Value::Null)),
                     option("replace"),
                     parameter("embedded", Type::Bool, Some(Value::Null)),
                     option("follow"),
                     option("set_aside"),
+                    parameter("accept", texts, Some(Value::Null)),
                 ]
             }
             Procedure::SetLimit => vec![
@@ -191,7 +192,10 @@ impl Procedure {
                 vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
             }
             Procedure::EndArchiving | Procedure::AcceptArchive => Vec::new(),
-            Procedure::Cutover => vec![option("set_aside")],
+            Procedure::Cutover => vec![
+                option("set_aside"),
+                parameter("accept", texts, Some(Value::Null)),
+            ],
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
             Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],

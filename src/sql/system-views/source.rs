@@ -1,5 +1,6 @@
 //! The state of a data cluster's source, as the leader reports it.
 
+use pyql_catalog::consent::Finding;
 use pyql_macros::Msgpack;
 use serde::{Deserialize, Serialize};
 
@@ -29,4 +30,6 @@ pub struct SourceView {
     pub verified: Option<(i64, u64)>,
     /// What is not carried or stands in the way, each with its kind.
     pub notes: Vec<(String, String)>,
+    /// What a cutover needs consent for.
+    pub findings: Vec<Finding>,
 }

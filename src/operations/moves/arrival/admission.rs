@@ -16,7 +16,7 @@ use pyql_manager::source::Attachment;
 use super::definitions::keep_new;
 use crate::agent::Agent;
 use crate::attachment::check_refusals;
-use crate::cutover::check_report;
+use crate::cutover::check_consent;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::Statements;
@@ -70,7 +70,7 @@ impl Migration {
         self.expect_agents(&cluster).await?;
         let options = attachment.automatic.unwrap_or_default();
         check_refusals(&definitions.forecast())?;
-        check_report(&definitions.forecast(), options)?;
+        check_consent(&definitions.forecast(), &attachment.consent)?;
         keep_new(&Statements::begin(&self.site)?, database, &mut definitions)?;
         self.check_room(&definitions)?;
         let arrival = Arrival {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Instant;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError};
@@ -202,7 +203,7 @@ impl Driver {
             (Phase::Following, _, automatic) => {
                 migration.settle().await?;
                 match automatic {
-                    Some(options) => drop(migration.cut_over(options).await?),
+                    Some(options) => drop(migration.cut_over(options, None).await?),
                     None if migration.known.is_none() => migration.import().await?,
                     None if !self.awaiting.is_empty() => self.answer_awaiting(&Ok(())),
                     None => migration.follow().await?,
@@ -464,15 +465,21 @@ impl Driver {
                 Ok(()) => return self.awaiting.push(reply),
                 Err(failure) => Err(failure),
             },
-            Order::Cutover(options) => {
+            Order::Cutover(consent) => {
+                let options = CutoverOptions {
+                    sets_aside: consent.sets_aside(),
+                    copies_nothing: false,
+                };
                 match self.migration.site.source().map(|source| source.phase) {
-                    Ok(Phase::Standby) => match self.leave_standby(options).await {
+                    Ok(Phase::Standby) => match self.leave_standby(options, &consent).await {
                         Ok(()) => return self.awaiting.push(reply),
                         Err(failure) => Err(failure),
                     },
                     _ => {
-                        self.while_following(|migration| Box::pin(migration.cut_over(options)))
-                            .await
+                        self.while_following(|migration| {
+                            Box::pin(migration.cut_over(options, Some(consent.clone())))
+                        })
+                        .await
                     }
                 }
             }
@@ -527,12 +534,12 @@ impl Driver {
     }
 
     /// Starts the import and the automatic cutover of a source whose changes were not followed.
-    async fn leave_standby(&mut self, options: CutoverOptions) -> Result<()> {
+    async fn leave_standby(&mut self, options: CutoverOptions, consent: &Consent) -> Result<()> {
         let migration = &self.migration;
         let site = &migration.site;
         let scope = site.scope(&site.source()?.chosen, site.schema()?)?;
         let definitions = migration.agent()?.examine(scope).await?;
-        crate::cutover::check_report(&definitions.forecast(), options)?;
+        crate::cutover::check_consent(&definitions.forecast(), consent)?;
         self.show_error(None);
         let has_stream = definitions.report.stream_obstacles.is_empty();
         let begin = |source: &mut Source| {

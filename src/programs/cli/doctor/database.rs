@@ -6,6 +6,7 @@ use pyql_agent::{DatabaseLocation, UserDatabase};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
+use pyql_catalog::consent::{Finding, flags_for};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::StorageError;
@@ -117,7 +118,7 @@ fn section(title: &str, lines: &[String]) -> String {
     }
 }
 
-/// Lists what is carried, limited and refused.
+/// Lists what is refused, needs consent, is limited and is carried. What needs a decision comes first.
 pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> String {
     let tables = schema
         .visible_tables()
@@ -144,7 +145,23 @@ pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> 
             .filter(|(_, count)| *count > 0)
             .map(|(kind, count)| format!("{kind}: {count}")),
     );
+    let findings = report.findings();
+    let named: Vec<_> = findings.iter().map(Finding::to_string).collect();
     let sections = [
+        section("Refused", &report.refusals),
+        section("Refused at a cutover", &report.cutover_obstacles),
+        section(
+            &format!(
+                "Stops working when pyql takes over the writes, which needs {}",
+                flags_for(&findings)
+            ),
+            &named,
+        ),
+        section(
+            "Missing for following its changes",
+            &report.stream_obstacles,
+        ),
+        section("Limited, altered or ignored", &report.notes),
         section(
             if report.refusals.is_empty() {
                 "Carried"
@@ -153,17 +170,6 @@ pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> 
             },
             &carried,
         ),
-        section("Limited, altered or ignored", &report.notes),
-        section(
-            "Set aside by a cutover, which then needs --set-aside",
-            &report.set_aside,
-        ),
-        section(
-            "Missing for following its changes",
-            &report.stream_obstacles,
-        ),
-        section("Refused at a cutover", &report.cutover_obstacles),
-        section("Refused", &report.refusals),
     ];
     sections.concat()
 }

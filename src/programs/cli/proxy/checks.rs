@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::Scope;
 
 use super::database::{Database, Role};
 use super::refused;
 use super::setup::{OTHER_DIRECTORY, Progress, Setup};
+use crate::consent;
 use crate::doctor::{findings, forecast};
 use crate::run::print;
-use crate::secret::{is_interactive, prompt};
 
 /// The time after which a restart goes on without an answer of the source.
 const SOURCE_WAIT: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
 }
 
 /// Fails unless the source belongs to the data directory, or is free and may be taken over.
-pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
+pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     let source = setup.source;
     let runtime = setup.runtime;
     let progress = Progress::read(&setup.config.data)?;
@@ -55,7 +56,7 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
         None if !progress.has_served => {
-            let schema = report(setup).await?;
+            let (schema, findings) = report(setup).await?;
             for mirror in setup.mirrors {
                 check_mirror(setup, mirror, &schema).await?;
             }
@@ -64,6 +65,7 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
                     "Native mode will be off, because {obstacle}. pyql's collator will sort text, and fewer queries are pushed down.\n"
                 ));
             }
+            consent::require(&mut setup.accepted, findings, &source.name)?;
             ask(setup)
         }
         None if setup.consent.force && !looks_released(setup).await => Ok(()),
@@ -100,8 +102,8 @@ pub(super) fn of_another_cluster(database: &Database) -> Error {
     )
 }
 
-/// Prints the doctor's report, and returns the schema that the import will have.
-async fn report(setup: &Setup<'_>) -> Result<Schema> {
+/// Prints the doctor's report, and returns the schema that the import will have, and what needs consent.
+async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
     let source = setup.source;
     let scope = Scope {
         lacks_embedded: true,
@@ -112,6 +114,8 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
     let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
     // The proxy copies no rows, so it needs no change stream.
     report.stream_obstacles.clear();
+    // Its start is the cutover.
+    report.refusals.append(&mut report.cutover_obstacles);
     if let Some(user) = source.location.login()?.user {
         report.notes.push(format!(
             "role {user} can log in at once, as the owner of the pyql database"
@@ -122,7 +126,7 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
         |character: char| character.is_control() && character != '\n',
         " ",
     ));
-    let count = report.refusals.len() + report.cutover_obstacles.len();
+    let count = report.refusals.len();
     if count > 0 {
         let message = format!(
             "pyql cannot serve {} as it is: {count} refused",
@@ -131,16 +135,7 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
         let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
         return Err(error.hint("Nothing was changed. The report says what to fix."));
     }
-    if !report.set_aside.is_empty() && !setup.consent.set_aside {
-        let error = refused(format!(
-            "{} has objects that pyql would set aside",
-            source.name
-        ));
-        return Err(
-            error.hint("Nothing was changed. Read the report, and add --set-aside to accept that.")
-        );
-    }
-    Ok(Schema::clone(&examined.schema))
+    Ok((Schema::clone(&examined.schema), report.findings()))
 }
 
 /// Names the first mirror that rules out native mode for a PostgreSQL source.
@@ -218,8 +213,7 @@ fn ask(setup: &Setup<'_>) -> Result<()> {
         "{} will refuse direct writes until you run `pyql release`.\n",
         setup.source.name
     ));
-    let is_yes = |answer: String| ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
-    if setup.consent.yes || is_interactive() && prompt("Continue? [y/N] ").is_ok_and(is_yes) {
+    if setup.consent.yes || consent::confirms("Continue?") {
         return Ok(());
     }
     Err(

@@ -20,6 +20,7 @@ use pyql_node::{Bootstrap, GroupConfig, Node, NodeConfig};
 
 use super::archive::ArchiveFlags;
 use super::config::ConfigFlags;
+use super::consent::ConsentFlags;
 use super::listen::{Listen, address};
 use super::run::until_stopped;
 use super::secret::secret;
@@ -70,6 +71,8 @@ pub(super) struct Proxy {
     /// Lets a mirror that you have removed join again. Give the code that the error message names
     #[arg(long, env = "PYQL_REJOIN", value_name = "CODE", value_delimiter = ',')]
     rejoin: Vec<String>,
+    #[command(flatten)]
+    accepted: ConsentFlags,
     /// The password of the user "admin" [default: generated and printed once]
     #[arg(
         long,
@@ -114,12 +117,9 @@ pub(super) struct Proxy {
 /// What the owner of the databases permits.
 #[derive(Args, Clone, Copy)]
 struct Consent {
-    /// Does not ask before your database begins to refuse direct writes
+    /// Does not ask before your database begins to refuse direct writes. It does not replace --accept
     #[arg(long)]
     yes: bool,
-    /// Accepts that the triggers and constraints which the report lists are set aside until the release
-    #[arg(long, env = "PYQL_SET_ASIDE")]
-    set_aside: bool,
     /// Moves a mirror's own tables aside if pyql needs their names
     #[arg(long)]
     replace: bool,
@@ -172,15 +172,16 @@ impl Proxy {
         pyql_node::check_format(&config.data, &runtime)?;
         drop(directory::open(&config.data, &runtime)?);
         config.prepare_process()?;
-        let setup = Setup {
+        let mut setup = Setup {
             source: &source,
             mirrors: &mirrors,
             config: &config,
             consent: self.consent,
             rejoin: &self.rejoin,
+            accepted: self.accepted.consent(),
             runtime: &runtime,
         };
-        checks::before_start(&setup).await?;
+        checks::before_start(&mut setup).await?;
         let starts = all
             .iter()
             .map(|database| database.start_agent(&config, peer.ip(), &runtime));

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use pyql_auth::password::{self, random_verifier};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::consent;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Cluster, ReplicaLocation, ScramVerifier, UserKind};
 use pyql_endpoint::directory::{failed, keep};
@@ -97,6 +98,8 @@ pub(super) struct Setup<'a> {
     pub(super) config: &'a NodeConfig,
     pub(super) consent: Consent,
     pub(super) rejoin: &'a [String],
+    /// The findings that the owner has accepted, by flags or on the terminal.
+    pub(super) accepted: consent::Consent,
     pub(super) runtime: &'a Runtime,
 }
 
@@ -210,7 +213,7 @@ impl Setup<'_> {
             tables: None,
             embedded: Some(false),
             imports_empty: true,
-            set_aside: self.consent.set_aside,
+            consent: self.accepted.clone(),
             ..self.options(applicant)
         };
         let notes = join(node, id, options).await?;
@@ -351,7 +354,7 @@ impl Setup<'_> {
             tables: Some(Vec::new()),
             embedded: None,
             follow: false,
-            set_aside: false,
+            consent: consent::Consent::default(),
             imports_empty: false,
             cancel: Default::default(),
             start: None,

@@ -7,8 +7,8 @@ use pyql_auth::account;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::budget::Limit;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::joins::{JoinChange, Network};
-use pyql_catalog::source::CutoverOptions;
 use pyql_catalog::{Catalog, ClusterState, SYSTEM_CLUSTER, User};
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::procedure::Procedure;
@@ -25,6 +25,11 @@ use super::Administration;
 use super::arguments::{names, null_argument, text};
 use super::ownership::not_owner;
 use crate::joining::{JoinOptions, join, remove};
+
+/// The consent that the arguments `accept` and `set_aside` give.
+fn consent(accept: &Value, sets_aside: bool) -> Result<Consent> {
+    Ok(Consent::new(names(accept)?.unwrap_or_default(), sets_aside))
+}
 
 impl Administration<'_> {
     /// Runs CALL of a built-in procedure.
@@ -69,10 +74,9 @@ impl Administration<'_> {
             self.own_cluster()?;
         }
         let order = match (procedure, values) {
-            (Procedure::Cutover, [Value::Bool(sets_aside)]) => Order::Cutover(CutoverOptions {
-                sets_aside: *sets_aside,
-                copies_nothing: false,
-            }),
+            (Procedure::Cutover, [Value::Bool(sets_aside), accept]) => {
+                Order::Cutover(consent(accept, *sets_aside)?)
+            }
             (Procedure::Cutback, [Value::Bool(discards)]) => Order::Cutback {
                 discards: *discards,
             },
@@ -107,7 +111,19 @@ impl Administration<'_> {
         let values = self.arguments(call, parameters)?;
         self.admin.note_request().await?;
         match (call.procedure, values.as_slice()) {
-            (Procedure::Join, [address, token, tables, replace, embedded, follow, set_aside]) => {
+            (
+                Procedure::Join,
+                [
+                    address,
+                    token,
+                    tables,
+                    replace,
+                    embedded,
+                    follow,
+                    set_aside,
+                    accept,
+                ],
+            ) => {
                 self.require_named_owner()?;
                 let joining = JoinOptions {
                     imports_empty: false,
@@ -121,7 +137,7 @@ impl Administration<'_> {
                     tables: names(tables)?,
                     embedded: boolean(embedded),
                     follow: *follow == Value::Bool(true),
-                    set_aside: *set_aside == Value::Bool(true),
+                    consent: consent(accept, *set_aside == Value::Bool(true))?,
                     cancel: self.env.control.token(),
                     start: None,
                 };

@@ -177,10 +177,16 @@ function cutOver(name) {
   ask({
     title: `Cut ${name} over`,
     text: "From then on the source refuses writes, and pyql accepts them. Have the application ready to use pyql.",
-    fields: checkbox("Set aside the triggers, defaults and constraints that the notes list", "aside"),
+    fields: [
+      checkbox("Set aside the triggers, defaults and constraints that the notes list", "aside"),
+      textField("Names of the other notes that you accept, separated by commas", "accept", null, { required: false }),
+    ],
     action: "Cut over",
-    act: async ({ aside }, signal) =>
-      outcome("pyql accepts the writes.", await sql(name, "CALL pyql.cutover($1)", [String(Boolean(aside))], signal)),
+    act: async ({ aside, accept }, signal) =>
+      outcome(
+        "pyql accepts the writes.",
+        await sql(name, "CALL pyql.cutover($1, $2)", [String(Boolean(aside)), `{${accept}}`], signal),
+      ),
   });
 }
 

@@ -1,0 +1,140 @@
+//! Consent by name. Whatever stops working because of a step is a [`Finding`], and the step is only
+//! taken once the owner's [`Consent`] covers all findings.
+//!
+//! Consent belongs to the command that gives it, and is not stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use pyql_macros::Msgpack;
+use serde::{Deserialize, Serialize};
+
+/// The name of all triggers, constraints and settings that a cutover sets aside. Its flag,
+/// `--set-aside`, is short for `--accept set-aside`.
+pub const SET_ASIDE: &str = "set-aside";
+
+/// The maximum number of names of one kind that an error recommends. Beyond that it names the kind.
+const NAMES_OF_KIND_MAX: usize = 10;
+
+/// Something that will stop working, or will work differently.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct Finding {
+    /// The name by which the owner accepts it: `KIND` or `KIND:OBJECT`. Scripts contain these names,
+    /// so they must not change. Several findings may share a name.
+    pub name: String,
+    /// Names the object, what happens to it, and what the owner can do instead.
+    pub text: String,
+}
+
+/// The names and kinds of the findings that the owner accepts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Consent(BTreeSet<String>);
+
+impl Finding {
+    /// Creates a finding with a name such as `job:nightly`, or only `job` if `object` is empty.
+    /// Characters that would need quotes in a shell or in a list become `_`.
+    pub fn new(kind: &str, object: &str, text: String) -> Finding {
+        let is_plain = |character: char| character.is_alphanumeric() || "_-.".contains(character);
+        let name = if object.is_empty() {
+            kind.to_owned()
+        } else {
+            let object = object.replace(|character: char| !is_plain(character), "_");
+            format!("{kind}:{object}")
+        };
+        Finding { name, text }
+    }
+
+    fn kind(&self) -> &str {
+        self.name
+            .split_once(':')
+            .map_or(self.name.as_str(), |(kind, _)| kind)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{}] {}", self.name, self.text)
+    }
+}
+
+impl Consent {
+    /// The consent that `--accept` and `--set-aside` give.
+    pub fn new(names: Vec<String>, sets_aside: bool) -> Consent {
+        let set_aside = sets_aside.then(|| SET_ASIDE.to_owned());
+        Consent(names.into_iter().chain(set_aside).collect())
+    }
+
+    /// Adds the name of a finding, or a whole kind.
+    pub fn accept(&mut self, name: &str) {
+        self.0.insert(name.to_owned());
+    }
+
+    /// Whether [`SET_ASIDE`] is accepted.
+    pub fn sets_aside(&self) -> bool {
+        self.0.contains(SET_ASIDE)
+    }
+
+    /// The accepted names apart from [`SET_ASIDE`], for which requests have a member of their own.
+    pub fn other_names(&self) -> Vec<String> {
+        let others = self.0.iter().filter(|name| *name != SET_ASIDE);
+        others.cloned().collect()
+    }
+
+    /// Returns the findings that are accepted neither by their name nor by their kind.
+    pub fn missing(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
+        findings
+            .retain(|finding| !self.0.contains(&finding.name) && !self.0.contains(finding.kind()));
+        findings
+    }
+}
+
+/// The names that accept the findings, without repetitions.
+pub fn names_for(findings: &[Finding]) -> Vec<&str> {
+    let mut kinds: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for finding in findings {
+        let names = kinds.entry(finding.kind()).or_default();
+        names.insert(&finding.name);
+    }
+    let mut all = Vec::new();
+    for (kind, names) in kinds {
+        if names.len() > NAMES_OF_KIND_MAX {
+            all.push(kind);
+        } else {
+            all.extend(names);
+        }
+    }
+    all
+}
+
+/// The flags that accept the findings, ready to be pasted into a shell.
+pub fn flags_for(findings: &[Finding]) -> String {
+    let flags = names_for(findings).into_iter().map(|name| match name {
+        SET_ASIDE => "--set-aside".to_owned(),
+        name => format!("--accept {name}"),
+    });
+    flags.collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finding_is_accepted_by_its_name_or_its_kind() {
+        let findings = vec![
+            Finding::new("job", "a b;$c", String::new()),
+            Finding::new("job", "nightly", String::new()),
+            Finding::new(SET_ASIDE, "", String::new()),
+        ];
+        let lacking = |names: &[&str], sets_aside| {
+            let names = names.iter().map(|name| name.to_string()).collect();
+            flags_for(&Consent::new(names, sets_aside).missing(findings.clone()))
+        };
+        assert_eq!(
+            lacking(&["nightly", "job:"], false),
+            "--accept job:a_b__c --accept job:nightly --set-aside"
+        );
+        assert_eq!(lacking(&["job:nightly"], true), "--accept job:a_b__c");
+        assert_eq!(lacking(&["job", "set-aside"], false), "");
+    }
+}
