@@ -3,3 +3,5 @@
 mod case_file;
 mod case_servers;
 mod cases;
+mod expected;
+mod postgres;

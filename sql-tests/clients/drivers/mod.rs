@@ -164,16 +164,24 @@ async fn through_follower(directory: &str, packages: &[&str], imports: &str) -> 
     failed.collect()
 }
 
-/// Runs a script of `sql-tests/sql/suites`, which compares PostgreSQL and a node on one of PostgreSQL's own suites.
-pub(crate) async fn suite_holds(script: &str, servers: &[Postgres]) -> Result<(), String> {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/sql/suites");
+/// The directory of the scripts that run PostgreSQL's own suites.
+pub(crate) const SUITES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sql-tests/sql/suites");
+
+/// Returns a directory with the tests in PostgreSQL's source. Each user has its own, so it needs no lock.
+pub(crate) fn postgresql_source(user: &str) -> PathBuf {
     let source = Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join(script)
+        .join(user)
         .with_extension("source");
-    if let Err(error) = finish(Command::new(scripts.join("fetch")).arg(&source)) {
+    if let Err(error) = finish(Command::new(Path::new(SUITES).join("fetch")).arg(&source)) {
         eprintln!("{error}");
         skip("apt-get cannot fetch the source of PostgreSQL 15");
     }
+    source
+}
+
+/// Runs a script of `sql-tests/sql/suites`, which compares PostgreSQL and a node on one of PostgreSQL's own suites.
+pub(crate) async fn suite_holds(script: &str, servers: &[Postgres]) -> Result<(), String> {
+    let source = postgresql_source(script);
     let group = Group::start(1).await;
     let url = |user: &str, port, database: &str| {
         format!("postgres://{user}:{PASSWORD}@127.0.0.1:{port}/{database}")
@@ -188,7 +196,7 @@ pub(crate) async fn suite_holds(script: &str, servers: &[Postgres]) -> Result<()
     finish(
         Command::new(python())
             .arg("-B")
-            .arg(scripts.join(script))
+            .arg(Path::new(SUITES).join(script))
             .arg(source)
             .arg(url("admin", group.nodes[0].pg, "pyql"))
             .args(

@@ -65,9 +65,13 @@ class Step:
 class Client:
     """A session with psql's variables. It also stands in for the server's files."""
 
-    def __init__(self, url, directory):
+    def __init__(self, session, directory):
+        self.session, self.directory, self.files = session, directory, {}
+
+    @staticmethod
+    def on_new_database(url, directory):
         create_anew(url, DATABASE)
-        self.session, self.directory, self.files = Session(url, DATABASE), directory, {}
+        return Client(Session(url, DATABASE), directory)
 
     def begin_file(self):
         self.session.reconnect()
@@ -155,12 +159,16 @@ def statements(steps, *clients):
             yield step
 
 
-def expectations(directory, url):
+def scheduled(directory):
+    """The names of the files that are not left out, in the order in which PostgreSQL runs them."""
     schedule = re.findall(r"(?m)^test: (.*)", (directory / "parallel_schedule").read_text())
-    names = [it for it in " ".join(schedule).split() if it not in SKIPPED_FILES]
-    client, functions_in_c = Client(url, directory), set()
-    files = {name: list(read(directory / f"sql/{name}.sql", client, functions_in_c)) for name in names}
-    client = Client(url, directory)
+    return [it for it in " ".join(schedule).split() if it not in SKIPPED_FILES]
+
+
+def expectations(directory, url):
+    client, functions_in_c = Client.on_new_database(url, directory), set()
+    files = {name: list(read(directory / f"sql/{name}.sql", client, functions_in_c)) for name in scheduled(directory)}
+    client = Client.on_new_database(url, directory)
     for steps in files.values():
         for step in statements(steps, client):
             first, step.expected = step.expected, client.run(step)
@@ -247,7 +255,7 @@ def changes_of_wrong_answers(wrong):
 def main(source, pyql, postgres, reference):
     directory = pathlib.Path(source) / "src/test/regress"
     files = expectations(directory, postgres)
-    tested, *mirrors = (Client(it, directory) for it in (pyql, postgres, reference))
+    tested, *mirrors = (Client.on_new_database(it, directory) for it in (pyql, postgres, reference))
     counted, agreed, failures, wrong = 0, 0, [], {}
     for name, steps in files.items():
         occurrences = collections.Counter()

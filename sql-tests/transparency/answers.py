@@ -1,0 +1,240 @@
+"""Runs a script through the proxy and directly, in step, and compares the answers.
+
+Each statement goes to the proxy first, so that the direct databases get only what pyql has accepted. The
+replicas take turns, and a query runs on each of them. psql's commands that describe objects are left out.
+"""
+
+import collections
+import contextlib
+import fcntl
+import os
+import pathlib
+import re
+import time
+
+from psycopg.pq import TransactionStatus
+
+from regression import CONTROL, Client, Step, agree, settings, statement_id, treatment
+from scripts import Script, outside_parentheses, substituted
+from server import Answer, Session
+
+# The regression file that creates the tables of all others.
+SETUP = "test_setup"
+
+REFUSALS = pathlib.Path(__file__).parent / "refusals.txt"
+
+# The time in which the replicas must have applied the last write, in seconds.
+SYNC_MAX = 30
+
+# The errors that depend on whether a statement is in a transaction block.
+OF_BLOCKS = ("25001", "25P01", "2D000")
+
+
+class Rows:
+    """The rows that follow a statement. They are taken from the script once, when a server asks for them."""
+
+    def __init__(self, script):
+        self.script, self.taken = script, []
+
+    def __iter__(self):
+        yield from self.taken
+        while True:
+            self.taken.append(self.script.take_rows())
+            yield self.taken[-1]
+
+
+def is_regression_file(name):
+    return name.startswith("regress/")
+
+
+def load(name, path):
+    """Reads a script. A regression file runs alone, after the part of the setup that it mentions."""
+    script = Script(path)
+    if not is_regression_file(name):
+        return script
+    needed, kept = set(re.findall(r"\w+", script.text.lower())), []
+    for sql, command in reversed(list(Script(path.with_stem(SETUP)))):
+        subject = re.match(r"(?i)(?:create \w+|insert into|copy) (\w+)", sql)
+        if command or sql.startswith("GRANT") or subject and subject[1].lower() in needed:
+            needed.update(re.findall(r"\w+", sql.lower()))
+            kept.append(f"\\{command}" if command else sql)
+    script.text = "\n".join([*reversed(kept), script.text])
+    return script
+
+
+def connect(url, path):
+    client = Client(Session(url, None), path.parent.parent)
+    client.begin_file()
+    return client
+
+
+def steps(script, clients):
+    """Yields the statements of a script, and lets the clients obey the commands between them."""
+    is_skipping, variables = False, clients[0].variables
+    for sql, command in script:
+        if re.match(r"(if|endif)\b", command):
+            is_skipping = command != "endif" and substituted(command, variables).split()[1] not in ("t", "true")
+        if is_skipping:
+            continue
+        if command == "quit":
+            return
+        if command.startswith("copy ") and " PROGRAM " not in command:
+            sql, command = command, ""
+        if sql:
+            yield Step(sql, command, Rows(script))
+        else:
+            for client in clients:
+                client.obey("c" if command.startswith("connect") else command)
+
+
+def generated(step, answer):
+    """The statements that \\gexec takes from an answer."""
+    return [Step(value, "") for row in answer.rows for value in row if value] if step.command == "gexec" else []
+
+
+def run_before(name, path, *urls):
+    """Runs the first half of an `imported/` script in each database. Returns the offset of the rest."""
+    path = pathlib.Path(path)
+    script, clients = load(name, path), [connect(url, path) for url in urls]
+    direct, twin, _ = clients
+    # An answer that has an oid must differ in the twin.
+    twin.session.run("CREATE TABLE oids (id serial PRIMARY KEY); DROP TABLE oids")
+    if not name.startswith("imported/"):
+        return 0
+    for step in steps(script, clients):
+        waiting = [step]
+        while waiting:
+            step = waiting.pop(0)
+            waiting += generated(step, [client.run(step) for client in clients][0])
+        is_idle = direct.session.status == TransactionStatus.IDLE
+        if script.offset > len(script.text) / 2 and is_idle and not prepared(direct.session):
+            break
+    return script.offset
+
+
+def prepared(session):
+    return [gid for (gid,) in session.run("SELECT quote_literal(gid) FROM pg_prepared_xacts").rows]
+
+
+def describe(answer):
+    if answer.state:
+        return f"{answer.state} {answer.message}"
+    return f"{answer.tag} {answer.rows!s:.600} {[text for _, text in answer.notices] or ''!s:.300}"
+
+
+class Comparison:
+    def __init__(self, name, path, direct, twin, proxy):
+        self.name, self.refused = name, {}
+        with contextlib.closing(Session(proxy.replace("//admin:", "//pyql_admin:"), "pyql")) as admin:
+            promoted = admin.run("ALTER USER admin SUPERUSER")
+            assert not promoted.state, promoted
+        self.clients = self.direct, self.twin, self.proxy = [connect(url, path) for url in (direct, twin, proxy)]
+        self.observer = Session(proxy, None)
+        self.replicas = [replica for (replica,) in self.observer.run("SELECT id FROM pyql.replicas ORDER BY id").rows]
+
+    def run(self, step, replica):
+        """Returns the answers of the direct database, of its twin, and of the proxy."""
+        status = self.proxy.session.status
+        if status != TransactionStatus.INERROR:
+            self.proxy.session.run(f"SET pyql.replica = {replica}")
+        answer = self.proxy.run(step)
+        answers = [self.follow(client, step, status, answer) for client in (self.direct, self.twin)]
+        for client in (self.direct, self.twin):
+            client.session.assume(self.proxy.session.status)
+        return *answers, answer
+
+    @staticmethod
+    def follow(client, step, status, answer):
+        """Runs a statement directly. If it has failed in the proxy, it must leave nothing here either."""
+        if not answer.state or answer.state in OF_BLOCKS or status == TransactionStatus.INERROR:
+            return client.run(step)
+        if not CONTROL.match(step.sql) and " ; " not in outside_parentheses(step.sql):
+            tried = client.run(step, False)
+            if tried.state not in OF_BLOCKS:
+                return tried
+        return Answer() if answer.state == "0A000" else client.run(step)
+
+    def is_refusal(self, expected, answer):
+        """pyql lacks many functions and notations that the regression files use, and has other errors for them."""
+        if not answer.state or answer.state == expected.state:
+            return False
+        return answer.state == "0A000" or is_regression_file(self.name) and not answer.state.startswith(("08", "57", "58", "XX"))
+
+    def check(self, step, key):
+        """Runs a statement. Returns the direct answer, and a description of a wrong one."""
+        turn = int(key, 16) % len(self.replicas)
+        for replica in self.replicas[turn:] + self.replicas[:turn]:
+            expected, again, answer = self.run(step, replica)
+            step.is_volatile = (collections.Counter(expected.rows), expected.notices) != (collections.Counter(again.rows), again.notices)
+            if self.is_refusal(expected, answer):
+                self.refused[key] = f"{' '.join(step.sql.split()):.80} -- {answer.state} {' '.join(answer.message.split()):.160}"
+                break
+            if not agree(step, expected, answer) and (step.treatment == "count" or answer.state):
+                return expected, f"{step.sql}\n  directly: {describe(expected)}\n  on replica {replica}: {describe(answer)}"
+            if not (answer.columns and re.match(r"(?is)\(*(select\b.*\bfrom|table|with)\b", step.sql) and answer.tag.startswith("SELECT")):
+                break
+        return expected, None
+
+    def out_of_sync(self):
+        """Describes the replicas that are not in sync, or have been repaired."""
+        return self.observer.run("SELECT id, state, reason FROM pyql.replicas WHERE state <> 'in_sync'").rows
+
+    def finish(self):
+        for client in self.clients:
+            client.session.reconnect()
+            for gid in prepared(client.session):
+                client.session.run(f"ROLLBACK PREPARED {gid}")
+            client.session.close()
+
+
+def failures(name, path, offset, *urls):
+    path = pathlib.Path(path)
+    script, comparison = load(name, path), Comparison(name, path, *urls)
+    script.offset = int(offset)
+    # The regression suite itself accounts for what pyql answers wrongly without a proxy.
+    known = {key for file, key in settings("wrong_answers.txt") if name == f"regress/{file}"}
+    occurrences, functions_in_c = collections.Counter(), set()
+    for step in steps(script, comparison.clients):
+        waiting = [step]
+        while waiting:
+            step = waiting.pop(0)
+            occurrences[step.sql] += 1
+            key = statement_id(step.sql, occurrences[step.sql])
+            if is_regression_file(name):
+                step.treatment = treatment(substituted(step.sql, comparison.direct.variables), functions_in_c)
+            if step.treatment == "skip" or key in known:
+                continue
+            expected, wrong = comparison.check(step, key)
+            waiting += generated(step, expected)
+            if wrong:
+                yield f"answer {key}", wrong
+            if failed := comparison.out_of_sync():
+                yield "sync", f"after {step.sql}\n  {failed}"
+                return
+    comparison.finish()
+    yield from changes_of_refusals(name, comparison.refused)
+
+
+def changes_of_refusals(name, refused):
+    """Compares the refused statements with `refusals.txt`, which PYQL_TEST_UPDATE=1 rewrites."""
+    if os.environ.get("TRANSPARENCY_VERBOSE"):
+        for key, text in refused.items():
+            yield f"refusal {key}", text
+        return
+    found = {key: f"{name} {key} {text}" for key, text in refused.items()}
+    if refused and is_regression_file(name):
+        found = {str(len(refused)): f"{name} {len(refused)} statements"}
+    with REFUSALS.open("r+", errors="replace") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        lines = file.read().splitlines()
+        listed = {line.split()[1]: line for line in lines if line.startswith(f"{name} ")}
+        if os.environ.get("PYQL_TEST_UPDATE"):
+            kept = [line for line in lines if line not in listed.values()]
+            file.seek(0)
+            file.truncate()
+            file.writelines(f"{line}\n" for line in sorted([*kept, *found.values()], key=lambda line: line.split()[0]))
+    changes = [f"new: {line}" for key, line in found.items() if key not in listed]
+    changes += [f"gone: {line}" for key, line in listed.items() if key not in found]
+    if changes:
+        details = list(refused.values()) if is_regression_file(name) else []
+        yield "refusals", "\n".join([*changes, *details, "If that is intended, PYQL_TEST_UPDATE=1 rewrites refusals.txt."])

@@ -1,0 +1,94 @@
+"""Compares a released source and its mirror with the database that was used directly."""
+
+import collections
+import difflib
+import re
+import subprocess
+
+from server import Session
+
+HEADER = re.compile(r"(?m)^-- Name: (.*); Type: (.*); Schema: (.*); Owner: .*\n")
+
+RELATIONS = """
+    SELECT format('%I.%I', nspname, relname), relkind FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'm', 'S') AND relispopulated AND nspname !~ '^(pg_|information_schema$)' ORDER BY 1"""
+
+LARGE_OBJECTS = "SELECT oid, md5(lo_get(oid)) FROM pg_largeobject_metadata"
+
+# The settings of a database or role must not change how values are printed.
+SETTINGS = "RESET ROLE; SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET extra_float_digits = 1; SET bytea_output = hex"
+
+
+def schema(url):
+    """Returns the lines of the dump by object. All owners count as one object, and so do all privileges."""
+    dumped = subprocess.run(["pg_dump", "--schema-only", url], capture_output=True, text=True, errors="replace")
+    objects = collections.defaultdict(list)
+    if dumped.returncode:
+        objects["dump"].append(dumped.stderr)
+    _, *parts = HEADER.split(dumped.stdout)
+    for name, kind, namespace, text in zip(*[iter(parts)] * 4):
+        key = "privileges" if kind.endswith("ACL") else f"{kind} {name}" if namespace in ("-", "public") else f"{kind} {namespace}.{name}"
+        for line in text.splitlines():
+            if re.fullmatch(r"ALTER .* OWNER TO .*;", line):
+                objects["owners"] += [] if line.endswith(" admin;") else [line]
+            elif line and not re.match(r"--|\\unrestrict |SET default_table", line):
+                objects[key].append(line)
+    return objects
+
+
+def schema_differences(direct, twin, found):
+    for key in sorted(direct.keys() | found.keys()):
+        if direct[key] == twin[key] != found[key]:
+            yield key, "\n".join(list(difflib.unified_diff(direct[key], found[key], n=1, lineterm=""))[2:40])
+
+
+def rows(answer, columns):
+    """The rows with only these columns, in any order."""
+    if answer.state or not set(columns) <= set(answer.columns):
+        return collections.Counter([answer.message or f"the columns {answer.columns}"])
+    positions = [answer.columns.index(column) for column in columns]
+    return collections.Counter(tuple(row[position] for position in positions) for row in answer.rows)
+
+
+def row_differences(sessions, what, query):
+    direct, twin, source, mirror = (session.run(query) for session in sessions)
+    stable = [column for column in direct.columns if rows(direct, [column]) == rows(twin, [column])]
+    # The replicas must also agree on the values that are different in each run.
+    is_source_right = rows(source, stable) == rows(direct, stable)
+    of_mirror = rows(source, direct.columns) if is_source_right else rows(direct, stable)
+    comparisons = [
+        ("source", rows(direct, stable), rows(source, stable)),
+        ("mirror", of_mirror, rows(mirror, direct.columns if is_source_right else stable))]
+    for replica, expected, found in comparisons:
+        if expected != found and len(direct.rows) == len(twin.rows):
+            yield f"{replica} {what}", f"lacks {list(expected - found)!s:.400}\nhas {list(found - expected)!s:.400}"
+
+
+def sequence_differences(sessions, name):
+    """A sequence may be ahead, but never behind."""
+    query = f"""
+        SELECT (last_value::numeric + is_called::int * seqincrement) * sign(seqincrement)::int, seqcycle
+        FROM {name}, pg_sequence WHERE seqrelid = tableoid"""
+    direct, twin, source, mirror = (session.run(query.replace("= tableoid", f"= {name}.tableoid")) for session in sessions)
+    (expected, cycles), = direct.rows
+    for replica, found in (("source", source), ("mirror", mirror)):
+        if found.state or cycles == "f" and direct.rows == twin.rows and int(found.rows[0][0]) < int(expected):
+            yield f"{replica} sequence {name.removeprefix('public.')}", f"continues at {found.message or found.rows[0][0]}, not at {expected}"
+
+
+def failures(*urls):
+    direct, twin, source, mirror = (schema(url) for url in urls)
+    for key, difference in schema_differences(direct, twin, source):
+        yield f"source {key}", difference
+    if differences := list(schema_differences(direct, twin, mirror)):
+        yield "mirror schema", "\n".join(f"{key}\n{difference}" for key, difference in differences)
+
+    sessions = [Session(url, None) for url in urls]
+    for session in sessions:
+        session.run(SETTINGS)
+    for name, kind in sessions[0].run(RELATIONS).rows:
+        if kind == "S":
+            yield from sequence_differences(sessions, name)
+        else:
+            yield from row_differences(sessions, f"rows {name.removeprefix('public.')}", f"SELECT * FROM ONLY {name}")
+    yield from row_differences(sessions, "large objects", LARGE_OBJECTS)
