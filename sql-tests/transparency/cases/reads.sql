@@ -5,3 +5,28 @@
 insert into item values (2, 2) returning n;
 select * from item;
 -- direct: select count(*) from item
+
+-- pages-of-a-table [pg maria+pg mysql+pg lite+pg] one session reads 20 pages of 20 rows, nobody writes, and it must see all 400 rows
+-- before: create table t (id int primary key, n int, note text); insert into t with recursive s (g) as (select 1 union all select g + 1 from s where g < 400) select g * 173 % 401, g, 'x' from s;
+-- pages: select id from t
+-- pages: select n, note from t where n > 0 offset {offset} rows fetch next 20 rows only
+-- pages: select abs(id) from (select id from t limit 20 offset {offset}) page
+-- pages: select n from t where id in (select id from t limit 20 offset {offset})
+-- pages: with page as (select n from t limit 20 offset {offset}) select n, {offset} * 0 from page
+-- pages: select distinct n from t
+-- pages: select a.n from t a join t b using (id)
+prepare page (int, int) as select id from t where n > $1 limit 20 offset $2;
+-- pages: execute page (0, {offset})
+-- restart:
+-- pages: select id from t
+
+-- pages-of-fetched-rows [pg lite] the first page has no OFFSET, and other rows are cached already
+-- before pg: create table t (id int primary key, n int, pad text); create index t_n on t (n); insert into t select g, -g, repeat('x', 200) from generate_series(1, 6000) g;
+-- before lite: create table t (id int primary key, n int, pad text); create index t_n on t (n); insert into t with recursive s (g) as (select 1 union all select g + 1 from s where g < 6000) select g, -g, printf('%.200c', 'x') from s;
+-- reference: create table t (id int primary key, n int, pad text); create index t_n on t (n); insert into t select g, -g, repeat('x', 200) from generate_series(1, 6000) g;
+create view hidden with (security_barrier) as select id, n from t;
+create temporary table seen (id int primary key);
+insert into seen select id from hidden limit 20;
+insert into seen select id from hidden limit 20 offset 20;
+insert into seen select id from hidden offset 40;
+select count(*) from seen;

@@ -45,6 +45,9 @@ use super::route::{Attempt, OwnRead, Route, Routing, is_weighted};
 /// The maximum time that a read waits for a replica that can answer.
 const READ_WAIT_MAX: Scaled = Scaled::from_secs(5);
 
+/// The time for which a page waits for the replica of the other pages, as when its lease has lapsed.
+const PAGE_WAIT_MAX: Scaled = Scaled::from_secs(1);
+
 /// The pause between two rounds over the replicas.
 const ROUND_WAIT: Duration = Duration::from_millis(5);
 
@@ -90,6 +93,7 @@ impl ClusterReadRequest {
             cluster,
             chosen: self.replica,
             movable: is_movable.then_some(&*self.query),
+            parameters: &self.parameters,
             is_guarded: self.is_guarded,
             is_drawn: true,
         }
@@ -231,6 +235,7 @@ async fn ask_in_turn(
     }
     let mut search = ReplicaSearch::of(cluster, request.schema);
     let mut by_quorum = None;
+    let began = cluster.runtime.now();
     'rounds: loop {
         if by_quorum.is_none()
             && let Some(level) = search.without_lease(request.level).await
@@ -261,6 +266,12 @@ async fn ask_in_turn(
                     if has == search.schema {
                         continue 'rounds;
                     }
+                }
+                Err(error @ ReadError::CannotServe(_))
+                    if route.is_paged && cluster.runtime.now() < began + PAGE_WAIT_MAX.get() =>
+                {
+                    search.record_failure(handle, error)?;
+                    break;
                 }
                 Err(error) => search.record_failure(handle, error)?,
             }

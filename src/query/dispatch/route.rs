@@ -5,6 +5,10 @@
 //! (Mitzenmacher, "The power of two choices in randomized load balancing", 2001). Once an owner has
 //! raised a weight, the weights alone decide.
 //!
+//! Engines return rows in different orders, so all [pages](pyql_plan::pages) of a result go to the
+//! same replica. It is chosen by rendezvous hashing (Thaler and Ravishankar, 1998), which moves only
+//! the results of a replica that leaves.
+//!
 //! Rows are fetched from an external replica only by a leader that has no replica in sync, or for a
 //! session that has chosen it. A replica of weight 0 answers only if no other can take its place.
 
@@ -21,11 +25,14 @@ use pyql_executor::dialect::tables;
 use pyql_expression::expression::ExpressionKind;
 use pyql_expression::query::Query;
 use pyql_expression::visit;
+use pyql_plan::pages;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::read_times::{ReadTimes, Shape};
 use pyql_replication::replica::ReplicaHandle;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::HeldSnapshot;
+use pyql_types::Value;
+use pyql_types::encode::row_hash;
 use pyql_types::id::Incarnation;
 
 /// A read that was sent because of load is taken back after this multiple of the node's time, plus
@@ -58,6 +65,8 @@ pub(super) struct Route {
     pub(super) reason: Option<&'static str>,
     /// The query and its time on the node, if it is routed because the node is busy.
     cost: Option<(Shape, Duration)>,
+    /// Whether the query is a page, which a later attempt may return in another order.
+    pub(super) is_paged: bool,
 }
 
 /// A replica to ask, and the terms.
@@ -79,6 +88,8 @@ pub(super) struct Routing<'a> {
     pub(super) chosen: Option<ChosenReplica>,
     /// The query, if it may be pushed down.
     pub(super) movable: Option<&'a Query>,
+    /// The values of that query's parameters.
+    pub(super) parameters: &'a [Value],
     /// Whether only the replicas of nodes may get the query.
     pub(super) is_guarded: bool,
     /// Whether the order is drawn at random. Otherwise it is the most likely one.
@@ -131,7 +142,7 @@ impl Routing<'_> {
         };
         if is_weighted(definition) {
             own.append(&mut self.others(definition));
-            return self.by_weight(own);
+            return self.by_page(&own).unwrap_or_else(|| self.by_weight(own));
         }
         if replicas.metrics.read_load.has_spare_capacity() {
             return Route::new(own, "the node has spare capacity");
@@ -146,6 +157,10 @@ impl Routing<'_> {
         let Some(time) = times.cost(shape, now) else {
             return Route::new(own, "sending the query would cost more");
         };
+        if pages::result_hash(query, self.parameters).is_some() {
+            // The node answers the other pages itself, once it is less busy.
+            drawn.retain(|attempt| !attempt.is_external());
+        }
         drawn.retain_mut(|attempt| {
             // Only a node has clients of its own.
             attempt.unless_busy = !attempt.is_external();
@@ -176,7 +191,13 @@ impl Routing<'_> {
         if others.is_empty() || leads && definition.replicas.len() == 1 {
             return Route::new(last_resort, "no other replica can take it");
         }
-        let mut route = if is_weighted(definition) {
+        let mut route = if let Some(mut route) = self.by_page(&others) {
+            if !is_weighted(definition) {
+                // A node with a replica of its own takes an embedded replica, too.
+                route.attempts.sort_by_key(Attempt::is_external);
+            }
+            route
+        } else if is_weighted(definition) {
             self.by_weight(others)
         } else {
             // A busy replica must not push reads to a replica of weight 0.
@@ -254,6 +275,22 @@ impl Routing<'_> {
             .collect()
     }
 
+    /// Orders the replicas for a page, in the same way for all pages of its result. `None` for other
+    /// queries, and among embedded replicas, which return rows in the same order.
+    fn by_page(&self, attempts: &[Attempt]) -> Option<Route> {
+        if !attempts.iter().any(Attempt::is_external) {
+            return None;
+        }
+        let hash = pages::result_hash(self.movable?, self.parameters)?;
+        let rank = |attempt: &Attempt| page_rank(hash, attempt.handle.id.0, attempt.weight);
+        let mut attempts = attempts.to_vec();
+        attempts.sort_by(|one, other| rank(one).total_cmp(&rank(other)));
+        Some(Route {
+            is_paged: true,
+            ..Route::new(attempts, "all pages of this result come from it")
+        })
+    }
+
     fn by_weight(&self, mut attempts: Vec<Attempt>) -> Route {
         for start in 0..attempts.len() {
             self.draw_first(&mut attempts[start..]);
@@ -318,6 +355,7 @@ impl Route {
             attempts,
             reason: Some(reason),
             cost: None,
+            is_paged: false,
         }
     }
 
@@ -478,6 +516,14 @@ fn drawn(mut weights: impl Iterator<Item = u64> + Clone, random: u64) -> usize {
     position.unwrap_or(0)
 }
 
+/// The rank of a replica for the pages of a result. Over many results, each replica has the lowest
+/// rank in proportion to its weight.
+fn page_rank(result: i64, replica: u64, weight: u32) -> f64 {
+    let hash = row_hash(&[Value::Int(result), Value::Int(replica.cast_signed())]);
+    let uniform = (f64::from(hash.0 as u32) + 0.5) / (f64::from(u32::MAX) + 1.0);
+    -uniform.ln() / f64::from(weight)
+}
+
 /// Hashes the tables, columns and calls of a query. Queries with the same hash only share their
 /// estimates.
 fn shape_of(query: &Query) -> Shape {
@@ -507,5 +553,13 @@ mod tests {
         }
         assert_eq!(counts, [0, 300, 0, 100]);
         assert_eq!(drawn([0, 0].into_iter(), 7), 0);
+    }
+
+    #[test]
+    fn paged_results_are_shared_in_proportion_to_the_weights() {
+        let is_first = |result: &i64| page_rank(*result, 1, 3) < page_rank(*result, 2, 1);
+        let count = (0..4000).filter(is_first).count();
+        assert!((2850..3150).contains(&count), "{count}");
+        assert!(page_rank(7, 1, 1) < page_rank(7, 2, 0));
     }
 }

@@ -67,6 +67,7 @@ impl<'a> WantedSnapshot<'a> {
             cluster,
             chosen,
             movable: None,
+            parameters: &[],
             is_guarded: false,
             is_drawn: true,
         };

@@ -282,6 +282,91 @@ pub fn as_key(expression: &Expression) -> Option<&Expression> {
     .then_some(value)
 }
 
+/// A test whether a text equals one of some others under a nondeterministic collation.
+pub struct Equality<'a> {
+    /// The text, without a cast from `citext`.
+    pub text: &'a Expression,
+    /// The others. Each is a text, or an array of texts after ANY.
+    pub others: Vec<&'a Expression>,
+    /// The locale of the collation.
+    pub tag: &'a str,
+    /// Whether the test is `<>` or NOT IN.
+    pub is_negated: bool,
+}
+
+/// Recognises `=`, `<>`, IN and `= ANY` over keys. Of two operands, a column counts as the text.
+pub fn as_equality(test: &Expression) -> Option<Equality<'_>> {
+    let (operand, list, is_negated) = match &test.kind {
+        ExpressionKind::InList {
+            operand,
+            list,
+            equal,
+            negated,
+        } if equal.operator == Some("=") => (&**operand, &list[..], *negated),
+        ExpressionKind::AnyArray {
+            operand,
+            array,
+            operator,
+            all: false,
+        } if operator.operator == Some("=") => (&**operand, std::slice::from_ref(&**array), false),
+        _ => {
+            let (function, left, right) = test.as_binary_call()?;
+            let symbol = function
+                .operator
+                .filter(|symbol| matches!(*symbol, "=" | "<>"))?;
+            match as_equality_key(left)?.0.kind {
+                ExpressionKind::Column { .. } => {
+                    (left, std::slice::from_ref(right), symbol == "<>")
+                }
+                _ => (right, std::slice::from_ref(left), symbol == "<>"),
+            }
+        }
+    };
+    let (text, tag) = as_equality_key(operand)?;
+    let others = list.iter().map(|other| {
+        let (other, own) = as_equality_key(other)?;
+        (own == tag).then_some(other)
+    });
+    Some(Equality {
+        text,
+        others: others.collect::<Option<_>>()?,
+        tag,
+        is_negated,
+    })
+}
+
+/// The text and the locale of the key of a nondeterministic collation.
+fn as_equality_key(key: &Expression) -> Option<(&Expression, &str)> {
+    let (function, mut text, locale) = key.as_binary_call()?;
+    let ExpressionKind::Constant(Value::Text(tag)) = &locale.kind else {
+        return None;
+    };
+    let keeps_text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(None)) || ty.is_citext();
+    while let ExpressionKind::Cast { operand, .. } = &text.kind
+        && keeps_text(&text.ty)
+        && (keeps_text(&operand.ty) || matches!(operand.ty, Type::Varchar(_)))
+    {
+        text = &**operand;
+    }
+    let is_key = function.is(Intrinsic::Collation(CollationCall::EqualityKey));
+    is_key.then_some((text, &**tag))
+}
+
+/// The texts in the value of one of [`Equality::others`], with their NULLs.
+pub fn texts_in(value: Value) -> Vec<Value> {
+    match value {
+        Value::Array(array) => array.values.iter().cloned().flat_map(texts_in).collect(),
+        Value::Citext(text) | Value::AsciiCitext(text) => vec![Value::Text(text)],
+        other => vec![other],
+    }
+}
+
+/// The value of which this is a key that differs for different values.
+pub fn as_sort_key(expression: &Expression) -> Option<&Expression> {
+    let (kind, value) = as_call(expression)?;
+    matches!(kind, CollationCall::SortKey | CollationCall::ServerKey).then_some(value)
+}
+
 /// The operand and the collation of a COLLATE clause.
 pub fn as_clause(expression: &Expression) -> Option<(&Expression, Collation)> {
     let (function, operand, oid) = expression.as_binary_call()?;

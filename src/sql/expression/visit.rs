@@ -120,7 +120,7 @@ fn select_expressions<'a>(select: &'a Select, visit: &mut dyn FnMut(&'a Expressi
 
 /// Calls `visit` with the queries in WITH and FROM and the operands of a set
 /// operation.
-fn queries_beside<'a>(query: &'a Query, visit: &mut dyn FnMut(&'a Query)) {
+pub fn queries_beside<'a>(query: &'a Query, visit: &mut dyn FnMut(&'a Query)) {
     for common in &query.with {
         visit(&common.query);
     }

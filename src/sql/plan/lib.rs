@@ -16,6 +16,7 @@ pub mod fetch_calls;
 pub mod key_access;
 pub mod locking_subquery;
 pub mod memory_table;
+pub mod pages;
 pub mod partition;
 pub mod point;
 pub mod pushdown;

@@ -34,6 +34,7 @@ use pyql_executor::dialect;
 use pyql_executor::read::{Admit, Answer, HeldId, ReadRequest};
 use pyql_expression::text_order;
 use pyql_macros::boxed_async;
+use pyql_plan::pushdown::with_key_order;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, UserId};
 use pyql_vfs::wal_index;
 
@@ -395,7 +396,7 @@ async fn rehearse(cache: &SharedRowCache, read: &ReadRequest, keep: &Admit) {
 /// The request that runs a query on the newest rows of a cache.
 fn on_cache(read: &Read) -> ReadRequest {
     ReadRequest {
-        query: read.query.clone(),
+        query: with_key_order(&read.query),
         parameters: read.parameters.clone(),
         context: read.context.clone(),
         overlay: read.overlay.clone(),

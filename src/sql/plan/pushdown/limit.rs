@@ -21,6 +21,7 @@ use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
 use super::table_use::is_ordered_alike;
+use crate::pages::has_page;
 use crate::point::{is_fixed, own_column};
 
 /// The maximum number of sort columns that are pushed down. Each takes up to three searches.
@@ -62,7 +63,12 @@ impl<'a> Limit<'a> {
         select: &'a Select,
         evaluate: &dyn Fn(&Expression) -> Option<Value>,
     ) -> Option<Limit<'a>> {
-        let any_order = key_columns(query, select);
+        let takes_any_rows = query.order_by.is_empty() && query.offset.is_none();
+        let any_order = if takes_any_rows {
+            key_columns(select)
+        } else {
+            Vec::new()
+        };
         let (orders, count) = if select.grouped {
             (extremes(query, select)?, 1)
         } else {
@@ -138,13 +144,43 @@ fn row_count(query: &Query, evaluate: &dyn Fn(&Expression) -> Option<Value>) -> 
     Some(limit.checked_add(offset)?.max(1).unsigned_abs())
 }
 
-/// The first columns of the primary key, if the query may return any rows of one table or view.
-/// With OFFSET there are none, since the pages of a result would depend on which rows are cached.
-fn key_columns(query: &Query, select: &Select) -> Vec<Expression> {
+/// Sorts the pages of a table or view by its key, unless they have an order. On fetched rows, the
+/// first page would otherwise depend on which other rows happen to be cached.
+pub fn with_key_order(query: &Arc<Query>) -> Arc<Query> {
+    if !has_page(query) || visit::is_volatile_query(query) {
+        return query.clone();
+    }
+    let mut ordered = Query::clone(query);
+    add_key_order(&mut ordered);
+    // The plans of a query are kept by its address.
+    if ordered == **query {
+        query.clone()
+    } else {
+        Arc::new(ordered)
+    }
+}
+
+fn add_key_order(query: &mut Query) {
+    if let Body::Select(select) = &query.body
+        && has_limit(query)
+        && query.order_by.is_empty()
+        && !select.grouped
+        && sort_keys(query, select).is_some()
+        && !visit::depends_on_outside(query)
+    {
+        let keys = key_columns(select).into_iter().map(|column| SortKey {
+            by: SortBy::Expression(column),
+            descending: false,
+            nulls_first: false,
+        });
+        query.order_by = keys.collect();
+    }
+    visit::subqueries_mut(query, &mut add_key_order);
+}
+
+/// The first columns of the primary key, if the query reads one table or view.
+fn key_columns(select: &Select) -> Vec<Expression> {
     let (relation, types): (_, Vec<&Type>) = match &select.from[..] {
-        _ if query.limit.is_none() || query.offset.is_some() || !query.order_by.is_empty() => {
-            return Vec::new();
-        }
         [
             From::Table {
                 relation, table, ..
@@ -315,7 +351,7 @@ fn chooses_rows(query: &mut Query) -> bool {
 }
 
 /// Whether LIMIT or OFFSET may remove rows. Barriers have `OFFSET 0` and `LIMIT NULL`.
-pub(super) fn has_limit(query: &Query) -> bool {
+pub(crate) fn has_limit(query: &Query) -> bool {
     let is_other = |clause: &Option<Expression>, value| {
         let neutral = ExpressionKind::Constant(value);
         clause.as_ref().is_some_and(|clause| clause.kind != neutral)

@@ -39,7 +39,8 @@ pub(crate) use table_use::may_search;
 use table_use::{TableUse, indexes, is_unique, may_order};
 
 pub use joined::IndexedJoin;
-pub use limit::LimitedScan;
+pub(crate) use limit::has_limit;
+pub use limit::{LimitedScan, with_key_order};
 pub(crate) use subquery::passed_terms;
 pub use table_use::{VALUES_MAX, is_ordered_alike};
 
