@@ -172,6 +172,9 @@ pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
         Value::Null if detail == AS_NULL && !column.is_nullable => {
             return Some(ZERO_DATE.to_owned());
         }
+        // The server would compare with another year, or with the bits of an unsigned number.
+        Value::Int(year) if base == "year" && !matches!(year, 0 | 1901..=2155) => return None,
+        Value::Int(..0) if base == "bit" => return None,
         Value::Bytes(bytes) if bytes.len() > HEXADECIMAL_BYTES_MAX => {
             return Some(format!("from_base64('{}')", STANDARD.encode(bytes)));
         }
