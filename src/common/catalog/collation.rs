@@ -11,7 +11,7 @@ use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::named::{NamedObject, ObjectKind};
-use super::schema::{CommentTarget, FIRST_USER_OID, Index, Namespace, Schema, Table};
+use super::schema::{CommentTarget, FIRST_USER_OID, ForeignKey, Index, Namespace, Schema, Table};
 
 /// The oid of the first collation that is named after a locale.
 const FIRST_OF_LOCALES: u32 = 12_400;
@@ -315,6 +315,14 @@ impl Schema {
             .or_else(|| self.type_collation(column.declared()))
     }
 
+    /// The collator of a column, if the column has a collation of MySQL.
+    pub fn mysql_collator(&self, table: &Table, column: ColumnId) -> Option<Collator> {
+        let definition = self.collation_definition(table.column(column)?.collation?)?;
+        definition
+            .collator
+            .filter(|collator| collator.locale.mysql_rules().is_some())
+    }
+
     /// The collation that a domain declares, given the domain or an array of it.
     pub fn type_collation(&self, ty: &Type) -> Option<Collation> {
         self.properties_of(CommentTarget::Type(ObjectId(ty.element().oid())))
@@ -322,7 +330,42 @@ impl Schema {
     }
 }
 
+impl Table {
+    /// The unique index over exactly these columns that takes some different texts as equal.
+    pub fn collated_key(&self, columns: &[ColumnId]) -> Option<&Index> {
+        let mut indexes = self.indexes.iter();
+        indexes.find(|index| index.is_nondeterministic() && index.is_key_of(columns))
+    }
+
+    /// For each column of a foreign key to this table, the collator by which it finds its row. The
+    /// list is empty unless the key [is collated](ForeignKey::is_collated).
+    pub fn collators_of(&self, key: &ForeignKey) -> Vec<Option<Collator>> {
+        let index = match self.collated_key(&key.parent_columns) {
+            Some(index) if key.is_collated => index,
+            _ => return Vec::new(),
+        };
+        let indexed = index.plain_columns().unwrap_or_default();
+        let collator = |column: &ColumnId| {
+            let collator = index.collator(indexed.iter().position(|id| id == column)?)?;
+            (!collator.is_deterministic).then(|| collator.clone())
+        };
+        key.parent_columns.iter().map(collator).collect()
+    }
+}
+
 impl Index {
+    /// Whether the index keeps exactly these columns unique at all times, under their own collations.
+    pub fn is_key_of(&self, columns: &[ColumnId]) -> bool {
+        let is_same = |own: Vec<ColumnId>| {
+            own.len() == columns.len() && columns.iter().all(|column| own.contains(column))
+        };
+        self.unique
+            && self.predicate.is_none()
+            && !self.options.deferrable
+            && self.options.collations.iter().all(Option::is_none)
+            && self.plain_columns().is_some_and(is_same)
+    }
+
     /// Whether a file needs a table of entries to search the index, or to follow its order.
     pub fn needs_entries(&self) -> bool {
         !self.is_plain_tree() || self.is_collated()

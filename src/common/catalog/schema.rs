@@ -311,15 +311,20 @@ pub struct ForeignKey {
     /// Whether the parent is partitioned, so that only the leader finds the referenced rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub to_partitions: bool,
+    /// Whether both ends have the same collations of MySQL, so that only the leader finds a referenced
+    /// row that is spelled in another way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_collated: bool,
     /// The columns of ON DELETE SET NULL (…) or SET DEFAULT (…); empty for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub delete_columns: Vec<ColumnId>,
 }
 
 impl ForeignKey {
-    /// Whether replicas can check the key: it is validated, and its parent is not partitioned.
+    /// Whether replicas can check the key: it is validated, compares values as their types do, and its
+    /// parent is not partitioned.
     pub fn holds_on_replicas(&self) -> bool {
-        !self.not_valid && !self.to_partitions
+        !self.not_valid && !self.to_partitions && !self.is_collated
     }
 }
 

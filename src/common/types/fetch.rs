@@ -67,6 +67,14 @@ pub enum RowFilter {
     /// About the first rows in an order. The replica replaces it by other filters, and
     /// answers with these.
     First(FirstRows),
+    /// Like [`RowFilter::With`], but a column with a collation of MySQL is compared by it. Only a
+    /// source in MySQL can search for these rows, so other replicas answer with all rows.
+    Collated {
+        /// The positions of the compared columns in the row.
+        positions: Vec<usize>,
+        /// The wanted combinations, each with one value for each position.
+        values: Vec<Row>,
+    },
 }
 
 /// The first rows in an order, of those that satisfy conditions.

@@ -117,6 +117,17 @@ pub trait QueryConnection: Send {
         conditions: &[Condition],
     ) -> Result<Option<Vec<Row>>>;
 
+    /// Whether the server compares the columns of a table by their collations of MySQL.
+    async fn knows_collations(&mut self, _table: &Arc<Table>) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Like [`QueryConnection::rows_where`], for the rows that equal a list of values under the
+    /// [collations that the server knows](QueryConnection::knows_collations).
+    async fn collated_rows(&mut self, _look_up: LookUp<'_>) -> Result<Option<Vec<Row>>> {
+        Err(StorageError::failed("the server lacks a collation"))
+    }
+
     /// Ends a search of [`QueryConnection::rows_where`] before its last rows.
     async fn abandon_search(&mut self) -> Result<()>;
 

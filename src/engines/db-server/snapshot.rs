@@ -194,6 +194,12 @@ impl ServerSnapshot {
         Ok(widened)
     }
 
+    /// See [`QueryConnection::knows_collations`].
+    pub async fn knows_collations(&mut self, table: TableId) -> Result<bool, StorageError> {
+        let table = self.table(table)?;
+        self.session.knows_collations(&table).await
+    }
+
     /// See [`QueryConnection::nth_value`].
     pub async fn nth_value(
         &mut self,
@@ -262,6 +268,13 @@ impl ServerSnapshot {
                     rows.extend(page);
                 }
                 Ok((rows, vec![RowFilter::Where(conditions)]))
+            }
+            RowFilter::Collated { positions, values } => {
+                let look_up = look_up(&table, &positions, &values)?;
+                let Some(rows) = self.session.collated_rows(look_up).await? else {
+                    return Ok((Vec::new(), Vec::new()));
+                };
+                Ok((rows, vec![RowFilter::Collated { positions, values }]))
             }
             RowFilter::First(_) => Err(StorageError::failed("first rows without a boundary")),
         }

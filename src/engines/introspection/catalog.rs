@@ -154,6 +154,7 @@ fn foreign_key(
         on_update: *on_update,
         match_full: false,
         to_partitions: false,
+        is_collated: false,
         delete_columns: Vec::new(),
         deferrable: false,
         initially_deferred: false,

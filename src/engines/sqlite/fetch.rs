@@ -130,7 +130,7 @@ impl<C: Borrow<Connection>> FileSnapshot<C> {
     ) -> Result<(Vec<Row>, bool), StorageError> {
         let rows = match wanted {
             // The snapshot knows better where it has stopped.
-            RowFilter::All { .. } => self.read(table, &[], room)?,
+            RowFilter::All { .. } | RowFilter::Collated { .. } => self.read(table, &[], room)?,
             RowFilter::Where(conditions) => self.read(table, conditions, room)?,
             RowFilter::First(_) => {
                 return Err(StorageError::failed("first rows without a boundary"));

@@ -363,11 +363,19 @@ impl Applier<'_> {
             return Err(SourceError::Outdated(vec![link.child], reason.to_owned()).into());
         }
         let rules = self.rules(link.child).await?;
-        for found in self
-            .executor
-            .rows_equal(&rules.table, &link.positions, key)
-            .await?
-        {
+        // The foreign key knows the collation by which the source has found the rows.
+        let declared = rules.parents.iter().find(|reference| {
+            reference.parent.id == link.parent && reference.child_positions == link.positions
+        });
+        let children = match declared {
+            Some(reference) => self.executor.referencing_rows(reference, key).await?,
+            None => {
+                self.executor
+                    .rows_equal(&rules.table, &link.positions, key)
+                    .await?
+            }
+        };
+        for found in children {
             // The action on an earlier row may have reached this one.
             let Some(old) = self
                 .executor

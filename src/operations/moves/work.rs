@@ -9,6 +9,7 @@ use pyql_catalog::Catalog;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
 use pyql_catalog::group::Format;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::WriteExecutor;
@@ -82,7 +83,13 @@ impl MoveContext {
             .as_ref()
             .and_then(|source| source.automatic);
         let format = self.cluster.log.node.catalog().common_format();
+        let format = self
+            .cluster
+            .log
+            .node
+            .with_catalog(|catalog| catalog.common_format());
         Ok(Scope {
+            keeps_collations: format >= Format::V0_6,
             lacks_opaque_types: format < Format::V0_6,
             chosen: chosen.to_vec(),
             known,

@@ -367,7 +367,7 @@ fn add_key_locks(rules: &Rules, row: &Row, locks: &mut Vec<(LockKey, Mode)>) -> 
     );
     for reference in &rules.parents {
         if let Some(values) = reference.child_values(row)? {
-            locks.push((reference.parent_lock_key(&values), Mode::KeyShare));
+            locks.push((reference.parent_lock_key(&values)?, Mode::KeyShare));
         }
     }
     Ok(())

@@ -51,6 +51,7 @@ fn refer(table: &mut Table, column: u16, parent: u32) {
         on_update: Action::Cascade,
         match_full: false,
         to_partitions: false,
+        is_collated: false,
         delete_columns: Vec::new(),
         deferrable: false,
         initially_deferred: false,

@@ -26,7 +26,15 @@ pub(super) async fn first_rows(
     let mut wanted = changes.wanted;
     let is_stored = |wanted: &RowRequest| snapshot.schema().table(wanted.table).is_some();
     wanted.extend(request.wanted.into_iter().filter(is_stored));
-    let widened = snapshot.widen(&mut wanted).await?;
+    let mut widened = snapshot.widen(&mut wanted).await?;
+    for search in &mut wanted {
+        if matches!(search.rows, RowFilter::Collated { .. })
+            && !snapshot.knows_collations(search.table).await?
+        {
+            search.rows = RowFilter::All { after: None };
+            widened.push(search.table);
+        }
+    }
     let ranges = boundary::resolve(snapshot, &mut wanted).await?;
     let found = snapshot.find(&mut wanted).await?;
     let fetched = FetchedSnapshot {

@@ -61,6 +61,11 @@ pub(crate) trait SourceSnapshot: SortedValues {
     /// tables.
     async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError>;
 
+    /// Whether the database can search a table for [`RowFilter::Collated`](pyql_types::fetch::RowFilter::Collated).
+    async fn knows_collations(&mut self, _table: TableId) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// Reads some of the rows. What is left in `wanted` can be read with the next
     /// call.
     async fn find(

@@ -142,6 +142,10 @@ impl SourceSnapshot for OpenServerSnapshot {
         &self.snapshot.schema
     }
 
+    async fn knows_collations(&mut self, table: TableId) -> Result<bool, StorageError> {
+        self.snapshot.knows_collations(table).await
+    }
+
     async fn widen(&mut self, wanted: &mut [RowRequest]) -> Result<Vec<TableId>, StorageError> {
         self.snapshot.widen(wanted).await
     }

@@ -26,6 +26,8 @@ enum CachedExtent {
 struct CachedSearches {
     /// The searches whose results are cached, each as its encoded columns and values.
     searches: HashSet<Vec<u8>>,
+    /// The same for searches by the collations of the columns.
+    collated: HashSet<Vec<u8>>,
     /// Conjunctions of conditions for which all matching rows are cached.
     conditions: Vec<Vec<Condition>>,
 }
@@ -85,6 +87,10 @@ impl CachedTables {
                 let searches = values.iter().map(|values| search(&positions, values));
                 parts.searches.extend(searches);
             }
+            RowFilter::Collated { positions, values } => {
+                let searches = values.iter().map(|values| search(&positions, values));
+                parts.collated.extend(searches);
+            }
             RowFilter::Where(conditions) => parts.add(conditions),
             // The ranges that the replica has chosen are recorded instead.
             RowFilter::First(_) => {}
@@ -106,7 +112,7 @@ impl CachedTables {
     /// Whether no more rows can be remembered.
     pub(super) fn is_full(&self) -> bool {
         self.0.values().any(|extent| match extent {
-            CachedExtent::Some(parts) => parts.searches.len() > SEARCHES_MAX,
+            CachedExtent::Some(parts) => parts.searches.len() + parts.collated.len() > SEARCHES_MAX,
             CachedExtent::All => false,
         })
     }
@@ -128,6 +134,12 @@ impl CachedSearches {
                 let values: Vec<Row> = values.iter().filter(is_new).cloned().collect();
                 let positions = positions.clone();
                 (!values.is_empty()).then_some(RowFilter::With { positions, values })
+            }
+            RowFilter::Collated { positions, values } => {
+                let is_new = |values: &&Row| !self.collated.contains(&search(positions, values));
+                let values: Vec<Row> = values.iter().filter(is_new).cloned().collect();
+                let positions = positions.clone();
+                (!values.is_empty()).then_some(RowFilter::Collated { positions, values })
             }
             RowFilter::Where(conditions) => {
                 let is_known = self

@@ -2,7 +2,7 @@
 //!
 //! They use mutual TLS; see [`pyql_rpc::keys`].
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -73,6 +73,8 @@ struct Target {
     in_process: OnceLock<Arc<dyn InProcessAgent>>,
     /// Whether the agent has answered a request with these keys.
     has_sent_keys: AtomicBool,
+    /// The format that the agent's last answer has named.
+    format: AtomicU32,
 }
 
 impl Target {
@@ -98,6 +100,7 @@ impl Target {
             rotations: catalog.key_rotation.completed,
             in_process: OnceLock::new(),
             has_sent_keys: AtomicBool::new(false),
+            format: AtomicU32::new(Format::OLDEST.0),
         })
     }
 }
@@ -151,6 +154,14 @@ impl AgentTransport {
         !target.has_sent_keys.load(Ordering::Relaxed) || self.has_outdated_keys(&target)
     }
 
+    /// A format that the agent is certain to know.
+    pub(super) fn format(&self) -> Format {
+        match self.in_process() {
+            Some(_) => Format::own(),
+            None => Format(self.target.load().format.load(Ordering::Relaxed)),
+        }
+    }
+
     pub(super) fn address(&self) -> String {
         self.target.load().agent.address.clone()
     }
@@ -174,7 +185,11 @@ impl AgentTransport {
         if !answer.status().is_success() {
             return Err(self.unreachable(&format!("it answers {}", answer.status())));
         }
-        if !is_supported_format(answer.headers().get(FORMAT_HEADER)) {
+        let format = answer.headers().get(FORMAT_HEADER);
+        if let Some(number) = format.and_then(|value| value.to_str().ok()?.parse().ok()) {
+            self.target.load().format.store(number, Ordering::Relaxed);
+        }
+        if !is_supported_format(format) {
             let reason =
                 "it runs a pyql older than 0.5.0, with which this version cannot work: upgrade it";
             return Err(Fault::Failed(reason.to_owned()));

@@ -8,6 +8,7 @@ mod route;
 
 use std::sync::Arc;
 
+use pyql_catalog::group::Format;
 use pyql_endpoint::message::{CallResult, EndpointAnswer, EndpointCall, EndpointRequest};
 use pyql_endpoint::{Fault, LocalEndpoint, message};
 use pyql_rpc::{Peers, Service};
@@ -45,6 +46,15 @@ impl Transport {
         match self {
             Transport::Node { .. } | Transport::Own(_) => None,
             Transport::Agent(transport, _) => transport.database,
+        }
+    }
+
+    /// A format that the process is certain to know.
+    pub(super) fn format(&self) -> Format {
+        match self {
+            Transport::Node { .. } => Format::OLDEST,
+            Transport::Agent(transport, _) => transport.format(),
+            Transport::Own(_) => Format::own(),
         }
     }
 

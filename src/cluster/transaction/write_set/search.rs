@@ -69,7 +69,7 @@ impl WriteSet {
             parts.all(|(value, at)| value.has_form_of(&rules.table.columns[*at].ty))
         });
         let written = match written {
-            Some(written) if has_own_types => written,
+            Some(written) if has_own_types && !positions.is_empty() => written,
             _ => return Ok(self.rows(table).filter(equal).cloned().collect()),
         };
         let rows = written

@@ -61,6 +61,21 @@ pub fn equality_key(value: &Value, tag: &str) -> Result<Value> {
     map_texts(value, &|text| weights(text, tag))
 }
 
+/// Replaces each value that has a collator by its [`equality_key`]. Values beyond the collators stay.
+pub fn equality_keys(values: &[Value], collators: &[Option<Collator>]) -> Result<Vec<Value>> {
+    let key = |(at, value): (usize, &Value)| match collators.get(at) {
+        Some(Some(collator)) => {
+            let text = match value {
+                Value::Citext(text) | Value::AsciiCitext(text) => Value::Text(text.clone()),
+                other => other.clone(),
+            };
+            equality_key(&text, collator.locale.tag())
+        }
+        _ => Ok(value.clone()),
+    };
+    values.iter().enumerate().map(key).collect()
+}
+
 /// Replaces each text in a value by a key that ends with the text, so that no two are equal.
 pub fn sort_key(value: &Value, tag: &str) -> Result<Value> {
     map_texts(value, &|text| Ok(weights(text, tag)? + text))
@@ -140,8 +155,8 @@ pub fn fold(value: &Value, tag: &str) -> Result<Value> {
 fn folded(text: &str, tag: &str) -> Result<String> {
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
     let rules = MysqlRules::of(tag);
-    if rules.is_some_and(|rules| rules.is_general) {
-        return Ok(text.chars().map(mysql::general_weight).collect());
+    if let Some(rules) = rules.filter(|rules| rules.is_general) {
+        return Ok(text.chars().map(|own| rules.representative(own)).collect());
     }
     let collator = locale::collator(tag)?;
     let replacement = |own: char| {
@@ -164,16 +179,10 @@ fn weights(text: &str, tag: &str) -> Result<String> {
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
     let rules = MysqlRules::of(tag);
     let mut bytes = Vec::with_capacity(2 * text.len() + 8);
-    if rules.is_some_and(|rules| rules.is_general) {
-        let text = text.trim_end_matches(|character| {
-            character == ' ' && rules.is_some_and(|rules| rules.pads)
-        });
-        bytes.extend(
-            text.chars()
-                .map(mysql::general_weight)
-                .collect::<String>()
-                .bytes(),
-        );
+    if let Some(rules) = rules.filter(|rules| rules.is_general) {
+        let text = text.trim_end_matches(|character| character == ' ' && rules.pads);
+        let weights: String = text.chars().map(|own| rules.weight(own)).collect();
+        bytes.extend(weights.bytes());
     } else {
         let collator = locale::collator(tag)?;
         let rewritten = rules.map(|rules| mysql::as_on_server(text, rules, &collator));

@@ -1,6 +1,7 @@
 //! What the collations of MySQL and MariaDB add to those of ICU.
 //!
-//! A locale asks for it by private subtags: `-x-mysql`, then `-general`, `-uca4` and `-pad` if they apply.
+//! A locale asks for it by private subtags: `-x-mysql`, then `-general`, `-latin1`, `-uca4` and `-pad`
+//! if they apply.
 
 use icu_casemap::CaseMapper;
 use icu_collator::CollatorBorrowed;
@@ -35,11 +36,19 @@ const SEPARATE: [(char, &str); 7] = [
 /// The quotation marks that CLDR takes for variants of those in ASCII, and the server does not.
 const QUOTES: [(&str, char); 2] = [("‘’‚‛׳", '\''), ("“”„‟״", '"')];
 
+/// The characters that MySQL's `latin1` has in the bytes from 0x80 to 0x9f.
+const LATIN1_SPECIAL: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
+/// For the bytes from 0xc0 on, the letters that they equal in `latin1_swedish_ci`.
+const LATIN1_LETTERS: &str = "AAAAÄÅÄCEEEEIIIIDNOOOOÖ×ØUUUYYÞßAAAAÄÅÄCEEEEIIIIDNOOOOÖ÷ØUUUYYÞÿ";
+
 /// How a collation of MySQL differs from that of ICU for its language.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MysqlRules {
     /// Whether each character has one weight, as in `general_ci`, instead of those of CLDR.
     pub is_general: bool,
+    /// Whether these weights are those of `latin1_swedish_ci`.
+    pub is_latin1: bool,
     /// Whether it is of version 4.0 of the Unicode Collation Algorithm, as `unicode_ci` is.
     pub is_uca4: bool,
     /// Whether blanks at the end of a text are ignored, as with PAD SPACE.
@@ -51,6 +60,7 @@ impl MysqlRules {
         let (_, subtags) = tag.split_once(MARK)?;
         Some(MysqlRules {
             is_general: subtags.contains("-general"),
+            is_latin1: subtags.contains("-latin1"),
             is_uca4: subtags.contains("-uca4"),
             pads: subtags.contains("-pad"),
         })
@@ -59,14 +69,43 @@ impl MysqlRules {
     /// The end of the name of a locale with these rules.
     pub fn subtags(self) -> String {
         let general = if self.is_general { "-general" } else { "" };
+        let charset = if self.is_latin1 { "-latin1" } else { "" };
         let version = if self.is_uca4 { "-uca4" } else { "" };
         let pad = if self.pads { "-pad" } else { "" };
-        format!("{MARK}{general}{version}{pad}")
+        format!("{MARK}{general}{charset}{version}{pad}")
+    }
+
+    /// The character that stands for all those with the same weight as this one, if each character
+    /// has one weight.
+    pub(super) fn representative(self, character: char) -> char {
+        if !self.is_latin1 {
+            return general_weight(character);
+        }
+        let position = (character as usize).checked_sub(0xc0);
+        let letter = position.and_then(|position| LATIN1_LETTERS.chars().nth(position));
+        letter.unwrap_or(character.to_ascii_uppercase())
+    }
+
+    /// Like [`MysqlRules::representative`], but the results also have the order of the weights.
+    pub(super) fn weight(self, character: char) -> char {
+        match self.representative(character) {
+            other if !self.is_latin1 => other,
+            // These letters follow Z, and share their weights with the signs there.
+            'Å' => '[',
+            'Ä' => '\\',
+            'Ö' => ']',
+            other if other.is_ascii() => other,
+            other => {
+                let mut special = LATIN1_SPECIAL.chars().zip('\u{80}'..='\u{9f}');
+                let found = special.find(|(own, _)| *own == other);
+                found.map_or(other, |(_, byte)| byte)
+            }
+        }
     }
 }
 
 /// The character by which `general_ci` compares this one: mostly its capital without accents.
-pub(super) fn general_weight(character: char) -> char {
+fn general_weight(character: char) -> char {
     let Ok(code) = u16::try_from(character) else {
         return char::REPLACEMENT_CHARACTER;
     };
@@ -176,5 +215,16 @@ mod tests {
         let weighted = |character| u64::from(character) * u64::from(general_weight(character));
         let sum: u64 = ('\u{1}'..='\u{ffff}').map(weighted).sum();
         assert_eq!(sum, 87_299_631_786_690);
+    }
+
+    /// The sum is that over `weight_string` of each byte in MariaDB 10.11.
+    #[test]
+    fn weights_of_latin1_are_those_of_the_server() {
+        let rules = MysqlRules::of("und-x-mysql-general-latin1").unwrap();
+        let characters = ('\0'..='\u{7f}')
+            .chain(LATIN1_SPECIAL.chars())
+            .chain('\u{a0}'..='ÿ');
+        let weighted = |(character, byte): (char, u64)| byte * u64::from(rules.weight(character));
+        assert_eq!(characters.zip(0..).map(weighted).sum::<u64>(), 3_637_650);
     }
 }

@@ -281,6 +281,9 @@ pub struct Scope {
     pub known: Arc<Schema>,
     /// Whether the data cluster is to have no embedded replica, and so no index over sort keys.
     pub lacks_embedded: bool,
+    /// Whether all nodes can compare keys by MySQL's collations, and search a source by them.
+    #[serde(default)]
+    pub keeps_collations: bool,
     /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
     /// names are only unique in their tables, avoid them.
     pub taken: Vec<String>,

@@ -1,6 +1,10 @@
 //! Finds the locale that has the order and the equality of a collation of the server.
 
-use pyql_introspection::{Collation, Table};
+use std::collections::BTreeSet;
+
+use pyql_catalog::schema::Namespace;
+use pyql_engine::source::message::Scope;
+use pyql_introspection::{Collation, Existing, Table};
 use pyql_types::collation::MysqlRules;
 
 use super::listed::{ListedColumn, ListedTable, ServerCatalog};
@@ -16,9 +20,26 @@ const LANGUAGES: [(&str, &str); 22] = [
 ];
 
 /// Gives the columns of a table the collations of their fields.
-pub(super) fn carry(catalog: &ServerCatalog, listed: &ListedTable, table: &mut Table) {
+pub(super) fn carry(
+    catalog: &ServerCatalog,
+    listed: &ListedTable,
+    scope: &Scope,
+    table: &mut Table,
+) {
+    let known = scope.known.table_named(Namespace::Public, &listed.name);
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
-        column.collation = carried(catalog, listed, field);
+        let is_carried = match known.and_then(|known| known.column_named(&field.name)) {
+            // Another definition would make the leader copy the table again.
+            Some((_, known)) => known.collation.is_some(),
+            None => scope.keeps_collations || suits_old_nodes(catalog, listed, field, scope),
+        };
+        let is_text = field.base.ends_with("char") || field.base.ends_with("text");
+        if is_text && is_carried {
+            column.collation = locale(&field.collation).map(|locale| Collation {
+                name: field.collation.clone(),
+                locale,
+            });
+        }
         // As citext, a unique column would take İ for i, or I for i, which these do not.
         let has_own_case = |collation: &Collation| {
             collation.name.ends_with("_as_ci") || collation.locale.starts_with("tr-")
@@ -27,18 +48,30 @@ pub(super) fn carry(catalog: &ServerCatalog, listed: &ListedTable, table: &mut T
     }
 }
 
-/// The collation that a column keeps. One in a primary or foreign key keeps none, since replicas
-/// find its rows by the equality of its type.
-fn carried(
+/// Names the collations that pyql reproduces with another version of Unicode's data than the server.
+pub(super) fn report_differences(found: &mut Existing) {
+    let columns = found.tables.iter().flat_map(|table| &table.columns);
+    let names = columns.filter_map(|column| Some(column.collation.as_ref()?.name.clone()));
+    for name in names.collect::<BTreeSet<_>>() {
+        if !has_single_weights(&name) {
+            let how = "rare characters can compare differently than in the server";
+            found.note(&format!("the collation {name}"), "limited", how);
+        }
+    }
+}
+
+fn has_single_weights(collation: &str) -> bool {
+    collation.contains("_general_") || collation.starts_with("latin1_")
+}
+
+/// Whether nodes of 0.5.0 can have the collation of a column. They index it only in embedded replicas,
+/// know only Unicode's collations, and compare primary and foreign keys as their types do.
+fn suits_old_nodes(
     catalog: &ServerCatalog,
     table: &ListedTable,
     field: &ListedColumn,
-) -> Option<Collation> {
-    let is_text = field.base.ends_with("char") || field.base.ends_with("text");
-    if !is_text {
-        return None;
-    }
-    let locale = locale(&field.collation)?;
+    scope: &Scope,
+) -> bool {
     let has_field = |names: &[String]| {
         names
             .iter()
@@ -56,23 +89,23 @@ fn carried(
         || references.any(|reference| {
             reference.parent.as_ref() == Some(&table.name) && has_field(&reference.parent_columns)
         });
-    (!is_in_key).then(|| Collation {
-        name: field.collation.clone(),
-        locale,
-    })
+    !scope.lacks_embedded && !is_in_key && !field.collation.starts_with("latin1_")
 }
 
-/// `None` for binary collations, and for those of other character sets than Unicode's.
-fn locale(collation: &str) -> Option<String> {
+/// `None` for binary collations, and for those of other character sets than Unicode's, except for the
+/// default of latin1.
+pub(crate) fn locale(collation: &str) -> Option<String> {
+    let is_latin1 = matches!(collation, "latin1_swedish_ci" | "latin1_swedish_nopad_ci");
     let (charset, rest) = collation.split_once('_')?;
-    if !charset.starts_with("utf") && !["ascii", "ucs2"].contains(&charset) {
+    if !is_latin1 && !charset.starts_with("utf") && !["ascii", "ucs2"].contains(&charset) {
         return None;
     }
     let words: Vec<_> = rest.split('_').collect();
     let has = |word| words.contains(&word);
     let rules = MysqlRules {
-        is_general: has("general"),
-        is_uca4: !["general", "520", "0900", "uca1400"].into_iter().any(has),
+        is_general: has_single_weights(collation),
+        is_latin1,
+        is_uca4: !is_latin1 && !["general", "520", "0900", "uca1400"].into_iter().any(has),
         pads: !has("nopad") && !has("0900"),
     };
     let is_option = |word: &&str| {
@@ -131,6 +164,10 @@ mod tests {
                 "utf8mb4_de_pb_0900_as_cs",
                 "de-u-co-phonebk-ks-level3-x-mysql",
             ),
+            (
+                "latin1_swedish_ci",
+                "sv-u-ks-level1-x-mysql-general-latin1-pad",
+            ),
             ("utf8mb4_swedish_ci", "sv-u-ks-level1-x-mysql-uca4-pad"),
         ] {
             assert_eq!(locale(name).as_deref(), Some(expected));
@@ -140,7 +177,7 @@ mod tests {
             "",
             "utf8mb4_bin",
             "utf8mb4_0900_bin",
-            "latin1_swedish_ci",
+            "latin1_german2_ci",
             "utf8mb4_roman_ci",
         ] {
             assert_eq!(locale(name), None, "{name}");

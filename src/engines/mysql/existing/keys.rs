@@ -46,10 +46,8 @@ pub(super) fn add_indexes(
             found.note(&object, "altered", "it covers its columns whole");
         }
         let new_name = if name == PRIMARY {
-            table.constraints.insert(
-                0,
-                Constraint::key(ConstraintKind::PrimaryKey, columns.clone()),
-            );
+            let primary = primary_key(table, &columns, naming);
+            table.constraints.insert(0, primary);
             if !has_prefix {
                 continue;
             }
@@ -76,6 +74,29 @@ pub(super) fn add_indexes(
             ..Index::over(&listed.name, new_name, key.is_unique, parts)
         });
     }
+}
+
+/// Replicas identify a row by the bytes of its key, so a unique constraint beside the primary key
+/// enforces the collations. Without INCLUDE, CREATE TABLE would merge the two.
+fn primary_key(table: &Table, columns: &[String], naming: &mut Naming) -> Constraint {
+    let mut key = Constraint::key(ConstraintKind::PrimaryKey, columns.to_vec());
+    let mut own = table
+        .columns
+        .iter()
+        .filter(|column| columns.contains(&column.name));
+    if let Some(collated) = own.find(|column| column.collation.is_some()) {
+        let name = naming
+            .taken
+            .take(&format!("{UNIQUE_LIMIT}{}_pkey", table.name));
+        let unique = Constraint::key(ConstraintKind::Unique, columns.to_vec());
+        key.definition += &format!(
+            ", CONSTRAINT {} {} INCLUDE ({})",
+            quote(&name),
+            unique.definition,
+            quote(&collated.name)
+        );
+    }
+    key
 }
 
 fn indexed(key: &ListedKey, part: &ListedKeyPart) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use pyql_engine::source::message::Scope;
 use pyql_introspection::{Refusal, Table, advice_with_statement};
 
 use crate::names::{OWN, backquoted, folded};
@@ -117,8 +118,8 @@ pub(crate) struct Findings {
     pub(crate) columns: HashMap<ColumnName, ColumnFindings>,
     pub(crate) refusals: Vec<Refusal>,
     pub(crate) notes: Vec<String>,
-    /// Whether columns keep their collations. Only embedded replicas could index them.
-    pub(crate) carries_collations: bool,
+    /// The import that the tables are described for, if any.
+    pub(crate) scope: Option<Scope>,
     /// The names that indexes must not keep.
     pub(crate) taken: Vec<String>,
 }

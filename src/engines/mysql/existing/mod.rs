@@ -6,7 +6,7 @@
 
 pub(crate) mod catalog;
 pub(crate) mod charset;
-mod collation;
+pub(crate) mod collation;
 mod column;
 mod keys;
 pub(crate) mod listed;
@@ -47,7 +47,7 @@ pub(crate) async fn examine(
     scope: &Scope,
 ) -> Result<Existing> {
     let mut findings = Findings {
-        carries_collations: !scope.lacks_embedded,
+        scope: Some(scope.clone()),
         taken: scope.taken.clone(),
         ..Findings::default()
     };

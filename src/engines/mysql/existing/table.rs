@@ -41,8 +41,8 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
             ..Table::default()
         };
         let limits = add_columns(listed, findings, &mut table, &mut naming, &mut found);
-        if findings.carries_collations {
-            collation::carry(catalog, listed, &mut table);
+        if let Some(scope) = &findings.scope {
+            collation::carry(catalog, listed, scope, &mut table);
         }
         report_texts(listed, &table, &mut found);
         add_generated(listed, &mut table, &mut found);
@@ -77,6 +77,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
         }
         found.tables.push(table);
     }
+    collation::report_differences(&mut found);
     found
 }
 

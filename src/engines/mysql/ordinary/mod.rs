@@ -99,6 +99,13 @@ impl Ordinary {
         names.collect::<Option<Vec<_>>>().map(joined)
     }
 
+    /// The default of a column as the server writes it; `None` if it has none, or cannot have it.
+    pub(super) fn default_of(&self, id: ColumnId) -> Option<String> {
+        let field = self.field(id)?;
+        self.expressions()
+            .default(&self.text(field.column.default.as_ref()?), field)
+    }
+
     /// The complete definition of each of the fields.
     pub(super) fn columns(&mut self) -> Vec<String> {
         let mut all = Vec::new();
@@ -114,10 +121,9 @@ impl Ordinary {
             } else if column.identity.is_some() {
                 leave_out("the numbering");
             } else if let Some(default) = &column.default {
-                let text = self.text(default);
-                match self.expressions().default(&text, field) {
+                match self.default_of(column.id) {
                     Some(default) => sql.push_str(&format!(" DEFAULT {default}")),
-                    None => leave_out(&format!("the default {text}")),
+                    None => leave_out(&format!("the default {}", self.text(default))),
                 }
             }
             if let Some(sql) = &column.generated {

@@ -62,7 +62,7 @@ impl Translator<'_> {
 
     /// The plain name and the detail of the form, if [`Translator::as_stored`] hides a column from
     /// its indexes.
-    fn wrapped(&self, expression: &Expression) -> Option<(String, String)> {
+    pub(super) fn wrapped(&self, expression: &Expression) -> Option<(String, String)> {
         let (relation, layout, position) = self.stored(expression)?;
         let (_, detail) = form(self.layouts.adopted_column(layout.table.id, position)?);
         let name = backquoted(&layout.table.columns[position].name);

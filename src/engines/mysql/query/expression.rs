@@ -42,6 +42,9 @@ impl Translator<'_> {
 
     /// Translates an expression whose value depends on rows.
     fn variable(&mut self, expression: &Expression) -> Result<Term> {
+        if let Some(term) = self.collated_equality(expression)? {
+            return Ok(term);
+        }
         if let Some(term) = self.caseless_equality(expression)? {
             return Ok(term);
         }

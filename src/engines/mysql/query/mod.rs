@@ -9,6 +9,7 @@
 //! the answer or the error.
 
 mod adopted;
+mod collated;
 mod digits;
 mod exact;
 mod expression;

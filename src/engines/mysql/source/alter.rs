@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, Namespace, Table};
 use pyql_db_server::connection::Result;
 use pyql_introspection::generated::is_generated;
@@ -16,8 +17,10 @@ use pyql_types::name::{joined, quote};
 
 use super::connection::SourceConnection;
 use super::fence;
+use super::statement::tokens;
 use crate::column_types::Native;
 use crate::existing::catalog;
+use crate::existing::collation::locale;
 use crate::existing::listed::{ListedColumn, ListedTable, PRIMARY, ServerCatalog};
 use crate::index_build::adopting;
 use crate::names::{NameAllocator, is_table_name};
@@ -118,7 +121,15 @@ struct Translator<'a> {
 impl Translator<'_> {
     fn statement(&self) -> Translation<Option<String>> {
         self.step.keeps_limits()?;
-        self.step.declares_no_collation()?;
+        // A copy of a column, as by CREATE TABLE AS, has the collation that the server has given it.
+        let adds_columns = matches!(
+            self.step.change,
+            SchemaChange::CreateTable(_) | SchemaChange::AddColumn { .. }
+        );
+        let mut collations = self.step.collations().into_iter();
+        if !adds_columns || collations.any(|collation| self.own_collation(collation).is_none()) {
+            self.step.declares_no_collation()?;
+        }
         self.check_names()?;
         let name = quote(&self.table.name);
         Ok(match self.step.change {
@@ -154,6 +165,14 @@ impl Translator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The server's name for a collation, if the import has brought the collation from the server.
+    fn own_collation(&self, collation: Collation) -> Option<&str> {
+        let object = self.step.last.user_collation(collation)?;
+        let collator = object.collation()?.collator.as_ref()?;
+        let is_own = locale(&object.name)? == collator.locale.tag();
+        is_own.then_some(object.name.as_str())
     }
 
     fn after(&self) -> &Arc<Table> {
@@ -217,19 +236,7 @@ impl Translator<'_> {
                 default: None,
                 ..
             } => format!("ALTER {} DROP DEFAULT", self.name(*column)),
-            SchemaChange::SetDefault { column, .. } => {
-                let definition = self
-                    .after()
-                    .column(*column)
-                    .map(|column| self.definition(column))
-                    .transpose()?
-                    .unwrap_or_default();
-                format!(
-                    "ALTER {} SET DEFAULT {}",
-                    self.name(*column),
-                    definition.split_once(" DEFAULT ").ok_or("this default")?.1
-                )
-            }
+            SchemaChange::SetDefault { column, .. } => self.set_default(*column)?,
             SchemaChange::SetNotNull {
                 column, not_null, ..
             } => self.modify(*column, |_, line| with_nullability(line, *not_null)),
@@ -265,18 +272,37 @@ impl Translator<'_> {
         }))
     }
 
+    fn set_default(&self, id: ColumnId) -> Translation<String> {
+        let column = self.after().column(id).ok_or("this default")?;
+        let default = self
+            .ordinary_with(column)?
+            .default_of(id)
+            .ok_or("this default")?;
+        let is_literal =
+            !default.starts_with('(') && !default.to_uppercase().starts_with("CURRENT_");
+        Ok(if is_literal || self.is_mariadb {
+            format!("ALTER {} SET DEFAULT {default}", self.name(id))
+        } else {
+            // MySQL takes a clock, or any default of a long column, only in a column's definition.
+            // The last default there counts.
+            self.modify(id, |_, line| format!("{line} DEFAULT {default}"))
+        })
+    }
+
     /// The server gives the existing rows the default, which must then be what the data cluster has given them.
     fn add_column(&self, column: &Column, fill: &pyql_types::Value) -> Translation<String> {
         let definition = self.definition(column)?;
-        let is_constant = column
+        let default = self
+            .ordinary_with(column)?
+            .default_of(column.id)
+            .unwrap_or_default();
+        let is_computed = column
             .default
             .as_ref()
-            .is_none_or(|default| !default.has_calls())
-            && !definition.to_uppercase().contains("CURRENT_");
-        if !fill.is_null()
-            && (!is_constant
-                || definition.contains(" DEFAULT (") && !definition.contains(" DEFAULT ('"))
-        {
+            .is_some_and(|default| default.has_calls())
+            || default.to_uppercase().starts_with("CURRENT_")
+            || default.starts_with('(') && !default.starts_with("('");
+        if !fill.is_null() && is_computed {
             return Err("a new column whose default is no constant. Add it without the default, and set that afterwards".to_owned());
         }
         Ok(format!("ADD COLUMN {definition}"))
@@ -332,7 +358,12 @@ impl Translator<'_> {
         } else {
             "utf8mb4_0900_as_ci"
         };
-        let collation = if column.ty.is_citext() {
+        let own = column
+            .collation
+            .and_then(|collation| self.own_collation(collation));
+        let collation = if let Some(own) = own {
+            own
+        } else if column.ty.is_citext() {
             ignoring_case
         } else if native.is_text() {
             self.collation
@@ -351,7 +382,8 @@ impl Translator<'_> {
         )
     }
 
-    fn definition(&self, column: &Column) -> Translation<String> {
+    /// The table with only this column, which has the type that the source gives it.
+    fn ordinary_with(&self, column: &Column) -> Translation<Ordinary> {
         let declared = self.declared(self.table, column)?;
         let mut ordinary = self.ordinary();
         ordinary
@@ -362,10 +394,13 @@ impl Translator<'_> {
             .ok_or("a column of this name")?
             .declared = declared;
         ordinary.left_out.clear();
+        Ok(ordinary)
+    }
+
+    fn definition(&self, column: &Column) -> Translation<String> {
+        let mut ordinary = self.ordinary_with(column)?;
         let definition = ordinary.columns().concat();
-        if definition.contains(" AUTO_INCREMENT")
-            && self.after().primary_key() != Some(vec![column.id])
-        {
+        if ordinary.counted().is_some() && self.after().primary_key() != Some(vec![column.id]) {
             return Err("a numbered column that is not the primary key".to_owned());
         }
         ordinary.left_out.pop().map_or(Ok(definition), Err)
@@ -551,21 +586,42 @@ fn comparable(declared: &str) -> String {
     text.replace(" character set ascii", "")
 }
 
-/// Changes whether a column, as the server prints it, may be NULL.
+/// Changes whether a column, as the server prints it, may be NULL. Its labels, its default, its comment
+/// and its check may contain the same words.
 fn with_nullability(line: &str, not_null: bool) -> String {
-    let line = line
-        .replacen(" NOT NULL", "", 1)
-        .replacen(" DEFAULT NULL", "", 1)
-        .replacen(" NULL", "", 1);
+    let mut depth = 0;
+    let mut words = Vec::new();
+    for token in tokens(line) {
+        depth += i32::from(token == "(");
+        if depth == 0 {
+            words.push((token, token.as_ptr().addr() - line.as_ptr().addr()));
+        }
+        depth -= i32::from(token == ")");
+    }
     let later = [
-        " DEFAULT ",
-        " ON UPDATE ",
-        " AUTO_INCREMENT",
-        " COMMENT ",
-        " CHECK ",
-    ]
-    .into_iter()
-    .filter_map(|keyword| line.find(keyword));
-    let (ty, rest) = line.split_at(later.min().unwrap_or(line.len()));
-    format!("{ty} {}{rest}", if not_null { "NOT NULL" } else { "NULL" })
+        "NOT",
+        "NULL",
+        "DEFAULT",
+        "ON",
+        "AUTO_INCREMENT",
+        "COMMENT",
+        "CHECK",
+    ];
+    let first = words.iter().position(|word| later.contains(&word.0));
+    let rest = &words[first.unwrap_or(words.len())..];
+    let start = |words: &[(&str, usize)]| words.first().map_or(line.len(), |word| word.1);
+    let mut edited = format!(
+        "{} {}",
+        line[..start(rest)].trim_end(),
+        if not_null { "NOT NULL" } else { "NULL" }
+    );
+    let mut kept = start(rest);
+    for (at, (word, offset)) in rest.iter().enumerate() {
+        let is_before_null = matches!(rest.get(at + 1), Some(("NULL", _)));
+        if *word == "NULL" || is_before_null && matches!(*word, "NOT" | "DEFAULT") {
+            edited += &line[kept..*offset];
+            kept = offset + word.len();
+        }
+    }
+    format!("{edited} {}", &line[kept..])
 }

@@ -22,6 +22,7 @@ mod repair;
 mod replace;
 mod rows;
 mod sequences;
+mod spellings;
 mod tables;
 mod writer;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream::{BoxStream, try_unfold};
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
     LOOK_UP_ROWS_MAX, LookUp, Outcomes, QueryConnection, Result, failed,
@@ -148,6 +149,31 @@ impl QueryConnection for Reader {
         let mut rows = self.tables.next().await?;
         self.is_searching = !rows.is_empty();
         rows.retain(|row| conditions.iter().all(|condition| condition.holds(row)));
+        Ok(self.is_searching.then_some(rows))
+    }
+
+    async fn knows_collations(&mut self, table: &Arc<Table>) -> Result<bool> {
+        let is_mysql = self.tables.connection.syntax().engine == EngineKind::Mysql;
+        Ok(is_mysql && self.tables.keyed_layout(table).await?.is_some())
+    }
+
+    async fn collated_rows(&mut self, look_up: LookUp<'_>) -> Result<Option<Vec<Row>>> {
+        if !self.is_searching {
+            let layout = self.tables.keyed_layout(look_up.table).await?;
+            let layout = layout.ok_or_else(|| StorageError::failed("the source lacks a table"))?;
+            let connection = &mut *self.tables.connection;
+            let found = connection
+                .syntax()
+                .any_key(&layout, look_up.positions, look_up.values);
+            let sql = format!(
+                "{} WHERE {}",
+                layout.select(),
+                found.as_deref().unwrap_or("1 = 1")
+            );
+            connection.open(&sql, &layout.columns).await?;
+        }
+        let rows = self.tables.next().await?;
+        self.is_searching = !rows.is_empty();
         Ok(self.is_searching.then_some(rows))
     }
 

@@ -18,7 +18,7 @@ use crate::layout::Layout;
 use crate::state;
 
 /// The number of values that one query looks for. SQLite limits the depth of an expression.
-const VALUES_MAX: usize = 500;
+pub(super) const VALUES_MAX: usize = 500;
 
 /// The foreign keys of the tables that a schema does not have.
 pub(super) async fn outside_keys(
@@ -105,7 +105,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-fn removed_values(changes: &RowChanges, positions: &[usize]) -> Vec<Row> {
+/// The values at these positions that changes remove from a table.
+pub(super) fn removed_values(changes: &RowChanges, positions: &[usize]) -> Vec<Row> {
     let values = |row: &Row| positions.iter().map(|at| row[*at].clone()).collect::<Row>();
     let updated = changes
         .updated

@@ -366,6 +366,7 @@ impl Writer {
         // - `returned`: the INSERT must return what the source stores.
         let needs_counts = !old.is_empty() && !rows::has_exact_key(&layout);
         let mut paired = repair::pair(table, old, changes.new_rows().cloned().collect());
+        self.check_spellings(&layout, &paired).await?;
         let exchanges_values = paired.updated.len() > changes.updated.len();
         let mut updated = paired.updated.iter();
         let replaces_rows = updated.any(|pair| rows::needs_insert(&layout, pair));

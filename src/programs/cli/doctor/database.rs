@@ -47,6 +47,7 @@ pub(super) async fn examine(
     }
     let scope = Scope {
         chosen: tables.to_vec(),
+        keeps_collations: true,
         takes_large_objects: true,
         ..Scope::default()
     };

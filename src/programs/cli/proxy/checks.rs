@@ -107,6 +107,7 @@ async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
     let source = setup.source;
     let scope = Scope {
         lacks_embedded: true,
+        keeps_collations: true,
         takes_large_objects: true,
         ..Scope::default()
     };

@@ -100,7 +100,7 @@ impl WriteExecutor<'_> {
             .len();
         let lookup = &check.rules.unique(&check.key).lookup;
         let others = self
-            .committed(table, lookup, &check.key.values)
+            .committed(table, lookup, check.key.parameters())
             .await?
             .1
             .len();

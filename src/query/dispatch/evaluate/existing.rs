@@ -10,7 +10,7 @@ use pyql_expression::function::resolve;
 use pyql_expression::query::{From, RelationId};
 use pyql_expression::query_builder::{from_table, plain};
 use pyql_parser::keywords::JoinKind;
-use pyql_plan::constraints::lookup::comparison;
+use pyql_plan::constraints::lookup::{compared, comparison};
 use pyql_plan::constraints::violation;
 use pyql_plan::statement::SchemaCheck;
 use pyql_transaction::error::StatementError;
@@ -214,6 +214,7 @@ impl WriteExecutor<'_> {
             parent,
             parent_columns,
             constraint,
+            collators,
             is_detached,
             ..
         } = check
@@ -229,8 +230,10 @@ impl WriteExecutor<'_> {
             .map(|column| not(is_null(column.clone())))
             .collect();
         let mut matches = Vec::with_capacity(columns.len());
-        for (left, at) in shown.iter().zip(parent_columns) {
-            matches.push(comparison("=", left.clone(), referenced(*at))?);
+        for (number, (left, at)) in shown.iter().zip(parent_columns).enumerate() {
+            let sides = [left.clone(), referenced(*at)];
+            let [left, right] = sides.map(|side| compared(side, collators, number));
+            matches.push(comparison("=", left, right)?);
         }
         conditions.extend((!is_detached).then(|| is_null(referenced(parent_columns[0]))));
         let join = From::Join {

@@ -42,7 +42,7 @@ impl WriteExecutor<'_> {
             &rules.table,
             key.lock,
             primary,
-            (&rules.unique(key).lookup, &key.values),
+            (&rules.unique(key).lookup, key.parameters()),
         )
         .await
     }

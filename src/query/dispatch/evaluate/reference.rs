@@ -72,8 +72,10 @@ impl WriteExecutor<'_> {
         reference: &Arc<Reference>,
         values: &[Value],
     ) -> Result<Option<(TableId, LockKey)>> {
-        let stored = self.stored_reference(reference, values)?;
-        Ok(stored.map(|reference| (reference.parent.id, reference.parent_lock_key(values))))
+        let Some(stored) = self.stored_reference(reference, values)? else {
+            return Ok(None);
+        };
+        Ok(Some((stored.parent.id, stored.parent_lock_key(values)?)))
     }
 
     /// Resolves a foreign key to the table or partition that would store the referenced row.
@@ -383,7 +385,7 @@ impl WriteExecutor<'_> {
             return Ok(false);
         };
         let table = &reference.parent;
-        let key = reference.ordered(values);
+        let key = reference.ordered(values)?;
         let lock = LockKey::of(table.id, reference.unique, &key);
         if let Some(KeptRow::Exists(key)) = self.kept(lock)
             && !self.transaction.write_set().has_written(table.id, key)?
@@ -391,8 +393,9 @@ impl WriteExecutor<'_> {
             return Ok(true);
         }
         let primary = (reference.unique == PRIMARY_KEY).then_some(&*key);
+        let parameters = reference.parameters(values);
         let found = self
-            .get(table, lock, primary, (&reference.parents, values))
+            .get(table, lock, primary, (&reference.parents, &parameters[..]))
             .await?;
         if let Some((row, ReadState::Read(_))) = &found
             && self.kept(lock).is_none()
@@ -411,15 +414,18 @@ impl WriteExecutor<'_> {
         reference: &Reference,
         values: &[Value],
     ) -> EvaluationResult<(Index, Vec<Row>)> {
+        let parameters = reference.parameters(values);
         let (index, mut rows) = self
-            .committed(&reference.child, &reference.children, values)
+            .committed(&reference.child, &reference.children, &parameters)
             .await?;
         let write_set = self.transaction.write_set();
-        rows.extend(write_set.rows_equal(
-            reference.child.id,
-            &reference.child_positions,
-            values,
-        )?);
+        let child = reference.child.id;
+        rows.extend(if reference.collators.is_empty() {
+            write_set.rows_equal(child, &reference.child_positions, values)?
+        } else {
+            // The write set finds only one spelling of a text.
+            reference.referencing(write_set.rows_equal(child, &[], &[])?, values)?
+        });
         Ok((index, rows))
     }
 }

@@ -12,8 +12,8 @@ use pyql_catalog::source::Source;
 use pyql_endpoint::QueryRows;
 use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_expression::query::Query;
-use pyql_plan::constraints::Rules;
 use pyql_plan::constraints::lookup::{lookup, lookup_any};
+use pyql_plan::constraints::{Reference, Rules};
 use pyql_plan::statement::SchemaStatement;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_transaction::error::StatementError;
@@ -314,6 +314,16 @@ impl WriteExecutor<'_> {
                 .rows_equal(table.id, positions, values)?,
         );
         Ok(rows)
+    }
+
+    /// Returns the rows that reference these values by a foreign key.
+    pub async fn referencing_rows(
+        &mut self,
+        reference: &Reference,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StatementError> {
+        let found = self.find_children(reference, values).await;
+        Ok(found.map_err(Interrupted::into_refused)?.1)
     }
 
     /// Reads all rows of a table, as the transaction sees them.

@@ -155,8 +155,8 @@ impl Binder<'_> {
         })
     }
 
-    /// MySQL compares columns of two character sets by the collation of the larger one. That is not
-    /// known here, so one with the weights of CLDR is preferred, and then the older one.
+    /// MySQL compares columns of two character sets by the collation of the larger one. Only latin1
+    /// is known to be smaller here, so one with the weights of CLDR is preferred, and then the older one.
     fn preferred_of_mysql(&self, one: Derivation, other: Derivation) -> Option<Derivation> {
         let rank = |derivation: &Derivation| {
             let definition = self
@@ -164,7 +164,11 @@ impl Binder<'_> {
                 .schema
                 .collation_definition(derivation.collation)?;
             let rules = definition.collator?.locale.mysql_rules()?;
-            Some((rules.is_general, derivation.collation.oid()))
+            Some((
+                rules.is_latin1,
+                rules.is_general,
+                derivation.collation.oid(),
+            ))
         };
         Some(if rank(&one)? < rank(&other)? {
             one

@@ -245,10 +245,29 @@ impl DdlPlanner<'_> {
         Ok(false)
     }
 
+    /// Whether a foreign key has the same collations of MySQL at both ends. It then compares by them,
+    /// as it does in the server.
+    pub(crate) fn shares_collations(
+        &self,
+        (child, columns): (&Table, &[ColumnId]),
+        (parent, parent_columns): (&Table, &[ColumnId]),
+    ) -> bool {
+        let collation = |table: &Table, id| table.column(id).and_then(|column| column.collation);
+        let is_shared = |(own, other): (&ColumnId, &ColumnId)| {
+            let referenced = collation(parent, *other);
+            referenced.is_none_or(Collation::is_basic)
+                || referenced == collation(child, *own)
+                    && self.schema.mysql_collator(parent, *other).is_some()
+        };
+        parent.collated_key(parent_columns).is_some()
+            && columns.iter().zip(parent_columns).all(is_shared)
+    }
+
     /// The keys of rows and the bounds of partitions are equal only if their bytes are.
     fn verify_compared_keys(&self, table: &Arc<Table>) -> Result<()> {
         if let PrimaryKey::Declared { columns, .. } = &table.key
             && self.is_nondeterministic(table, columns)?
+            && table.collated_key(columns).is_none()
         {
             return Err(unsupported_for("existing primary keys")
                 .hint("Drop the primary key, and add it again afterwards."));
@@ -323,6 +342,28 @@ impl DdlPlanner<'_> {
             });
         }
         Ok(())
+    }
+}
+
+/// Lets a primary key with a nondeterministic collation identify the rows of a new table, if `unique`
+/// enforces that collation too. The table then needs no hidden key, for which a source would have to
+/// keep a copy of each row.
+pub(crate) fn declare_key_behind(unique: &Index, table: &mut Table) {
+    let Some(columns) = unique
+        .plain_columns()
+        .filter(|columns| unique.is_key_of(columns))
+    else {
+        return;
+    };
+    let is_key = |index: &Index| index.options.primary && index.is_key_of(&columns);
+    if let Some(position) = table.indexes.iter().position(is_key) {
+        let key = table.indexes.remove(position);
+        table.key = PrimaryKey::Declared {
+            id: key.id,
+            columns: key.plain_columns().unwrap_or_default(),
+            name: key.name,
+            include: key.options.include,
+        };
     }
 }
 

@@ -446,6 +446,7 @@ impl DdlPlanner<'_> {
             parent: key.parent,
             parent_columns,
             constraint: key.name.clone(),
+            collators: parent.collators_of(key),
             match_full: key.match_full,
             is_detached: false,
         });

@@ -315,6 +315,7 @@ pub(crate) fn parents_check(
         parent: parent.id,
         parent_columns: positions.filter_map(|id| parent.position(*id)).collect(),
         constraint: key.name.clone(),
+        collators: parent.collators_of(key),
         match_full: key.match_full && !is_detached,
         is_detached,
     }

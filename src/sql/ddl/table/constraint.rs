@@ -18,6 +18,7 @@ use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};
 
 use super::create::Draft;
+use crate::index::collation::declare_key_behind;
 use crate::index::create::check_width;
 use crate::object::naming::joined;
 use crate::planner::DdlPlanner;
@@ -65,7 +66,9 @@ impl DdlPlanner<'_> {
             TableConstraintKind::Unique { columns, options } => {
                 let location = constraint.location;
                 let index = self.unique_index(table, columns, options, name, location)?;
-                draft.edit().indexes.push(index);
+                let table = draft.edit();
+                declare_key_behind(&index, table);
+                table.indexes.push(index);
             }
             TableConstraintKind::Check(expr) => {
                 let (check, _) = self.seeing_draft(draft, |planner, draft| {
@@ -325,6 +328,7 @@ impl DdlPlanner<'_> {
         }
         Ok(ForeignKey {
             id: self.object(),
+            is_collated: self.shares_collations((table, &columns), (&parent, &parent_columns)),
             name,
             not_valid: false,
             columns,

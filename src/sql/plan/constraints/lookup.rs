@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
+use pyql_expression::collated;
 use pyql_expression::entry_table::EntryTable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::{Body, Query, RelationId};
 use pyql_expression::query_builder::{from_table, of_select, plain, whole_row};
 use pyql_parser::keywords::SetOperator;
+use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
 
 /// The relation id of the table in lookup queries.
@@ -29,11 +31,45 @@ pub(super) fn over_lookup(expression: &Expression, relation: RelationId) -> Resu
 /// Returns a query for the rows whose columns at these positions equal the
 /// parameters.
 pub fn lookup(table: &Arc<Table>, positions: &[usize]) -> Result<Arc<Query>> {
-    let sides = positions
-        .iter()
-        .map(|position| Expression::column(LOOKUP, *position, table.columns[*position].ty.clone()))
-        .collect();
-    lookup_by(table, sides, None, false)
+    collated_lookup(table, positions, &[])
+}
+
+/// Like [`lookup`], but the columns that have a collator are compared by it.
+pub(super) fn collated_lookup(
+    table: &Arc<Table>,
+    positions: &[usize],
+    collators: &[Option<Collator>],
+) -> Result<Arc<Query>> {
+    let sides = positions.iter().enumerate().map(|(number, position)| {
+        let column = Expression::column(LOOKUP, *position, table.columns[*position].ty.clone());
+        compared(column, collators, number)
+    });
+    lookup_by(table, sides.collect(), None, false)
+}
+
+/// The form in which a part of a key is compared: its key, if that part has a collator.
+pub fn compared(value: Expression, collators: &[Option<Collator>], part: usize) -> Expression {
+    match collators.get(part) {
+        Some(Some(collator)) => collated::key(value, collator),
+        _ => value,
+    }
+}
+
+/// The parameter that a side of a lookup must equal. For the key of a text, the parameter is a text
+/// too, since a server can only search for that.
+fn parameter_for(side: &Expression, number: usize) -> Expression {
+    let parameter = |ty: &Type| Expression {
+        kind: ExpressionKind::Parameter(number),
+        ty: ty.clone(),
+    };
+    let Some(text) = collated::as_key(side) else {
+        return parameter(&side.ty);
+    };
+    let mut key = side.clone();
+    if let ExpressionKind::Call { arguments, .. } = &mut key.kind {
+        arguments[0] = parameter(&text.ty);
+    }
+    key
 }
 
 /// Returns a query for the rows whose column is in the array that is passed as
@@ -67,10 +103,7 @@ pub(super) fn lookup_by(
 ) -> Result<Arc<Query>> {
     let mut conditions = Vec::with_capacity(sides.len() + 1);
     for (number, side) in sides.into_iter().enumerate() {
-        let parameter = Expression {
-            kind: ExpressionKind::Parameter(number),
-            ty: side.ty.clone(),
-        };
+        let parameter = parameter_for(&side, number);
         conditions.push(if nulls_equal {
             Expression {
                 kind: ExpressionKind::IsDistinct {

@@ -100,7 +100,8 @@ pub struct Unique {
     pub deferrable: bool,
     /// Whether the check waits for COMMIT, unless SET CONSTRAINTS says otherwise.
     pub initially_deferred: bool,
-    /// The query for the committed rows that conflict with the key in its parameters.
+    /// The query for the committed rows that conflict with the [key](UniqueKey::parameters) in its
+    /// parameters.
     pub lookup: Arc<Query>,
     /// For a key with expressions, a query that needs no optimizer to use the index. It may return
     /// other rows too, and only runs on a replica's own file.
@@ -136,6 +137,11 @@ impl UniqueKey {
     /// Whether this is a value of the table's primary key.
     pub fn is_primary(&self) -> bool {
         self.position == 0
+    }
+
+    /// The parameters of [`Unique::lookup`]: the values, with texts in place of their keys.
+    pub fn parameters(&self) -> &[Value] {
+        self.texts.as_deref().unwrap_or(&self.values)
     }
 
     fn is(&self, other: &UniqueKey) -> bool {
@@ -487,7 +493,7 @@ impl Rules {
         violation::duplicate(
             &self.table,
             &unique.name,
-            &self.key_text(unique, key.texts.as_ref().unwrap_or(&key.values), context),
+            &self.key_text(unique, key.parameters(), context),
         )
     }
 
@@ -545,8 +551,8 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
     {
         let unique = unique_of(index, &index.options.collators, table, binding)?;
         if index.is_nondeterministic() && index.plain_columns().is_some() && !unique.deferrable {
-            // A foreign key locks and finds its row by the bytes, as replicas check it.
-            let id = ObjectId(u32::MAX - index.id.0);
+            // Most foreign keys lock and find their row by the bytes, as replicas check them.
+            let id = collated_id(index);
             uniques.push(Unique { id, ..unique });
             uniques.push(unique_of(index, &[], table, binding)?);
         } else {
@@ -554,6 +560,11 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
         }
     }
     Ok(uniques)
+}
+
+/// The id in the locks on the collation keys of an index.
+fn collated_id(index: &Index) -> ObjectId {
+    ObjectId(u32::MAX - index.id.0)
 }
 
 fn unique_of(

@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
+use pyql_expression::collated::texts_in;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
+use pyql_types::collation::{Collator, equality_keys};
 use pyql_types::id::ObjectId;
 use pyql_types::lock::{LockKey, PRIMARY_KEY};
 use pyql_types::{Numeric, Row, Type, Value};
 
-use super::lookup::lookup;
+use super::lookup::collated_lookup;
 use super::violation::{self, columns_text};
+use super::{collated_id, same_values};
 
 /// A foreign key with both of its tables. If it references a partitioned table, its child has one
 /// reference to that table, and each partition has one of its own.
@@ -30,6 +33,8 @@ pub struct Reference {
     pub unique: ObjectId,
     /// For each column of the referenced unique key, its position in `parent_positions`.
     pub unique_order: Vec<usize>,
+    /// See [`Table::collators_of`].
+    pub collators: Vec<Option<Collator>>,
     /// The query for the referencing rows, given the values of the foreign key.
     pub children: Arc<Query>,
     /// The query for the referenced row, given the values of the foreign key.
@@ -109,17 +114,48 @@ impl Reference {
     }
 
     /// Returns the lock key of the referenced row with these values.
-    pub fn parent_lock_key(&self, values: &[Value]) -> LockKey {
-        LockKey::of(self.parent.id, self.unique, &self.ordered(values))
+    pub fn parent_lock_key(&self, values: &[Value]) -> Result<LockKey> {
+        Ok(LockKey::of(
+            self.parent.id,
+            self.unique,
+            &self.ordered(values)?,
+        ))
     }
 
-    /// Returns the referenced values with the order and the types of the unique key's columns.
-    pub fn ordered(&self, values: &[Value]) -> Vec<Value> {
+    /// The parameters of [`Reference::children`] and [`Reference::parents`] for these values.
+    pub fn parameters(&self, values: &[Value]) -> Row {
+        let parameter = |(at, value): (usize, &Value)| match self.collators.get(at) {
+            Some(Some(_)) => texts_in(value.clone()),
+            _ => vec![value.clone()],
+        };
+        values.iter().enumerate().flat_map(parameter).collect()
+    }
+
+    /// Returns those of some rows of the child that reference these values.
+    pub fn referencing(&self, rows: Vec<Row>, values: &[Value]) -> Result<Vec<Row>> {
+        let wanted = equality_keys(values, &self.collators)?;
+        let mut found = Vec::new();
+        for row in rows {
+            let own: Row = self
+                .child_positions
+                .iter()
+                .map(|at| row[*at].clone())
+                .collect();
+            if same_values(&equality_keys(&own, &self.collators)?, &wanted) {
+                found.push(row);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the referenced values with the order, the types and the collations of the unique key.
+    pub fn ordered(&self, values: &[Value]) -> Result<Vec<Value>> {
+        let values = equality_keys(values, &self.collators)?;
         let converted = self.unique_order.iter().map(|position| {
             let ty = &self.parent.columns[self.parent_positions[*position]].ty;
             as_key_of(ty, &values[*position])
         });
-        converted.collect()
+        Ok(converted.collect())
     }
 
     /// Returns the error 23503 for a row that references a missing row.
@@ -180,7 +216,15 @@ fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Resul
         .iter()
         .map(|id| position(parent, *id))
         .collect::<Result<_>>()?;
-    let (unique, order) = referenced(parent, &parent_positions).ok_or_else(|| missing(key))?;
+    let collators = parent.collators_of(key);
+    let (unique, order) = match parent.collated_key(&key.parent_columns) {
+        Some(index) if key.is_collated => {
+            let columns = index.plain_columns().unwrap_or_default();
+            let order = columns.into_iter().map(|id| position(parent, id));
+            (collated_id(index), order.collect::<Result<Vec<_>>>()?)
+        }
+        _ => referenced(parent, &parent_positions).ok_or_else(|| missing(key))?,
+    };
     let unique_order = order
         .iter()
         .filter_map(|position| parent_positions.iter().position(|other| other == position))
@@ -189,8 +233,9 @@ fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Resul
         key: key.clone(),
         child: child.clone(),
         parent: parent.clone(),
-        children: lookup(child, &child_positions)?,
-        parents: lookup(parent, &parent_positions)?,
+        children: collated_lookup(child, &child_positions, &collators)?,
+        parents: collated_lookup(parent, &parent_positions, &collators)?,
+        collators,
         child_positions,
         parent_positions,
         unique,

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::collated::{as_equality, texts_in};
 use pyql_expression::evaluate::{is_evaluable, volatility};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Volatility;
@@ -14,6 +15,7 @@ use pyql_types::fetch::RowFilter;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Type, Value};
 
+use super::collated;
 use super::table_use::{TableUse, VALUES_MAX, indexes, may_search};
 use crate::point::own_column;
 
@@ -26,12 +28,19 @@ pub struct IndexedJoin {
     pub position: usize,
     /// The query for the values. If there are more than [`VALUES_MAX`], all rows are needed.
     pub keys: Arc<Query>,
+    /// Whether the column is compared by its collation of MySQL.
+    pub is_collated: bool,
 }
 
 impl IndexedJoin {
     /// The rows with these values.
     pub fn with(&self, values: Vec<Row>) -> RowFilter {
         let positions = vec![self.position];
+        if self.is_collated && !values.is_empty() {
+            let texts = values.into_iter().flatten().map(texts_in);
+            let values = texts.collect();
+            return RowFilter::Collated { positions, values };
+        }
         RowFilter::With { positions, values }
     }
 }
@@ -41,10 +50,12 @@ impl IndexedJoin {
 pub(super) fn take<'a>(
     others: &mut Vec<TableUse<'a>>,
     known: &mut Vec<TableUse<'a>>,
+    schema: &Schema,
 ) -> Vec<IndexedJoin> {
     let mut taken = Vec::new();
     loop {
-        let find = |(at, table_use): (usize, &TableUse<'a>)| Some((at, joined(table_use, known)?));
+        let find =
+            |(at, table_use): (usize, &TableUse<'a>)| Some((at, joined(table_use, known, schema)?));
         let Some((at, joined)) = others.iter().enumerate().find_map(find) else {
             return taken;
         };
@@ -55,15 +66,26 @@ pub(super) fn take<'a>(
 
 /// Finds a term that compares an indexed column of the table with a column of a known
 /// one.
-fn joined(table_use: &TableUse<'_>, known: &[TableUse<'_>]) -> Option<IndexedJoin> {
+fn joined(
+    table_use: &TableUse<'_>,
+    known: &[TableUse<'_>],
+    schema: &Schema,
+) -> Option<IndexedJoin> {
     let indexes = indexes(table_use.table);
     table_use.terms.iter().find_map(|term| {
         let (function, left, right) = term.as_binary_call()?;
         if function.operator != Some("=") {
             return None;
         }
+        let (left, right, tag) = match as_equality(term) {
+            Some(equality) => (equality.text, *equality.others.first()?, Some(equality.tag)),
+            None => (left, right, None),
+        };
         let sides = [(left, right), (right, left)];
-        let own = |expression| own_column(expression, table_use.relation);
+        let own = |expression: &Expression| match tag {
+            Some(tag) => collated::column(table_use, expression, tag, schema),
+            None => own_column(expression, table_use.relation),
+        };
         let (column, other) = sides
             .into_iter()
             .find_map(|(own_side, other)| Some((own(own_side)?, other)))?;
@@ -76,7 +98,13 @@ fn joined(table_use: &TableUse<'_>, known: &[TableUse<'_>]) -> Option<IndexedJoi
         }
         let (source, key) = source?;
         let ty = &source.table.columns[key].ty;
-        may_search(table_use.table, column, ty).then(|| IndexedJoin {
+        let is_searched = match tag {
+            // The keys of a citext column have only one spelling of each text.
+            Some(_) => !ty.is_citext() || table_use.table.columns[column].ty.is_citext(),
+            None => may_search(table_use.table, column, ty),
+        };
+        is_searched.then(|| IndexedJoin {
+            is_collated: tag.is_some(),
             table: table_use.table.id,
             position: column,
             keys: Arc::new(keys(source, key, ty)),

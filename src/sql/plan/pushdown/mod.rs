@@ -13,6 +13,7 @@
 //!
 //! Not handled: keys that come from subqueries, CTEs and outer queries.
 
+mod collated;
 mod joined;
 mod limit;
 mod prefix;
@@ -179,7 +180,7 @@ impl Analyzer<'_> {
             let is_restricted =
                 |table_use: &mut TableUse<'_>| self.restrict(table_use, limit, is_last_resort);
             known.extend(others.extract_if(.., is_restricted));
-            let joined = joined::take(&mut others, &mut known);
+            let joined = joined::take(&mut others, &mut known, &self.context.schema);
             self.found.joined.extend(joined);
         }
         for table_use in others {
@@ -198,13 +199,18 @@ impl Analyzer<'_> {
         let table = table_use.table;
         let search = self.search(table, table_use.relation, &table_use.terms);
         let mut conditions = self.conditions(table_use);
+        let mut limit = limit.filter(|limit| limit.applies_to(table));
+        let has_others = limit.is_some() || !conditions.is_empty();
+        if let Some(collated) = self.collated_search(table_use, search.as_ref(), has_others) {
+            self.add(table, collated);
+            return true;
+        }
         let is_text_range = |condition: &Condition| {
             condition.comparison != Comparison::Equal && matches!(condition.value, Value::Text(_))
         };
         if !is_last_resort && search.is_none() && conditions.iter().all(is_text_range) {
             return false;
         }
-        let mut limit = limit.filter(|limit| limit.applies_to(table));
         if let Some(RowFilter::With { positions, values }) = &search {
             match &values[..] {
                 [values] if limit.is_some() && !is_unique(table, positions) => {

@@ -21,6 +21,7 @@ use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader, ExplainFormat};
 use pyql_parser::script;
 use pyql_parser::syntax::MaintenanceCommand;
 use pyql_types::Type;
+use pyql_types::collation::Collator;
 use pyql_types::encoding::Encoding;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
@@ -394,6 +395,8 @@ pub enum SchemaCheck {
         parent_columns: Vec<usize>,
         /// The name that the error for a violation reports.
         constraint: String,
+        /// See [`Table::collators_of`].
+        collators: Vec<Option<Collator>>,
         /// Whether a key that is only partly NULL is a violation (MATCH FULL).
         match_full: bool,
         /// Whether `parent` is a partition that is detached, so that no row may reference it.

@@ -80,7 +80,9 @@ fn describe(rows: &RowFilter) -> String {
     };
     let (positions, values) = match rows {
         RowFilter::All { .. } => return "all".to_owned(),
-        RowFilter::With { positions, values } => (positions, values),
+        RowFilter::With { positions, values } | RowFilter::Collated { positions, values } => {
+            (positions, values)
+        }
         RowFilter::First(first) => {
             let order = first.order.iter().map(|key| {
                 let direction = if key.descending { "-" } else { "+" };

@@ -98,6 +98,7 @@ fn tables() -> Vec<SchemaChange> {
         on_update: Action::NoAction,
         match_full: false,
         to_partitions: false,
+        is_collated: false,
         delete_columns: Vec::new(),
         deferrable: true,
         initially_deferred: true,

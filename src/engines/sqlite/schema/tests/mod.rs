@@ -86,6 +86,7 @@ fn foreign_key() -> ForeignKey {
         on_update: Action::NoAction,
         match_full: false,
         to_partitions: false,
+        is_collated: false,
         delete_columns: Vec::new(),
         deferrable: false,
         initially_deferred: false,
