@@ -21,6 +21,7 @@
 //! | `direct: QUERY` | reads the source itself |
 //! | `pages: QUERY` | reads all pages; `{offset}` in the query replaces `LIMIT 20 OFFSET …` at its end |
 //! | `fails SQLSTATE: SQL` | pyql must fail like this, whatever PostgreSQL does |
+//! | `returns VALUES: QUERY` | pyql must return these values, where PostgreSQL has no such collation |
 //! | `restart:` | restarts the proxy |
 
 use std::path::Path;
@@ -58,6 +59,7 @@ pub(super) enum Step {
     Direct(String),
     Pages(String),
     Fails { state: String, sql: String },
+    Returns { values: String, sql: String },
     Restart,
 }
 
@@ -129,6 +131,10 @@ impl Case {
             ["pages"] => self.steps.push(Step::Pages(text)),
             ["fails", state] => self.steps.push(Step::Fails {
                 state: state.to_owned(),
+                sql: text,
+            }),
+            ["returns", ref values @ ..] => self.steps.push(Step::Returns {
+                values: values.join(" "),
                 sql: text,
             }),
             ["restart"] => self.steps.push(Step::Restart),

@@ -125,6 +125,7 @@ impl Comparison<'_> {
                         .push(format!("{sql}\n    {found:?} {message}\n    not {state}"));
                 }
             }
+            Step::Returns { values, sql } => self.returns(sql, values).await,
             Step::Restart => {
                 self.check_replicas().await;
                 self.proxy.restart().await;
@@ -158,6 +159,21 @@ impl Comparison<'_> {
             self.wrong.push(format!(
                 "{sql}\n    replica {replica}: {found:?} {message}\n    PostgreSQL: {expected:?} {cause}"
             ));
+        }
+    }
+
+    async fn returns(&mut self, sql: &str, expected: &str) {
+        for replica in self.replicas.iter().map(String::as_str).chain(["DEFAULT"]) {
+            let found = answer(
+                &self.client,
+                &format!("SET pyql.replica = {replica}; {sql}"),
+            )
+            .await;
+            if found != expected {
+                self.wrong.push(format!(
+                    "{sql}\n    replica {replica}: {found}\n    not {expected}"
+                ));
+            }
         }
     }
 
