@@ -148,6 +148,12 @@ impl Proxied {
         let _ = self.child.wait();
     }
 
+    /// Stops the process with SIGTERM, and waits until it has ended.
+    pub(crate) fn terminate(&mut self) {
+        pyql_fixtures::send_signal(&self.child, "-TERM");
+        let _ = self.child.wait();
+    }
+
     /// Kills the proxy, and starts it with the same flags.
     pub(crate) async fn restart(&mut self) {
         self.try_restart().await.expect("the proxy starts again");

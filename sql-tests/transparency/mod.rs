@@ -4,4 +4,5 @@ mod case_file;
 mod case_servers;
 mod cases;
 mod expected;
+mod life;
 mod postgres;
