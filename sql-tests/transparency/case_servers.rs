@@ -59,9 +59,13 @@ pub(super) async fn connect(url: &str) -> Client {
     client
 }
 
-/// Returns the differences between the rows of the reference and the rows of a source, as the
-/// source itself reads them.
-pub(super) async fn differing_rows(reference: &Client, engine: Engine, url: &str) -> Vec<String> {
+/// Compares the rows of the reference with the rows of a source, as the source itself reads them.
+/// Returns each table that differs, with the difference.
+pub(super) async fn differing_rows(
+    reference: &Client,
+    engine: Engine,
+    url: &str,
+) -> Vec<(String, String)> {
     let tables = "SELECT oid::regclass, relname FROM pg_class
         WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384 ORDER BY 2";
     let mut source = Direct::open(url).await.expect("the source serves");
@@ -82,7 +86,7 @@ pub(super) async fn differing_rows(reference: &Client, engine: Engine, url: &str
         expected.sort_unstable();
         found.sort_unstable();
         if found != expected {
-            wrong.push(format!("table {}: {found:?}, not {expected:?}", table[0]));
+            wrong.push((table[0].clone(), format!("{found:?}, not {expected:?}")));
         }
     }
     wrong

@@ -2,6 +2,7 @@
 //! answers, the states of the replicas, and the source's rows after the release.
 //!
 //! `CASE=prefix,prefix` selects cases by their names or files. `case_file.rs` describes the format.
+//! In `expected-failures.txt`, a case has its mode in its name, and a request is named by its start.
 
 use std::panic::AssertUnwindSafe;
 
@@ -10,6 +11,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::case_file::{self, Case, Engine, Step};
 use super::case_servers::{Servers, connect, differing_rows};
+use super::expected::{Failure, unexpected};
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, rows, run, values};
 use crate::harness::sampling::sample;
@@ -25,6 +27,9 @@ const STRIDE: usize = 5;
 /// The rows of a page, and the number of pages that are read.
 const PAGE_ROWS: usize = 20;
 const PAGES: usize = 20;
+
+/// The number of characters by which the list of expected failures names a request.
+const CHECK_CHARACTERS: usize = 60;
 
 const SETTINGS: &str = "SET timezone = 'UTC'; SET statement_timeout = '60s'";
 
@@ -42,6 +47,14 @@ impl Answer {
         let classes = ["0A", "22", "23", "2B", "42", "54", "55"];
         matches!(self, Answer::Error(state)
             if state != "42601" && classes.iter().any(|class| state.starts_with(class)))
+    }
+}
+
+fn failure(check: &str, detail: String) -> Failure {
+    let start: String = check.chars().take(CHECK_CHARACTERS).collect();
+    Failure {
+        check: start.trim_end().to_owned(),
+        detail: format!("    {detail}"),
     }
 }
 
@@ -86,7 +99,8 @@ fn is_read(sql: &str) -> bool {
         && !writes.iter().any(|word| sql.contains(word))
 }
 
-async fn read_pages(client: &Client, query: &str) -> Vec<Vec<String>> {
+/// Returns the sorted rows of all pages.
+async fn read_pages(client: &Client, query: &str) -> Result<Vec<Vec<String>>, String> {
     let mut template = query.trim_end_matches(';').to_owned();
     if !template.contains("{offset}") {
         template += &format!(" LIMIT {PAGE_ROWS} OFFSET {{offset}}");
@@ -94,10 +108,21 @@ async fn read_pages(client: &Client, query: &str) -> Vec<Vec<String>> {
     let mut all = Vec::new();
     for page in 0..PAGES {
         let sql = template.replace("{offset}", &(page * PAGE_ROWS).to_string());
-        all.extend(rows(client, &sql).await);
+        match ask(client, &sql).await {
+            (Answer::Rows(rows, _), _) => all.extend(rows),
+            (Answer::Error(_), message) => return Err(message),
+        }
     }
     all.sort_unstable();
-    all
+    Ok(all)
+}
+
+/// Has one replica answer a session's reads, or any replica with `DEFAULT`. Returns `false` in a
+/// transaction that has failed.
+async fn choose(client: &Client, replica: &str) -> bool {
+    let outcome = answer(client, &format!("SET pyql.replica = {replica}")).await;
+    assert!(matches!(&*outcome, "" | "25P02"), "{replica}: {outcome}");
+    outcome.is_empty()
 }
 
 /// A case while its proxy serves.
@@ -107,9 +132,9 @@ struct Comparison<'a> {
     client: Client,
     reference: Client,
     source_url: String,
-    /// The values of `pyql.replica` under which a read must be right.
+    /// The values of `pyql.replica` under which a read must be right. The last is `DEFAULT`.
     replicas: Vec<String>,
-    wrong: Vec<String>,
+    wrong: Vec<Failure>,
 }
 
 impl Comparison<'_> {
@@ -121,8 +146,8 @@ impl Comparison<'_> {
             Step::Fails { state, sql } => {
                 let (found, message) = ask(&self.client, sql).await;
                 if found != Answer::Error(state.clone()) {
-                    self.wrong
-                        .push(format!("{sql}\n    {found:?} {message}\n    not {state}"));
+                    let detail = format!("{found:?} {message}, not {state}");
+                    self.wrong.push(failure(sql, detail));
                 }
             }
             Step::Returns { values, sql } => self.returns(sql, values).await,
@@ -138,16 +163,15 @@ impl Comparison<'_> {
 
     async fn request(&mut self, sql: &str) {
         let mut answers = vec![("DEFAULT", ask(&self.client, sql).await)];
-        let may_refuse = self.case.may_refuse;
         if is_read(sql) {
             for replica in &self.replicas {
-                // This fails in a transaction that has failed, and then so does the query.
-                answer(&self.client, &format!("SET pyql.replica = {replica}")).await;
-                answers.push((replica.as_str(), ask(&self.client, sql).await));
+                // An error ends an open transaction, and with it the chance to ask the others.
+                if choose(&self.client, replica).await {
+                    answers.push((replica.as_str(), ask(&self.client, sql).await));
+                }
             }
-            answer(&self.client, "RESET pyql.replica").await;
         }
-        answers.retain(|(_, (found, _))| !(may_refuse && found.is_refusal()));
+        answers.retain(|(_, (found, _))| !(self.case.may_refuse && found.is_refusal()));
         if answers.is_empty() {
             // The reference must not have what pyql has refused.
             return;
@@ -156,23 +180,20 @@ impl Comparison<'_> {
         let (expected, cause) = ask(&self.reference, sql).await;
         let differing = answers.iter().find(|(_, (found, _))| *found != expected);
         if let Some((replica, (found, message))) = differing {
-            self.wrong.push(format!(
+            let detail = format!(
                 "{sql}\n    replica {replica}: {found:?} {message}\n    PostgreSQL: {expected:?} {cause}"
-            ));
+            );
+            self.wrong.push(failure(sql, detail));
         }
     }
 
     async fn returns(&mut self, sql: &str, expected: &str) {
-        for replica in self.replicas.iter().map(String::as_str).chain(["DEFAULT"]) {
-            let found = answer(
-                &self.client,
-                &format!("SET pyql.replica = {replica}; {sql}"),
-            )
-            .await;
+        for replica in &self.replicas {
+            choose(&self.client, replica).await;
+            let found = answer(&self.client, sql).await;
             if found != expected {
-                self.wrong.push(format!(
-                    "{sql}\n    replica {replica}: {found}\n    not {expected}"
-                ));
+                let detail = format!("replica {replica}: {found}, not {expected}");
+                self.wrong.push(failure(sql, detail));
             }
         }
     }
@@ -184,25 +205,26 @@ impl Comparison<'_> {
         let found = source.answer(sql).await.unwrap_or_else(|error| error);
         let expected = answer(&self.reference, sql).await;
         if found != expected {
-            self.wrong.push(format!(
-                "{sql}\n    source: {found}\n    PostgreSQL: {expected}"
-            ));
+            let detail = format!("source: {found}\n    PostgreSQL: {expected}");
+            self.wrong.push(failure(sql, detail));
         }
     }
 
     async fn pages(&mut self, query: &str) {
         let expected = read_pages(&self.reference, query).await;
-        for replica in self.replicas.iter().map(String::as_str).chain(["DEFAULT"]) {
-            run(&self.client, &format!("SET pyql.replica = {replica}")).await;
-            let found = read_pages(&self.client, query).await;
-            if found != expected {
-                let missing = expected.iter().filter(|row| !found.contains(row)).count();
-                self.wrong.push(format!(
-                    "{query}\n    replica {replica}: the pages miss {missing} of {} rows, and begin with {:?}",
-                    expected.len(),
-                    found.first()
-                ));
-            }
+        let expected = expected.expect("PostgreSQL returns the pages");
+        for replica in &self.replicas {
+            choose(&self.client, replica).await;
+            let detail = match read_pages(&self.client, query).await {
+                Ok(found) if found == expected => continue,
+                Ok(found) => {
+                    let missing = expected.iter().filter(|row| !found.contains(row)).count();
+                    format!("the pages miss {missing} of {} rows", expected.len())
+                }
+                Err(message) => message,
+            };
+            let detail = format!("replica {replica}: {detail}");
+            self.wrong.push(failure(query, detail));
         }
     }
 
@@ -216,26 +238,26 @@ impl Comparison<'_> {
             lines.find(|line| line.contains("out of sync") && line.contains("replica="));
         if !others.is_empty() || taken_out.is_some() {
             let line = taken_out.unwrap_or_default();
-            self.wrong.push(format!(
-                "a replica has left the in-sync set: {others} {line}"
-            ));
+            self.wrong.push(failure("sync", format!("{others} {line}")));
         }
     }
 
-    async fn finish(mut self) -> Vec<String> {
+    async fn finish(mut self) -> Vec<Failure> {
         self.check_replicas().await;
         let data = format!("--data={}", self.proxy.data().display());
         if let Err(said) = self.proxy.release(&[&data]) {
-            self.wrong.push(format!("the release fails: {said}"));
+            self.wrong.push(failure("release", said));
         }
         let rows = differing_rows(&self.reference, self.case.source, &self.source_url).await;
-        self.wrong.extend(rows);
+        for (table, detail) in rows {
+            self.wrong.push(failure(&format!("table {table}"), detail));
+        }
         self.wrong
     }
 }
 
 /// Returns how pyql differs from a direct run.
-async fn differences(servers: &Servers, case: &Case) -> Vec<String> {
+async fn differences(servers: &Servers, case: &Case) -> Vec<Failure> {
     let source_url = servers.create(case.source, case.source).await;
     let mut source = Direct::open(&source_url).await.expect("the source serves");
     if case.source == Engine::Postgres {
@@ -271,20 +293,21 @@ async fn differences(servers: &Servers, case: &Case) -> Vec<String> {
         .iter()
         .filter(|text| !said.contains(text.as_str()));
     let mut wrong: Vec<_> = unsaid
-        .map(|text| format!("{text:?} is not in: {said}"))
+        .map(|text| failure(text, format!("this is not in: {said}")))
         .collect();
     let Ok(proxy) = started else {
         if !case.may_refuse {
-            wrong.push(format!("the proxy has ended: {said}"));
+            wrong.push(failure("join", said));
         }
         return wrong;
     };
 
     let client = proxy.client().await;
     run(&client, SETTINGS).await;
-    let replicas = rows(&client, "SELECT id FROM pyql.replicas ORDER BY 1")
+    let mut replicas = rows(&client, "SELECT id FROM pyql.replicas ORDER BY 1")
         .await
         .concat();
+    replicas.push("DEFAULT".to_owned());
     let mut comparison = Comparison {
         case,
         proxy,
@@ -325,12 +348,10 @@ async fn run_cases(engine: Engine) -> Vec<String> {
         let outcome = AssertUnwindSafe(Box::pin(differences(servers, &case)))
             .catch_unwind()
             .await;
-        let wrong = outcome.unwrap_or_else(|_| vec!["it has panicked, see above".to_owned()]);
-        let title = case.title();
-        wrong
-            .iter()
-            .map(|text| format!("{title}: {text}"))
-            .collect::<Vec<_>>()
+        match outcome {
+            Ok(failures) => unexpected(&case.title(), &failures),
+            Err(_) => vec![format!("{} has panicked, see above", case.title())],
+        }
     });
     futures::stream::iter(runs)
         .buffer_unordered(CONCURRENT)
