@@ -10,7 +10,6 @@ import fcntl
 import os
 import pathlib
 import re
-import time
 
 from psycopg.pq import TransactionStatus
 
@@ -21,10 +20,9 @@ from server import Answer, Session
 # The regression file that creates the tables of all others.
 SETUP = "test_setup"
 
-REFUSALS = pathlib.Path(__file__).parent / "refusals.txt"
+ROOT = pathlib.Path(__file__).parents[2]
 
-# The time in which the replicas must have applied the last write, in seconds.
-SYNC_MAX = 30
+REFUSALS = pathlib.Path(__file__).parent / "refusals.txt"
 
 # The errors that depend on whether a statement is in a transaction block.
 OF_BLOCKS = ("25001", "25P01", "2D000")
@@ -51,6 +49,7 @@ def load(name, path):
     """Reads a script. A regression file runs alone, after the part of the setup that it mentions."""
     script = Script(path)
     if not is_regression_file(name):
+        script.text = re.sub(r"(?m)^\\i (\S+)$", lambda included: (ROOT / included[1]).read_text(), script.text)
         return script
     needed, kept = set(re.findall(r"\w+", script.text.lower())), []
     for sql, command in reversed(list(Script(path.with_stem(SETUP)))):
@@ -62,9 +61,10 @@ def load(name, path):
     return script
 
 
-def connect(url, path):
+def connect(url, path, variables):
     client = Client(Session(url, None), path.parent.parent)
     client.begin_file()
+    client.variables |= {"DBNAME": client.session.connection.info.dbname, **variables}
     return client
 
 
@@ -92,26 +92,6 @@ def generated(step, answer):
     return [Step(value, "") for row in answer.rows for value in row if value] if step.command == "gexec" else []
 
 
-def run_before(name, path, *urls):
-    """Runs the first half of an `imported/` script in each database. Returns the offset of the rest."""
-    path = pathlib.Path(path)
-    script, clients = load(name, path), [connect(url, path) for url in urls]
-    direct, twin, _ = clients
-    # An answer that has an oid must differ in the twin.
-    twin.session.run("CREATE TABLE oids (id serial PRIMARY KEY); DROP TABLE oids")
-    if not name.startswith("imported/"):
-        return 0
-    for step in steps(script, clients):
-        waiting = [step]
-        while waiting:
-            step = waiting.pop(0)
-            waiting += generated(step, [client.run(step) for client in clients][0])
-        is_idle = direct.session.status == TransactionStatus.IDLE
-        if script.offset > len(script.text) / 2 and is_idle and not prepared(direct.session):
-            break
-    return script.offset
-
-
 def prepared(session):
     return [gid for (gid,) in session.run("SELECT quote_literal(gid) FROM pg_prepared_xacts").rows]
 
@@ -123,20 +103,44 @@ def describe(answer):
 
 
 class Comparison:
-    def __init__(self, name, path, direct, twin, proxy):
-        self.name, self.refused = name, {}
-        with contextlib.closing(Session(proxy.replace("//admin:", "//pyql_admin:"), "pyql")) as admin:
+    def __init__(self, name, path):
+        self.name, self.path, self.script = name, path, load(name, path)
+        self.refused, self.variables = {}, {}
+
+    def run_before(self, *urls):
+        """Runs the first half of an `imported/` script directly in each database."""
+        clients = direct, twin, _ = [connect(url, self.path, {}) for url in urls]
+        # An answer that has an oid must differ in the twin.
+        twin.session.run("CREATE TABLE oids (id serial PRIMARY KEY); DROP TABLE oids")
+        for step in steps(self.script, clients) if self.name.startswith("imported/") else []:
+            waiting = [step]
+            while waiting:
+                step = waiting.pop(0)
+                waiting += generated(step, [client.run(step) for client in clients][0])
+            is_idle = direct.session.status == TransactionStatus.IDLE
+            if self.script.offset > len(self.script.text) / 2 and is_idle and not prepared(direct.session):
+                break
+        self.variables = direct.variables
+        for client in clients:
+            client.session.close()
+
+    def begin(self, direct, twin, proxy):
+        # The scripts expect a superuser, and the role `postgres`, which an import carries only if it is used.
+        with contextlib.closing(Session(proxy.url.replace("//admin:", "//pyql_admin:"), "pyql")) as admin:
             promoted = admin.run("ALTER USER admin SUPERUSER")
             assert not promoted.state, promoted
-        self.clients = self.direct, self.twin, self.proxy = [connect(url, path) for url in (direct, twin, proxy)]
-        self.observer = Session(proxy, None)
-        self.replicas = [replica for (replica,) in self.observer.run("SELECT id FROM pyql.replicas ORDER BY id").rows]
+            admin.run("CREATE USER postgres")
+        self.clients = self.direct, self.twin, self.proxy = [connect(url, self.path, self.variables) for url in (direct, twin, proxy.url)]
+        self.replicas = proxy.replicas
+        if proxy.consent:
+            self.refused["consent"] = " ".join(proxy.consent)
 
     def run(self, step, replica):
         """Returns the answers of the direct database, of its twin, and of the proxy."""
         status = self.proxy.session.status
         if status != TransactionStatus.INERROR:
-            self.proxy.session.run(f"SET pyql.replica = {replica}")
+            chosen = self.proxy.session.run(f"SET pyql.replica = {replica}")
+            assert not chosen.state, chosen
         answer = self.proxy.run(step)
         answers = [self.follow(client, step, status, answer) for client in (self.direct, self.twin)]
         for client in (self.direct, self.twin):
@@ -175,44 +179,41 @@ class Comparison:
                 break
         return expected, None
 
-    def out_of_sync(self):
-        """Describes the replicas that are not in sync, or have been repaired."""
-        return self.observer.run("SELECT id, state, reason FROM pyql.replicas WHERE state <> 'in_sync'").rows
-
     def finish(self):
+        """Ends the sessions. The release needs all prepared transactions to have ended."""
         for client in self.clients:
             client.session.reconnect()
             for gid in prepared(client.session):
                 client.session.run(f"ROLLBACK PREPARED {gid}")
             client.session.close()
 
-
-def failures(name, path, offset, *urls):
-    path = pathlib.Path(path)
-    script, comparison = load(name, path), Comparison(name, path, *urls)
-    script.offset = int(offset)
-    # The regression suite itself accounts for what pyql answers wrongly without a proxy.
-    known = {key for file, key in settings("wrong_answers.txt") if name == f"regress/{file}"}
-    occurrences, functions_in_c = collections.Counter(), set()
-    for step in steps(script, comparison.clients):
-        waiting = [step]
-        while waiting:
-            step = waiting.pop(0)
-            occurrences[step.sql] += 1
-            key = statement_id(step.sql, occurrences[step.sql])
-            if is_regression_file(name):
-                step.treatment = treatment(substituted(step.sql, comparison.direct.variables), functions_in_c)
-            if step.treatment == "skip" or key in known:
-                continue
-            expected, wrong = comparison.check(step, key)
-            waiting += generated(step, expected)
-            if wrong:
-                yield f"answer {key}", wrong
-            if failed := comparison.out_of_sync():
-                yield "sync", f"after {step.sql}\n  {failed}"
-                return
-    comparison.finish()
-    yield from changes_of_refusals(name, comparison.refused)
+    def failures(self, direct, twin, proxy):
+        """Runs the rest of the script."""
+        self.begin(direct, twin, proxy)
+        # The regression suite itself accounts for what pyql answers wrongly without a proxy.
+        known = {key for file, key in settings("wrong_answers.txt") if self.name == f"regress/{file}"}
+        occurrences, functions_in_c = collections.Counter(), set()
+        for step in steps(self.script, self.clients):
+            waiting = [step]
+            while waiting:
+                step = waiting.pop(0)
+                occurrences[step.sql] += 1
+                key = statement_id(step.sql, occurrences[step.sql])
+                if is_regression_file(self.name):
+                    step.treatment = treatment(substituted(step.sql, self.direct.variables), functions_in_c)
+                if step.treatment == "skip" or key in known:
+                    continue
+                expected, wrong = self.check(step, key)
+                waiting += generated(step, expected)
+                if wrong:
+                    yield f"answer {key}", wrong
+                if trouble := proxy.trouble():
+                    yield "sync", f"after {step.sql}\n  {trouble}"
+                    return
+        self.finish()
+        if trouble := proxy.out_of_sync():
+            yield "sync", trouble
+        yield from changes_of_refusals(self.name, self.refused)
 
 
 def changes_of_refusals(name, refused):

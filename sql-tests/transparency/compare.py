@@ -1,19 +1,23 @@
-"""The steps of the transparency test that talk to the databases. `postgres.rs` runs them.
+"""The transparency test on PostgreSQL. `postgres.rs` starts the servers, and judges the failures.
 
-    compare.py files SOURCE                                prints the paths of the regression files
-    compare.py before NAME SCRIPT DIRECT TWIN SOURCE       runs what precedes the proxy, and prints where the rest begins
-    compare.py answers NAME SCRIPT OFFSET DIRECT TWIN PROXY
-    compare.py databases DIRECT TWIN SOURCE MIRROR
+    compare.py files SOURCE
+        prints the paths of the regression files
+    compare.py run PYQL DIRECT_PORT TWIN_PORT SOURCE_PORT NAME=SCRIPT...
+        prints a line of JSON for each script, which lists the failed checks and what each has found
 
-The last two print each failure as a line of JSON, with the name of the check and what was found.
+The twin is a second database that is used directly. What differs between the two, such as the time, is not compared.
 """
 
+import contextlib
 import json
 import pathlib
 import sys
+import time
+import traceback
 
 import answers
 import databases
+from proxy import Proxy
 from regression import scheduled
 
 
@@ -24,21 +28,37 @@ def files(source):
             print(directory / f"sql/{name}.sql")
 
 
-def before(*arguments):
-    print(answers.run_before(*arguments))
+def failures(program, ports, name, path):
+    direct, = databases.create_anew(ports[0], "shop")
+    twin, = databases.create_anew(ports[1], "shop")
+    source, mirror = databases.create_anew(ports[2], "shop", "mirror")
+    comparison = answers.Comparison(name, path)
+    comparison.run_before(direct, twin, source)
+    with contextlib.closing(Proxy(program, source, mirror)) as proxy:
+        if problem := proxy.start():
+            yield "join", problem
+            return
+        yield from comparison.failures(direct, twin, proxy)
+        if proxy.trouble():
+            return
+        if problem := proxy.release():
+            yield "release", problem
+            return
+    yield from databases.failures(direct, twin, source, mirror)
 
 
-def report(failures):
-    for check, detail in failures:
-        print(json.dumps([check.encode(errors="replace").decode(), detail.encode(errors="replace").decode()]), flush=True)
+def run(program, *arguments):
+    ports, scripts = arguments[:3], arguments[3:]
+    for name, path in (script.split("=", 1) for script in scripts):
+        found, began = [], time.monotonic()
+        try:
+            for failure in failures(program, ports, name, pathlib.Path(path)):
+                found.append(failure)
+        except Exception:
+            found.append(("exception", traceback.format_exc()))
+        print(f"{name}: {time.monotonic() - began:.1f} s", file=sys.stderr, flush=True)
+        print(json.dumps([[text.encode(errors="replace").decode() for text in failure] for failure in found]), flush=True)
 
-
-STEPS = {
-    "files": files,
-    "before": before,
-    "answers": lambda *arguments: report(answers.failures(*arguments)),
-    "databases": lambda *arguments: report(databases.failures(*arguments)),
-}
 
 if __name__ == "__main__":
-    STEPS[sys.argv[1]](*sys.argv[2:])
+    {"files": files, "run": run}[sys.argv[1]](*sys.argv[2:])

@@ -1,11 +1,22 @@
-"""Compares a released source and its mirror with the database that was used directly."""
+"""Creates the databases, and compares a released source and its mirror with the database that was used directly."""
 
 import collections
+import contextlib
 import difflib
 import re
 import subprocess
 
 from server import Session
+
+# The servers trust everybody, but the proxy takes the password from the URL.
+PASSWORD = "transparent"
+
+# The statements that remove what a user has created.
+LEFTOVERS = """
+    SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database WHERE oid >= 16384
+    UNION ALL SELECT format('DROP TABLESPACE %I', spcname) FROM pg_tablespace WHERE oid >= 16384
+    UNION ALL SELECT format('DROP OWNED BY %I', rolname) FROM pg_roles WHERE oid >= 16384
+    UNION ALL SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE oid >= 16384"""
 
 HEADER = re.compile(r"(?m)^-- Name: (.*); Type: (.*); Schema: (.*); Owner: .*\n")
 
@@ -17,6 +28,28 @@ LARGE_OBJECTS = "SELECT oid, md5(lo_get(oid)) FROM pg_largeobject_metadata"
 
 # The settings of a database or role must not change how values are printed.
 SETTINGS = "RESET ROLE; SET search_path = ''; SET DateStyle = ISO; SET IntervalStyle = postgres; SET extra_float_digits = 1; SET bytea_output = hex"
+
+
+def run(session, sql):
+    answer = session.run(sql)
+    assert not answer.state, (sql, answer.message)
+    return answer.rows
+
+
+def create_anew(port, *names):
+    """Removes what the last script has left on a server. Returns the URLs of new databases of the superuser `admin`."""
+    url = f"postgres://test@127.0.0.1:{port}/postgres"
+    with contextlib.closing(Session(url, None)) as server:
+        run(server, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename <> 'test'")
+        for gid, name in run(server, "SELECT quote_literal(gid), database FROM pg_prepared_xacts"):
+            with contextlib.closing(Session(url, name)) as inside:
+                run(inside, f"ROLLBACK PREPARED {gid}")
+        for (sql,) in run(server, LEFTOVERS):
+            run(server, sql)
+        run(server, "CREATE USER admin SUPERUSER; CREATE USER postgres")
+        for name in names:
+            run(server, f"CREATE DATABASE {name} OWNER admin STRATEGY FILE_COPY")
+    return [f"postgres://admin:{PASSWORD}@127.0.0.1:{port}/{name}" for name in names]
 
 
 def schema(url):
@@ -52,6 +85,7 @@ def rows(answer, columns):
 
 def row_differences(sessions, what, query):
     direct, twin, source, mirror = (session.run(query) for session in sessions)
+    assert not direct.state, direct
     stable = [column for column in direct.columns if rows(direct, [column]) == rows(twin, [column])]
     # The replicas must also agree on the values that are different in each run.
     is_source_right = rows(source, stable) == rows(direct, stable)
@@ -68,8 +102,8 @@ def sequence_differences(sessions, name):
     """A sequence may be ahead, but never behind."""
     query = f"""
         SELECT (last_value::numeric + is_called::int * seqincrement) * sign(seqincrement)::int, seqcycle
-        FROM {name}, pg_sequence WHERE seqrelid = tableoid"""
-    direct, twin, source, mirror = (session.run(query.replace("= tableoid", f"= {name}.tableoid")) for session in sessions)
+        FROM {name} AS state, pg_sequence WHERE seqrelid = state.tableoid"""
+    direct, twin, source, mirror = (session.run(query) for session in sessions)
     (expected, cycles), = direct.rows
     for replica, found in (("source", source), ("mirror", mirror)):
         if found.state or cycles == "f" and direct.rows == twin.rows and int(found.rows[0][0]) < int(expected):
@@ -78,6 +112,7 @@ def sequence_differences(sessions, name):
 
 def failures(*urls):
     direct, twin, source, mirror = (schema(url) for url in urls)
+    assert "dump" not in direct, direct["dump"]
     for key, difference in schema_differences(direct, twin, source):
         yield f"source {key}", difference
     if differences := list(schema_differences(direct, twin, mirror)):
@@ -85,10 +120,12 @@ def failures(*urls):
 
     sessions = [Session(url, None) for url in urls]
     for session in sessions:
-        session.run(SETTINGS)
-    for name, kind in sessions[0].run(RELATIONS).rows:
+        run(session, SETTINGS)
+    for name, kind in run(sessions[0], RELATIONS):
         if kind == "S":
             yield from sequence_differences(sessions, name)
         else:
             yield from row_differences(sessions, f"rows {name.removeprefix('public.')}", f"SELECT * FROM ONLY {name}")
     yield from row_differences(sessions, "large objects", LARGE_OBJECTS)
+    for session in sessions:
+        session.close()
