@@ -5,4 +5,5 @@ mod case_servers;
 mod cases;
 mod expected;
 mod life;
+mod matrix;
 mod postgres;
