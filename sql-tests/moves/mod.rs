@@ -237,7 +237,7 @@ impl Move {
     async fn remove(&self) {
         let said = self.step(&["remove"]).expect("the source can be removed");
         assert!(
-            said.contains("has no source") && !said.contains("--release"),
+            said.contains("has no source") && !said.contains("not given back"),
             "{said}"
         );
     }

@@ -62,7 +62,7 @@ impl Move {
         let said = self.command("move", &["--cluster", cluster, "remove"]);
         assert!(
             said.as_ref()
-                .is_ok_and(|output| !output.contains("--release")),
+                .is_ok_and(|output| !output.contains("not given back")),
             "{said:?}"
         );
     }

@@ -66,6 +66,8 @@ pub struct ReleaseOptions {
     pub force: bool,
     /// Whether the owner accepts that mirrors lack objects which no source has.
     pub sets_aside: bool,
+    /// Whether the owner accepts that a data cluster without embedded replicas is dropped.
+    pub drops_database: bool,
 }
 
 /// A database that is to become the source of a data cluster.

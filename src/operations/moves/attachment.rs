@@ -32,8 +32,25 @@ const RELEASE_MAX: Duration = Duration::from_secs(60);
 const RELEASE_POLL: Duration = Duration::from_millis(50);
 
 /// The notice for a database whose agent has not confirmed the release.
-pub(crate) const NOT_GIVEN_BACK: &str =
-    "the database was not given back yet: start its agent with `pyql agent --release`";
+const NOT_GIVEN_BACK: &str =
+    "the database was not given back yet: stop its agent, and run `pyql release --force --db URL`";
+
+/// What the removal of a source has to report.
+pub(crate) struct Detached {
+    pub(crate) notices: Vec<String>,
+    /// Whether the agent has confirmed the release, or had nothing to release.
+    pub(crate) is_released: bool,
+}
+
+impl Detached {
+    /// All notices, also for a database that may still refuse direct writes.
+    pub(crate) fn into_notices(mut self) -> Vec<String> {
+        if !self.is_released {
+            self.notices.push(NOT_GIVEN_BACK.to_owned());
+        }
+        self.notices
+    }
+}
 
 /// The state of a data cluster that has left its tables to a database for good.
 pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
@@ -167,8 +184,8 @@ impl Migration {
         *self.manager.source.subject.lock() = None;
     }
 
-    /// Removes the source. With `closes`, the data cluster accepts no writes afterwards. Returns notices.
-    pub(crate) async fn detach(&mut self, closes: bool) -> Result<Vec<String>> {
+    /// Removes the source. With `closes`, the data cluster accepts no writes afterwards.
+    pub(crate) async fn detach(&mut self, closes: bool) -> Result<Detached> {
         let source = self.site.source()?;
         let mut notices = Vec::new();
         let mut has_counters = false;
@@ -208,11 +225,10 @@ impl Migration {
             let cluster = self.site.cluster.id;
             notices.extend(catalog.only_in_pyql(cluster, &schema, Some(&*source), |_| false));
         }
-        if self.replica_state(&source)?.is_some() {
-            notices.extend(self.give_back(source.database).await?);
-        }
+        let is_released =
+            self.replica_state(&source)?.is_none() || self.give_back(source.database).await?;
         self.forget_source(has_counters, closes).await?;
-        Ok(notices)
+        Ok(Detached { notices, is_released })
     }
 
     async fn take_last_changes(&mut self) -> Result<()> {
@@ -223,9 +239,9 @@ impl Migration {
         self.take_counters().await
     }
 
-    /// Removes the replica in a database, and waits until its agent has released the tables. Returns a
-    /// notice if it has not.
-    pub(crate) async fn give_back(&self, database: uuid::Uuid) -> Result<Option<String>> {
+    /// Removes the replica in a database, and waits until its agent has released the tables. Returns
+    /// whether it has.
+    pub(crate) async fn give_back(&self, database: uuid::Uuid) -> Result<bool> {
         let cluster = &self.site.cluster;
         let definition = cluster.definition()?;
         let handle = known_replica(&definition, database)
@@ -234,11 +250,10 @@ impl Migration {
             .joins
             .remove_endpoint(&definition, database)
             .await?;
-        let is_released = match handle {
+        Ok(match handle {
             Some(handle) => self.await_release(&handle).await,
             None => false,
-        };
-        Ok((!is_released).then(|| NOT_GIVEN_BACK.to_owned()))
+        })
     }
 
     /// Waits until the agent of a removed replica has answered. Returns whether it has released the tables.
@@ -346,6 +361,10 @@ impl Migration {
             )
             .into());
         }
-        Ok(self.give_back(source.database).await?.into_iter().collect())
+        let detached = Detached {
+            notices: Vec::new(),
+            is_released: self.give_back(source.database).await?,
+        };
+        Ok(detached.into_notices())
     }
 }

@@ -10,10 +10,13 @@ use pyql_manager::admin::CatalogAdmin;
 use pyql_manager::source::ReleaseOptions;
 
 use crate::agent::Agent;
-use crate::attachment::{NOT_GIVEN_BACK, handed_over};
+use crate::attachment::handed_over;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::losses;
 use crate::migration::Migration;
+
+/// A data cluster cannot exist without a replica.
+const MUST_DROP: &str = "the nodes have no copy of the rows, so the release drops the pyql database, with all that exists only there";
 
 /// An external replica that is about to be released.
 struct Leaving {
@@ -44,6 +47,12 @@ impl Migration {
                     .map(|leaving| format!("{} would be released", leaving.name)),
             );
             return Ok(notes);
+        }
+        if !keeps_copy(&definition) && !options.drops_database {
+            return Err(Failure::refused(format!(
+                "nothing was released, because {MUST_DROP}. --dry-run lists that, and --drop-database accepts it. \
+                 To keep a read-only copy instead, run `pyql replicas enable-embedded` first"
+            )));
         }
 
         // Once this entry is acknowledged, each replica that is still in sync has all writes.
@@ -181,12 +190,13 @@ impl Migration {
             };
             notes.extend(left_out.iter().map(|note| format!("in {name}, {note}")));
         }
-        let rest = if keeps_copy(definition) {
-            "the pyql database stays as a read-only copy: drop it once your application works without pyql"
+        notes.push(if keeps_copy(definition) {
+            "the pyql database stays as a read-only copy: drop it once your application works without pyql".to_owned()
+        } else if options.drops_database {
+            MUST_DROP.to_owned()
         } else {
-            "the nodes have no copy of the rows, so the release drops the pyql database"
-        };
-        notes.push(rest.to_owned());
+            format!("{MUST_DROP}. That needs --drop-database")
+        });
         Ok(notes)
     }
 
@@ -207,23 +217,19 @@ impl Migration {
         let mut fenced = Vec::new();
         for leaving in ordered {
             let endpoint = leaving.replica.endpoint;
-            let cluster = &self.site.cluster;
-            let handle = cluster.replicas.handle(leaving.replica.id);
-            if !schema.is_source(endpoint) {
-                self.give_back(endpoint).await?;
-            } else {
-                let more = if endpoint == first {
+            let is_released = if schema.is_source(endpoint) {
+                let mut detached = if endpoint == first {
                     self.detach(true).await?
                 } else {
                     self.of(endpoint).detach(false).await?
                 };
-                for note in more {
-                    if note != NOT_GIVEN_BACK && !notes.contains(&note) {
-                        notes.push(note);
-                    }
-                }
-            }
-            if handle.is_none_or(|handle| handle.status().released != Some(true)) {
+                detached.notices.retain(|notice| !notes.contains(notice));
+                notes.append(&mut detached.notices);
+                detached.is_released
+            } else {
+                self.give_back(endpoint).await?
+            };
+            if !is_released {
                 fenced.push(leaving.name.clone());
             }
         }

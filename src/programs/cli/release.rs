@@ -77,6 +77,9 @@ pub(super) struct Release {
     /// Accepts that MySQL or SQLite mirrors lack the views, routines and triggers, if no source has them
     #[arg(long, requires = "cluster", help_heading = "A running cluster")]
     set_aside: bool,
+    /// Accepts that the pyql database is dropped if the nodes have no copy of its rows. Otherwise it stays, read-only
+    #[arg(long, requires = "cluster", help_heading = "A running cluster")]
+    drop_database: bool,
     /// Makes all checks, lists what exists only in pyql, and changes nothing
     #[arg(long)]
     dry_run: bool,
@@ -126,6 +129,7 @@ impl Release {
             "dry_run": self.dry_run,
             "force": self.force,
             "set_aside": self.set_aside,
+            "drop_database": self.drop_database,
         });
         let answer = nodes.post(&path, &login, &step).await?;
         let answer: Answer = serde_json::from_str(&answer).map_err(|error| {

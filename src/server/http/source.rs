@@ -51,6 +51,8 @@ enum Step {
         force: bool,
         #[serde(default)]
         set_aside: bool,
+        #[serde(default)]
+        drop_database: bool,
     },
 }
 
@@ -138,10 +140,12 @@ async fn take_step(
             dry_run,
             force,
             set_aside,
+            drop_database,
         } => Order::ReleaseAll(ReleaseOptions {
             is_dry_run: dry_run,
             force,
             sets_aside: set_aside,
+            drops_database: drop_database,
         }),
     };
     // A release may drop the data cluster, and must still be answered.

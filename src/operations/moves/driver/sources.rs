@@ -146,13 +146,13 @@ impl Driver {
         } else {
             &mut other
         };
-        let notices = migration.detach(false).await;
+        let detached = migration.detach(false).await;
         if source.share.arrival.is_some() {
             self.answer_awaiting(&Err(Failure::refused(
                 "the source was removed during its import",
             )));
         }
-        notices
+        Ok(detached?.into_notices())
     }
 
     /// Repairs the only source. Of several, repairs those that are quarantined or were found to differ.
