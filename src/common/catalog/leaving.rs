@@ -10,6 +10,18 @@ use super::schema::Schema;
 use super::source::Source;
 use super::{Catalog, Cluster, User, UserKind};
 
+/// What a release says in place of [`Catalog::only_in_pyql`] if it has no log to look at.
+pub const NOT_CARRIED: &str =
+    "roles, passwords, grants and settings that you have changed through pyql are not carried";
+
+impl Schema {
+    /// The first source that has not been released.
+    pub fn first_source(&self) -> Option<&Source> {
+        let mut sources = self.sources().map(|source| &**source);
+        sources.find(|source| self.is_source(source.database))
+    }
+}
+
 impl Catalog {
     /// Names the roles, passwords, settings and privileges that a released database does not get,
     /// since pyql never changes them in a server. Every way of leaving reports these.

@@ -30,7 +30,7 @@ pub mod inheritance;
 pub mod inlined;
 pub mod joins;
 pub mod key_rotation;
-mod leaving;
+pub mod leaving;
 pub mod named;
 mod namespace;
 mod naming;

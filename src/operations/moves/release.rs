@@ -171,12 +171,9 @@ impl Migration {
         options: ReleaseOptions,
     ) -> Result<Vec<String>> {
         let schema = &definition.schema;
-        let source = schema
-            .sources()
-            .find(|source| schema.is_source(source.database));
+        let source = schema.first_source();
         let catalog = self.site.cluster.log.node.catalog();
-        let imported = source.map(|source| &**source);
-        let mut notes = catalog.only_in_pyql(definition.id, schema, imported, |_| false);
+        let mut notes = catalog.only_in_pyql(definition.id, schema, source, |_| false);
         for Leaving { replica, name } in all {
             if !has_all_writes(replica) {
                 notes.push(format!("{name} is not in sync, so it may lack writes"));

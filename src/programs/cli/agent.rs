@@ -398,9 +398,8 @@ impl Agent {
         let agent = RunningAgent::start(config, &runtime).await?;
         if self.release {
             agent.release().await?;
-            print(
-                "The tables were released. Roles, passwords, grants and settings that you have changed through pyql are not carried, and sequences may skip some numbers.\n",
-            );
+            print("The tables were released.\n");
+            crate::release::print_notes_without_log();
         }
         let address = agent.http;
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));

@@ -7,6 +7,7 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::leaving::NOT_CARRIED;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -147,6 +148,12 @@ impl Release {
         });
         Ok(())
     }
+}
+
+/// Prints what a release that cannot read the log has to say.
+pub(super) fn print_notes_without_log() {
+    let unchecked = "without pyql's log, the release cannot look for later writes, and sequences may skip some numbers";
+    print_notes(&[unchecked, NOT_CARRIED].map(str::to_owned));
 }
 
 /// Prints texts that may quote names which other users have chosen.

@@ -21,7 +21,7 @@ use super::checks::refuse_repeated;
 use super::database::{Database, Role};
 use super::refused;
 use super::setup::Progress;
-use crate::release::print_notes;
+use crate::release::{print_notes, print_notes_without_log};
 use crate::run::print;
 
 /// How often, and at which interval, a release looks whether a writer has gone. A server needs a
@@ -213,10 +213,7 @@ fn print_only_in_pyql(
 ) -> Result<()> {
     let Some((catalog, state)) = log.and_then(|log| Some((&log.catalog, log.cluster.as_ref()?)))
     else {
-        print(
-            "Without the proxy's --data directory, its log is not checked for later writes, and sequences may skip some numbers.\n\
-             Roles, passwords, grants and settings that you have changed through pyql are not carried.\n",
-        );
+        print_notes_without_log();
         return Ok(());
     };
     let login = source.location.login()?;

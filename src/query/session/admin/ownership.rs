@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
+use pyql_catalog::leaving::NOT_CARRIED;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::schema::Schema;
@@ -250,11 +251,28 @@ impl Administration<'_> {
             self.await_no_sessions(found.id, name).await?;
         }
         self.check_nothing_prepared(found.id, name).await?;
+        let left_behind = self.left_behind(&catalog, found.id);
         self.admin.drop_cluster(found.id).await?;
+        for note in left_behind {
+            self.env.notice(note);
+        }
         if force {
             self.terminate_statements(found.id).await;
         }
         Ok(())
+    }
+
+    /// Lists what the external replicas of a data cluster do not get when its drop releases them.
+    fn left_behind(&self, catalog: &Catalog, id: ClusterId) -> Vec<String> {
+        if catalog.cluster(id).is_none_or(|entry| entry.joined.is_empty()) {
+            return Vec::new();
+        }
+        let log = self.env.services.group.parts.logs.get(id);
+        let Some(state) = log.and_then(|log| log.cluster()) else {
+            return vec![NOT_CARRIED.to_owned()];
+        };
+        let schema = &state.schema;
+        catalog.only_in_pyql(id, schema, schema.first_source(), |_| false)
     }
 
     /// Ends the active sessions of a dropped data cluster. The others end at their next statement.
