@@ -112,7 +112,13 @@ impl Session {
 
     /// Ends the session and rolls back an open transaction.
     pub async fn close(mut self) {
+        let open = self.env.block.transaction();
+        let had_drawn = open.is_some_and(|transaction| transaction.has_used_sequence());
         self.env.block = TransactionBlock::default();
+        if had_drawn {
+            let cluster = self.env.database.cluster().clone();
+            Box::pin(cluster.log_moved_sequences()).await;
+        }
     }
 
     /// The user, the settings and the other state that statements see.
