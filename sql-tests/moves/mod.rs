@@ -14,6 +14,7 @@ mod filled;
 mod following;
 mod join_faults;
 mod large_objects;
+mod leaving;
 mod mysql;
 mod ownership;
 mod postgres;

@@ -131,7 +131,7 @@ pub(super) async fn directly(url: &str, sql: &str) -> String {
 }
 
 /// The number of objects that pyql has in a database.
-async fn traces(kind: Kind, url: &str) -> String {
+pub(super) async fn traces(kind: Kind, url: &str) -> String {
     let sql = match kind {
         Kind::Postgres => "SELECT count(*) FROM pg_namespace WHERE nspname = 'pyql'",
         Kind::Mysql => {

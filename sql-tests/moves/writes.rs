@@ -90,6 +90,7 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
     let mut id = 0;
     for sql in [
         "INSERT INTO accounts VALUES (#, 'marked', 0)",
+        "INSERT INTO numbered (note) VALUES ('marked')",
         "UPDATE accounts SET note = 'marked #' WHERE id = 0",
         "UPDATE accounts SET balance = balance + 1 WHERE id = 0; DELETE FROM accounts WHERE id = # - 1;
          INSERT INTO accounts VALUES (#, '', 0); INSERT INTO history VALUES (#, 'marked')",
@@ -171,6 +172,8 @@ async fn trips_of_postgres() {
     let commit = "ALTER TABLE history ADD CHECK (current_setting('synchronous_commit')";
     main.run(&format!("{commit} <> 'off' AND id > 0)")).await;
     copy.run(&format!("{commit} = 'off')")).await;
+    let numbered = "CREATE TABLE numbered (id serial PRIMARY KEY, note text)";
+    run(&client, numbered).await;
     expect_trips(&client, &requests, &[(2, 2, false); 2]).await;
     expect_one_trip(&proxy.client().await, &requests).await;
 
@@ -195,7 +198,12 @@ async fn trips_of_mysql() {
     let _agent = joined.expect("it joins");
     let client = moved.client().await;
     // One more for each table, by which a writer that was idle proves that it is still pyql's.
-    let sql = "UPDATE accounts SET note = 'marked', balance = balance + 1 WHERE id = 0";
+    // The position of the sequence adds none.
+    run(&client, "CREATE TABLE numbered (id serial PRIMARY KEY)").await;
+    for sql in [
+        "UPDATE accounts SET note = 'marked', balance = balance + 1 WHERE id = 0",
+        "INSERT INTO numbered DEFAULT VALUES",
+    ] {
     eventually("at most three round trips", async || {
         requests.lock().clear();
         run(&client, sql).await;
@@ -207,6 +215,7 @@ async fn trips_of_mysql() {
         }
     })
     .await;
+    }
 }
 
 async fn index_builds() {
