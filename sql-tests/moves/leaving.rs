@@ -35,7 +35,8 @@ const DRAWS: [&str; 7] = [
 ];
 
 /// The next number of each sequence that does not wrap around, negated if the sequence falls.
-const NEXT: &str = "SELECT nextval(format('%I.%I', schemaname, sequencename)) * sign(increment_by)::int
+const NEXT: &str =
+    "SELECT nextval(format('%I.%I', schemaname, sequencename)) * sign(increment_by)::int
     FROM pg_sequences WHERE NOT cycle ORDER BY sequencename";
 
 /// Inserts a row directly as soon as the database accepts that, and returns its id.
@@ -55,7 +56,10 @@ fn rejoin_code(joined: Result<String, String>) -> String {
     let said = joined.expect_err("a released database does not join");
     let after = said.split_once("--rejoin ").map(|(_, after)| after);
     let after = after.unwrap_or_else(|| panic!("it names no code: {said}"));
-    after.chars().take_while(char::is_ascii_alphanumeric).collect()
+    after
+        .chars()
+        .take_while(char::is_ascii_alphanumeric)
+        .collect()
 }
 
 #[track_caller]
@@ -82,7 +86,10 @@ impl Kind {
             Kind::Mysql => "int AUTO_INCREMENT PRIMARY KEY",
             Kind::File => "integer PRIMARY KEY AUTOINCREMENT",
         };
-        format!("CREATE TABLE items (id {key}, name varchar(20)); {}", insert("a"))
+        format!(
+            "CREATE TABLE items (id {key}, name varchar(20)); {}",
+            insert("a")
+        )
     }
 }
 
@@ -116,10 +123,14 @@ async fn sequences_of_postgres() {
         let expected = directly(&plain, NEXT).await;
         for url in [&source, &mirror] {
             let found = directly(url, NEXT).await;
-            let numbers = |text: &str| -> Vec<i64> { text.split(' ').flat_map(str::parse).collect() };
+            let numbers =
+                |text: &str| -> Vec<i64> { text.split(' ').flat_map(str::parse).collect() };
             let mut pairs = numbers(&found).into_iter().zip(numbers(&expected));
             let is_ahead = pairs.all(|(found, expected)| found >= expected);
-            assert!(found == expected || !has_log && is_ahead, "{url}: {found} for {expected}");
+            assert!(
+                found == expected || !has_log && is_ahead,
+                "{url}: {found} for {expected}"
+            );
             assert_eq!(directly(url, "SELECT nextval('round')").await, "3", "{url}");
         }
     }
@@ -133,15 +144,25 @@ async fn stopped_proxy(kind: Kind) {
     let mut proxy = Proxied::start(&source, &[&mirror, &alone]).await;
     let client = proxy.client().await;
     run(&client, BURN).await;
-    run(&proxy.admin().await, "CREATE USER clerk PASSWORD 'of the clerk'").await;
-    refused(failure(&proxy.admin().await, "CREATE DATABASE more").await, "0A000");
+    run(
+        &proxy.admin().await,
+        "CREATE USER clerk PASSWORD 'of the clerk'",
+    )
+    .await;
+    refused(
+        failure(&proxy.admin().await, "CREATE DATABASE more").await,
+        "0A000",
+    );
     proxy.await_sync().await;
     run(&client, "ALTER USER app PASSWORD 'another one'").await;
 
     let data = format!("--data={}", proxy.data().display());
     let tried = proxy.release(&[&data, "--dry-run"]);
     says(&tried, "would be released");
-    says(&tried, "the password that role app has in pyql is not carried");
+    says(
+        &tried,
+        "the password that role app has in pyql is not carried",
+    );
     says(&tried, "role clerk exists only in pyql");
     for url in [&source, &mirror, &alone] {
         refused(try_directly(url, &insert("early")).await, "pyql release");
@@ -149,19 +170,28 @@ async fn stopped_proxy(kind: Kind) {
 
     // A mirror knows the used ids without the log and without its source.
     refused(release_command(&["--db", &alone]), "It is a mirror");
-    says(&release_command(&["--db", &alone, "--force"]), "are not carried");
+    says(
+        &release_command(&["--db", &alone, "--force"]),
+        "are not carried",
+    );
     assert!(next_id(&alone).await > 31);
 
     proxy.databases.pop();
     refused(proxy.release(&[&data]), "may have later writes");
-    says(&proxy.release(&[&data, "--force"]), "role clerk exists only in pyql");
+    says(
+        &proxy.release(&[&data, "--force"]),
+        "role clerk exists only in pyql",
+    );
     says(&proxy.release(&[&data]), "Nothing was changed");
     for url in [&source, &mirror] {
         assert_eq!(next_id(url).await, 32, "{url}");
     }
     for flag in ["--set-aside", "--force"] {
         proxy.databases.push(flag.to_owned());
-        refused(proxy.try_restart().await.map(|()| String::new()), "was released");
+        refused(
+            proxy.try_restart().await.map(|()| String::new()),
+            "was released",
+        );
     }
 }
 
@@ -173,17 +203,29 @@ async fn dropped_database(kind: Kind) {
     let mut flags: Vec<String> = Vec::new();
     for last in [31, 62] {
         run(&moved.client().await, BURN).await;
-        run(&moved.bed.client("pyql").await, "DROP DATABASE shop WITH (FORCE)").await;
+        run(
+            &moved.bed.client("pyql").await,
+            "DROP DATABASE shop WITH (FORCE)",
+        )
+        .await;
         assert_eq!(next_id(&url).await, last + 1);
 
         // Neither the same flags nor a code that was used let it join, even from a new directory.
-        let same: Vec<&str> = INIT.iter().copied().chain(flags.iter().map(String::as_str)).collect();
+        let same: Vec<&str> = INIT
+            .iter()
+            .copied()
+            .chain(flags.iter().map(String::as_str))
+            .collect();
         let code = rejoin_code(moved.try_join(&same).await);
-        std::fs::remove_dir_all(moved.bed.directory.path().join("shop")).expect("it can be removed");
+        std::fs::remove_dir_all(moved.bed.directory.path().join("shop"))
+            .expect("it can be removed");
         assert_eq!(rejoin_code(moved.try_join(&same).await), code);
         assert_eq!(traces(kind, &url).await, "0");
         let databases = "SELECT count(*) FROM pg_database WHERE datname = 'shop'";
-        assert_eq!(answer(&moved.bed.client("pyql").await, databases).await, "0");
+        assert_eq!(
+            answer(&moved.bed.client("pyql").await, databases).await,
+            "0"
+        );
 
         let rejoin = format!("--rejoin={code}");
         for _ in 0..2 {
@@ -197,7 +239,10 @@ async fn dropped_database(kind: Kind) {
 async fn handed_over_mirror(kind: Kind) {
     let replace = ["--replace"];
     let mut moved = Move::new(kind, "shop", "CREATE TABLE own (id int)").await;
-    moved.bed.create_cluster("shop", &Kind::Postgres.items()).await;
+    moved
+        .bed
+        .create_cluster("shop", &Kind::Postgres.items())
+        .await;
     for _ in 0..2 {
         moved.join(&replace).await;
         moved.bed.is_in_sync("shop").await.expect("it is filled");
@@ -213,7 +258,10 @@ async fn handed_over_mirror(kind: Kind) {
     std::fs::remove_dir_all(moved.bed.directory.path().join("shop")).expect("it can be removed");
     rejoin_code(moved.try_join(&replace).await);
     assert_eq!(next_id(&moved.url()).await, 33);
-    assert_eq!(directly(&moved.url(), "SELECT count(*) FROM items").await, "3");
+    assert_eq!(
+        directly(&moved.url(), "SELECT count(*) FROM items").await,
+        "3"
+    );
 }
 
 /// Releases a source and a mirror through the nodes, first with copies there, and then without.
@@ -228,13 +276,22 @@ async fn running_cluster(kind: Kind) {
         moved.join(&flags).await;
         let mirror = format!("sqlite:{}/{name}.db", files.path().display());
         let directory = format!("mirror of {name}");
-        let _agent = moved.bed.join_at(&mirror, &directory, name, &[]).await.expect("it joins");
+        let _agent = moved
+            .bed
+            .join_at(&mirror, &directory, name, &[])
+            .await
+            .expect("it joins");
         moved.bed.is_in_sync(name).await.expect("it is filled");
         let client = moved.client().await;
         run(&client, BURN).await;
-        run(&client, &format!("ALTER DATABASE {name} SET work_mem = '9MB'")).await;
+        run(
+            &client,
+            &format!("ALTER DATABASE {name} SET work_mem = '9MB'"),
+        )
+        .await;
 
-        let release = |flags: &[&str]| moved.command("release", &[&["--cluster", name], flags].concat());
+        let release =
+            |flags: &[&str]| moved.command("release", &[&["--cluster", name], flags].concat());
         let tried = release(&["--dry-run"]);
         says(&tried, &format!("{name}.db would be released"));
         says(&tried, "setting work_mem of the database is left out");

@@ -204,17 +204,17 @@ async fn trips_of_mysql() {
         "UPDATE accounts SET note = 'marked', balance = balance + 1 WHERE id = 0",
         "INSERT INTO numbered DEFAULT VALUES",
     ] {
-    eventually("at most three round trips", async || {
-        requests.lock().clear();
-        run(&client, sql).await;
-        let most = requests.lock().values().map(Vec::len).max();
-        if matches!(most, Some(2 | 3)) {
-            Ok(())
-        } else {
-            Err(format!("{most:?}"))
-        }
-    })
-    .await;
+        eventually("at most three round trips", async || {
+            requests.lock().clear();
+            run(&client, sql).await;
+            let most = requests.lock().values().map(Vec::len).max();
+            if matches!(most, Some(2 | 3)) {
+                Ok(())
+            } else {
+                Err(format!("{most:?}"))
+            }
+        })
+        .await;
     }
 }
 

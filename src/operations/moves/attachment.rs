@@ -228,7 +228,10 @@ impl Migration {
         let is_released =
             self.replica_state(&source)?.is_none() || self.give_back(source.database).await?;
         self.forget_source(has_counters, closes).await?;
-        Ok(Detached { notices, is_released })
+        Ok(Detached {
+            notices,
+            is_released,
+        })
     }
 
     async fn take_last_changes(&mut self) -> Result<()> {

@@ -264,7 +264,10 @@ impl Administration<'_> {
 
     /// Lists what the external replicas of a data cluster do not get when its drop releases them.
     fn left_behind(&self, catalog: &Catalog, id: ClusterId) -> Vec<String> {
-        if catalog.cluster(id).is_none_or(|entry| entry.joined.is_empty()) {
+        if catalog
+            .cluster(id)
+            .is_none_or(|entry| entry.joined.is_empty())
+        {
             return Vec::new();
         }
         let log = self.env.services.group.parts.logs.get(id);
