@@ -85,6 +85,9 @@ pub struct StoredColumn {
     /// The template for `=`, which may find more rows than the data cluster would. `None` if the
     /// server cannot search for a value.
     pub compared: Option<&'static str>,
+    /// The template of a whole condition that replaces `=`, if only that can use an index.
+    /// [`SEARCHED`] stands for the value.
+    pub matched: Option<String>,
     /// The template whose results are equal only for identical values.
     pub exact: String,
     /// The template whose results sort as the values do in the data cluster.
@@ -126,6 +129,9 @@ pub enum Assignment {
 /// The template that changes nothing.
 pub const PLAIN: &str = "{}";
 
+/// What stands for the value in [`StoredColumn::matched`].
+pub const SEARCHED: &str = "{searched}";
+
 impl StoredColumn {
     /// A column whose values the server compares and sorts as a data cluster does.
     pub fn plain(name: &str, ty: Type) -> StoredColumn {
@@ -136,6 +142,7 @@ impl StoredColumn {
             is_nullable: true,
             selected: PLAIN,
             compared: Some(PLAIN),
+            matched: None,
             exact: PLAIN.to_owned(),
             sorted: PLAIN.to_owned(),
             is_null: "{} IS NULL",
@@ -201,10 +208,13 @@ impl Syntax {
         if value.is_null() {
             return Some(column.fill(column.is_null));
         }
-        let compared = column.fill(column.compared?);
+        let parts: Vec<_> = match &column.matched {
+            Some(matched) => matched.split(SEARCHED).map(|part| column.fill(part)).collect(),
+            None => vec![column.fill(column.compared?) + " = ", String::new()],
+        };
         Some((self.literal)(column, value).map_or_else(
             || "1 = 0".to_owned(),
-            |literal| format!("{compared} = {literal}"),
+            |literal| parts.join(&literal),
         ))
     }
 
@@ -239,8 +249,10 @@ impl Syntax {
         positions: &[usize],
         keys: &[Row],
     ) -> Option<String> {
-        if let [position] = positions {
-            let column = layout.columns.get(*position)?;
+        if let [position] = positions
+            && let column = layout.columns.get(*position)?
+            && column.matched.is_none()
+        {
             let literals = keys
                 .iter()
                 .filter_map(|key| (self.literal)(column, key.first()?));

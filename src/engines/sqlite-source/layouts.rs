@@ -5,13 +5,13 @@ use std::sync::Arc;
 use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_source::fingerprint::Fingerprint;
 use pyql_source::layout::{
-    Assignment, Layout, Layouts, PLAIN, ParentColumn, StoredColumn, stores_rows,
+    Assignment, Layout, Layouts, PLAIN, ParentColumn, SEARCHED, StoredColumn, stores_rows,
 };
 use pyql_types::Type;
 use pyql_types::name::quote;
 use rusqlite::{Connection, Result};
 
-use super::spelling::{AS_READ, Spelling, Spellings, ordinal, parent_of};
+use super::spelling::{AS_READ, IN_ANY_CLASS, Spelling, Spellings, ordinal, parent_of};
 use super::typing::DIGITS_TYPE;
 use super::values::{self, AS_TEXT};
 
@@ -195,6 +195,7 @@ fn spelled(column: &Column, spelling: &Spelling) -> StoredColumn {
         };
         return StoredColumn {
             compared: Some(compared),
+            matched: (spelling.is_uniform == Some(false)).then(|| matched(IN_ANY_CLASS, bytes)),
             exact: bytes.to_owned(),
             sorted: sorted.to_owned(),
             ..plain
@@ -206,8 +207,12 @@ fn spelled(column: &Column, spelling: &Spelling) -> StoredColumn {
         _ => 6,
     };
     let is_in_order = !form.ends_with('Z') || values::fraction_digits(form) >= most_digits;
+    // Even without bounds, an index can still search by the other columns of a key.
+    let range = spelling.bounds.map(|bounds| bounds.condition(&ordinal));
     StoredColumn {
         compared: is_uniform.then_some(PLAIN),
+        matched: (spelling.is_uniform == Some(false))
+            .then(|| matched(range.as_deref().unwrap_or("1"), &ordinal)),
         sorted: if is_uniform && is_in_order {
             "({})".to_owned()
         } else {
@@ -216,6 +221,11 @@ fn spelled(column: &Column, spelling: &Spelling) -> StoredColumn {
         exact: ordinal,
         ..plain
     }
+}
+
+/// The template that compares the results of `exact` among the rows that pass a filter.
+fn matched(filter: &str, exact: &str) -> String {
+    format!("{filter} AND {exact} = {}", exact.replace(PLAIN, SEARCHED))
 }
 
 /// Describes a column whose type has one spelling for each value.
@@ -241,6 +251,9 @@ fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
         _ if matches!(affinity, Affinity::Numeric | Affinity::Real) => (Some("({})"), AS_READ),
         _ => (Some(AS_READ), AS_READ),
     };
+    if is_in_key && compared == Some(AS_READ) {
+        stored.matched = Some(matched(IN_ANY_CLASS, AS_READ));
+    }
     stored.compared = compared;
     stored.exact = if sorted == PLAIN { PLAIN } else { AS_READ }.to_owned();
     stored.sorted = sorted.to_owned();

@@ -6,6 +6,7 @@
 //! for each other.
 
 mod alter;
+mod bounds;
 mod catalog;
 mod connection;
 mod fence;

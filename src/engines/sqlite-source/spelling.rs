@@ -3,7 +3,7 @@
 //! SQLite compares what is stored, so `10:00` is not `10:00:00` for it. A column is *uniform* if all
 //! its values are spelled as pyql would write them in the column's form. Then SQLite's own comparisons
 //! and indexes find the right rows. Any other column is compared by [`ORDINAL`], which reads a value
-//! as pyql does.
+//! as pyql does, within the [bounds](super::bounds) that an index can search.
 //!
 //! A survey stores each form among pyql's own entries, so that it outlasts the rows that have shown it.
 //! pyql's writes keep a column uniform. After the writes of other programs, the survey is repeated.
@@ -15,9 +15,10 @@ use pyql_source::layout::{StoredColumn, stores_rows};
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
 use rusqlite::functions::FunctionFlags;
-use rusqlite::types::ValueRef;
+use rusqlite::types::{Value as Stored, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Result, params};
 
+use super::bounds::{self, Bounds};
 use super::values::{self, AS_TEXT, decode, printed};
 
 /// The function that returns a truth value or a time as a number, which sorts like the value.
@@ -26,6 +27,10 @@ const ORDINAL: &str = "pyql_ordinal";
 /// The template for the text that pyql reads from any stored value. SQLite prints floats differently.
 pub(super) const AS_READ: &str =
     "(CASE typeof({}) WHEN 'real' THEN pyql_text({}) ELSE CAST({} AS TEXT) END) COLLATE BINARY";
+
+/// The template with which an index finds all stored values that may be read as a text or as bytes.
+pub(super) const IN_ANY_CLASS: &str =
+    "{} IN (CAST({searched} AS TEXT), CAST({searched} AS BLOB), pyql_number({searched}))";
 
 /// The types that [`ORDINAL`] reads, by their numbers. The digits are the unit of a stored number.
 static ORDINAL_TYPES: [Type; 10] = [
@@ -52,6 +57,12 @@ pub(super) fn register(connection: &Connection) -> Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
     connection
         .create_scalar_function("pyql_text", 1, flags, |call| Ok(printed(call.get_raw(0))))?;
+    connection.create_scalar_function("pyql_number", 1, flags, |call| {
+        let text = printed(call.get_raw(0)).unwrap_or_default();
+        let number = text.parse().map(Stored::Integer);
+        Ok(number.ok().or_else(|| text.parse().ok().map(Stored::Real)))
+    })?;
+    bounds::register(connection)?;
     connection.create_scalar_function(ORDINAL, 2, flags, |call| {
         let ty = ORDINAL_TYPES.get(call.get::<u32>(1)? as usize);
         Ok(match ty.and_then(|ty| decode(call.get_raw(0), ty, "")) {
@@ -85,6 +96,8 @@ pub(super) struct Spelling {
     pub(super) form: String,
     /// `None` if the values were not compared, since no index or key needs that.
     pub(super) is_uniform: Option<bool>,
+    /// `None` unless the values were compared, and are timestamps that begin as usual.
+    pub(super) bounds: Option<Bounds>,
 }
 
 /// The spellings that surveys have stored.
@@ -106,9 +119,12 @@ impl<'a> Spellings<'a> {
             let mut statement = connection.prepare_cached(&sql)?;
             let mut rows = statement.raw_query();
             while let Some(row) = rows.next()? {
+                let content: String = row.get(1)?;
+                let (bounds, form) = content.split_once(';').unwrap_or_default();
                 let spelling = Spelling {
-                    form: row.get(1)?,
+                    form: form.to_owned(),
                     is_uniform: row.get(2)?,
+                    bounds: Bounds::parse(bounds),
                 };
                 known.insert(row.get::<_, String>(0)?, spelling);
             }
@@ -135,6 +151,7 @@ impl<'a> Spellings<'a> {
         Ok(Some(Spelling {
             form,
             is_uniform: None,
+            bounds: None,
         }))
     }
 
@@ -197,17 +214,21 @@ impl<'a> Spellings<'a> {
             Some(form) => form,
             None => self.usual_form(table, column)?,
         };
-        let is_uniform = match parent {
-            Some(parent) if parent.is_uniform != Some(true) => Some(false),
-            _ if is_searched => Some(self.is_uniform(table, column, &form)?),
-            _ => None,
+        let mut spelling = Spelling {
+            form,
+            is_uniform: None,
+            bounds: None,
         };
+        if is_searched {
+            self.compare_values(table, column, parent.as_ref(), &mut spelling)?;
+        }
 
         let sql = format!("REPLACE INTO {} VALUES (?1, ?2, ?3)", self.entries);
-        let number = is_uniform.map_or(-1, i64::from);
+        let number = spelling.is_uniform.map_or(-1, i64::from);
+        let bounds = spelling.bounds.map(Bounds::text).unwrap_or_default();
+        let content = format!("{bounds};{}", spelling.form);
         self.connection
-            .execute(&sql, params![name, number, form.as_bytes()])?;
-        let spelling = Spelling { form, is_uniform };
+            .execute(&sql, params![name, number, content.as_bytes()])?;
         self.known.insert(name, spelling.clone());
         Ok(Some(spelling))
     }
@@ -250,12 +271,27 @@ impl<'a> Spellings<'a> {
         })
     }
 
-    /// Whether each value is stored as pyql would write it in this form.
-    fn is_uniform(&self, table: &Table, column: &Column, form: &str) -> Result<bool> {
+    /// Finds out whether each value is stored as pyql would write it, and the bounds of the values.
+    fn compare_values(
+        &self,
+        table: &Table,
+        column: &Column,
+        parent: Option<&Spelling>,
+        spelling: &mut Spelling,
+    ) -> Result<()> {
         let written = StoredColumn {
-            form: form.to_owned(),
+            form: spelling.form.clone(),
             ..StoredColumn::plain(&column.name, column.ty.clone())
         };
+        let has_texts = matches!(column.ty, Type::Timestamp(_) | Type::Timestamptz(_))
+            && !values::is_epoch(&written);
+        // New rows may get any spelling that the parent has.
+        let mut is_uniform = parent.is_none_or(|parent| parent.is_uniform == Some(true));
+        let mut bounds = match parent {
+            Some(parent) => parent.bounds,
+            None => has_texts.then(|| Bounds::of_form(&written.form)),
+        };
+
         let sql = format!(
             "SELECT {0} FROM {1} WHERE {0} IS NOT NULL",
             written.name,
@@ -263,12 +299,18 @@ impl<'a> Spellings<'a> {
         );
         let mut statement = self.connection.prepare(&sql)?;
         let mut rows = statement.raw_query();
-        while let Some(row) = rows.next()? {
-            if !is_written_alike(row.get_ref(0)?, &written) {
-                return Ok(false);
+        while (is_uniform || bounds.is_some())
+            && let Some(row) = rows.next()?
+        {
+            let stored = row.get_ref(0)?;
+            if !is_written_alike(stored, &written) {
+                is_uniform = false;
+                bounds = bounds.and_then(|bounds| bounds.including(stored, &column.ty));
             }
         }
-        Ok(true)
+        spelling.is_uniform = Some(is_uniform);
+        spelling.bounds = bounds;
+        Ok(())
     }
 }
 

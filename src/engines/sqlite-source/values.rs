@@ -23,7 +23,7 @@ pub(super) const AS_TEXT: &str = "text";
 pub(super) const ENCODED: &str = "\0encoded";
 
 /// The length of a date such as 2024-01-31.
-const DATE_BYTES: usize = 10;
+pub(super) const DATE_BYTES: usize = 10;
 
 /// The pairs of texts that stand for false and true.
 const TRUTH_TEXTS: [[&str; 2]; 3] = [["f", "t"], ["false", "true"], ["0", "1"]];

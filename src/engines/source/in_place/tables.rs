@@ -288,7 +288,7 @@ impl Tables {
                 layout
                     .columns
                     .get(*at)
-                    .is_some_and(|column| column.compared.is_some())
+                    .is_some_and(|column| column.compared.is_some() || column.matched.is_some())
             };
             search.positions.iter().all(is_compared)
         });
