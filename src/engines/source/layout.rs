@@ -96,8 +96,8 @@ pub struct StoredColumn {
     pub is_null: &'static str,
     /// When a statement has to set the column.
     pub assignment: Assignment,
-    /// Whether the server may store another value than it is given.
-    pub is_converted: bool,
+    /// Whether the server may store another value than this one. `None` if it never does.
+    pub may_convert: Option<fn(&Value) -> bool>,
     /// The column that this one refers to, if a value must be spelled as it is there.
     pub parent: Option<Arc<ParentColumn>>,
 }
@@ -132,6 +132,9 @@ pub const PLAIN: &str = "{}";
 /// What stands for the value in [`StoredColumn::matched`].
 pub const SEARCHED: &str = "{searched}";
 
+/// The [`StoredColumn::may_convert`] of a column whose conversions pyql cannot narrow down.
+pub const ANY_VALUE: fn(&Value) -> bool = |_| true;
+
 impl StoredColumn {
     /// A column whose values the server compares and sorts as a data cluster does.
     pub fn plain(name: &str, ty: Type) -> StoredColumn {
@@ -147,7 +150,7 @@ impl StoredColumn {
             sorted: PLAIN.to_owned(),
             is_null: "{} IS NULL",
             assignment: Assignment::WhenChanged,
-            is_converted: false,
+            may_convert: None,
             parent: None,
         }
     }

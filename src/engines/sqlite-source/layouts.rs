@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_source::fingerprint::Fingerprint;
 use pyql_source::layout::{
-    Assignment, Layout, Layouts, PLAIN, ParentColumn, SEARCHED, StoredColumn, stores_rows,
+    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, ParentColumn, SEARCHED, StoredColumn, stores_rows,
 };
 use pyql_types::Type;
 use pyql_types::name::quote;
@@ -146,7 +146,7 @@ impl LayoutReader<'_> {
             Some(spelling) => spelled(column, spelling),
             None => unspelled(table, column, declared),
         };
-        stored.is_converted = Affinity::of(declared).converts(&stored);
+        stored.may_convert = Affinity::of(declared).converts(&stored).then_some(ANY_VALUE);
         if *is_generated {
             stored.assignment = Assignment::Never;
         }

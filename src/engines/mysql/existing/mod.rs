@@ -14,7 +14,7 @@ mod naming;
 pub(crate) mod printed;
 mod scan;
 mod table;
-mod types;
+pub(crate) mod types;
 
 use futures::future::BoxFuture;
 use pyql_catalog::schema::Namespace;

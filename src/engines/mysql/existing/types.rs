@@ -234,6 +234,10 @@ fn address(field: &ListedColumn) -> MappedType {
     .altered("it becomes a text, with the address in its shortest form")
 }
 
+pub(crate) fn is_spatial(field: &ListedColumn) -> bool {
+    SPATIAL.iter().any(|(name, _)| *name == field.base)
+}
+
 /// Checks the byte order and the kind of a shape, and the size of a point. The rows that are older than
 /// their column have no bytes.
 fn spatial(field: &ListedColumn, kinds: &str) -> MappedType {

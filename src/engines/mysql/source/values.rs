@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use pyql_catalog::schema::{Column, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
-use pyql_source::layout::{Assignment, NUL_SUBSTITUTE, PLAIN, StoredColumn};
+use pyql_source::layout::{ANY_VALUE, Assignment, NUL_SUBSTITUTE, PLAIN, StoredColumn};
 use pyql_types::name::joined;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, label, text};
@@ -19,6 +19,7 @@ use pyql_types::{Type, Value, label, text};
 use crate::column_types::{self, Literal, Native};
 use crate::existing::charset::Charset;
 use crate::existing::listed::ListedColumn;
+use crate::existing::types::is_spatial;
 
 const ZERO_DATE: &str = "'0000-00-00'";
 
@@ -91,8 +92,29 @@ pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> St
             _ if field.has_on_update() => Assignment::Always,
             _ => Assignment::WhenChanged,
         },
+        may_convert: match Charset::of(&field.collation) {
+            _ if is_json => Some(has_doubtful_number as fn(&Value) -> bool),
+            // Such character sets map several characters to one.
+            Charset::Unknown => Some(ANY_VALUE),
+            Charset::Other(encoding) if !encoding.is_single_byte() => Some(ANY_VALUE),
+            // The server may change the byte order of the parts of a shape.
+            _ => is_spatial(field).then_some(ANY_VALUE),
+        },
         ..StoredColumn::plain(&column.name, ty.clone())
     }
+}
+
+/// Whether a document may have a number that MySQL prints differently. It stores fractions and large
+/// integers as doubles, so that 19.90 becomes 19.9.
+fn has_doubtful_number(document: &Value) -> bool {
+    let Value::Jsonb(text) = document else {
+        return true;
+    };
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit() && character != '.');
+    numbers.any(|number| {
+        let fraction = number.split_once('.').unwrap_or_default().1;
+        number.len() > f64::DIGITS as usize || fraction.len() > 1 && fraction.ends_with('0')
+    })
 }
 
 /// Describes a column of a view, which is only read.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::{Column, Schema};
 use pyql_db_server::connection::Result;
-use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
+use pyql_source::layout::{ANY_VALUE, Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
 use pyql_types::Type;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -111,7 +111,7 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
             "a" => Assignment::OnInsert,
             _ => Assignment::WhenChanged,
         },
-        is_converted: is_foreign,
+        may_convert: is_foreign.then_some(ANY_VALUE),
         ..StoredColumn::plain(&column.name, column.ty.clone())
     }
 }

@@ -33,7 +33,7 @@ fn is_computed(column: &StoredColumn) -> bool {
 fn doubtful_positions(layout: &Layout) -> Vec<usize> {
     let columns = layout.columns.iter().enumerate();
     columns
-        .filter(|(_, column)| is_computed(column) || column.is_converted)
+        .filter(|(_, column)| is_computed(column) || column.may_convert.is_some())
         .map(|(position, _)| position)
         .collect()
 }
@@ -43,8 +43,11 @@ pub(super) fn doubtful_rows(layout: &Layout, changes: &RowChanges) -> Vec<Row> {
     let positions = doubtful_positions(layout);
     let is_doubtful = |old: Option<&Row>, new: &Row| {
         positions.iter().any(|at| {
-            is_computed(&layout.columns[*at])
-                || !new[*at].is_null() && old.is_none_or(|old| differs_at(old, new, *at))
+            let column = &layout.columns[*at];
+            is_computed(column)
+                || !new[*at].is_null()
+                    && column.may_convert.is_some_and(|may_convert| may_convert(&new[*at]))
+                    && old.is_none_or(|old| differs_at(old, new, *at))
         })
     };
     let updated = changes.updated.iter().map(|(old, new)| (Some(old), new));
