@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
+use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::Runtime;
 use pyql_db_server::connection::Result;
@@ -45,6 +46,9 @@ const SOCKET_BYTES: usize = 1 << 20;
 /// Queued statements of this size are sent before more are added.
 pub(super) const QUEUE_BYTES: usize = 256 << 10;
 
+/// An upper bound for what the protocol and the queue add to the text of a statement.
+const PACKET_HEADER_BYTES: usize = 64;
+
 /// The maximum number of rows, and about the number of bytes, in a page of a long result.
 const PAGE_ROWS: usize = 4096;
 const PAGE_BYTES: usize = 4 << 20;
@@ -76,6 +80,8 @@ pub struct Session {
     pub(super) runtime: Runtime,
     pub(super) name: SessionName,
     pub(super) is_mariadb: bool,
+    /// The server's `max_allowed_packet`.
+    packet_bytes_max: usize,
     queue: String,
     /// The rows of queued queries that had to be sent early.
     results: Vec<Vec<Record>>,
@@ -90,7 +96,7 @@ impl Session {
         Box::pin(async move {
             let name = SessionName(runtime.random_u64());
             let opened = runtime.timeout(CONNECT_MAX, open(config, name)).await;
-            let (connection, is_mariadb) =
+            let (connection, is_mariadb, packet_bytes_max) =
                 opened.map_err(|_| StorageError::failed("MySQL does not answer"))??;
             Ok(Session {
                 connection: Some(connection),
@@ -98,6 +104,7 @@ impl Session {
                 runtime: runtime.clone(),
                 name,
                 is_mariadb,
+                packet_bytes_max,
                 queue: String::new(),
                 results: Vec::new(),
             })
@@ -141,7 +148,7 @@ impl Session {
 
     /// Adds statements to those that are sent together.
     pub(super) async fn queue(&mut self, sql: &str) -> Result<()> {
-        if self.queue.len() >= QUEUE_BYTES {
+        if self.queue.len() >= QUEUE_BYTES || !self.fits(self.queue.len() + sql.len()) {
             self.results = self.send().await?;
         }
         if !self.queue.is_empty() {
@@ -156,6 +163,7 @@ impl Session {
         let sql = std::mem::take(&mut self.queue);
         let mut results = std::mem::take(&mut self.results);
         if !sql.is_empty() {
+            self.expect_fit(&sql)?;
             let mut connection = self.connection.take().ok_or_else(closed)?;
             let answer = self
                 .wait(sql.len(), query(&mut connection, &sql, &mut results))
@@ -167,6 +175,24 @@ impl Session {
             }
         }
         Ok(results)
+    }
+
+    fn fits(&self, bytes: usize) -> bool {
+        bytes + PACKET_HEADER_BYTES <= self.packet_bytes_max
+    }
+
+    /// Refuses a text for which the server would close the connection. A lost connection confirms no
+    /// rollback, so the client would see success, and the server would never take the write.
+    fn expect_fit(&self, sql: &str) -> Result<()> {
+        if self.fits(sql.len()) {
+            return Ok(());
+        }
+        let message = format!(
+            "a statement of {} bytes exceeds the server's max_allowed_packet of {}: raise that setting, and restart the proxy or the agent",
+            sql.len(),
+            self.packet_bytes_max
+        );
+        Err(StorageError::rejected(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)))
     }
 
     /// In a transaction, MariaDB's `information_schema` omits a table while another session alters
@@ -191,6 +217,7 @@ impl Session {
 
     /// Runs statements, and returns the number of rows that they have found to write.
     pub(super) async fn write(&mut self, sql: &str) -> Result<u64> {
+        self.expect_fit(sql)?;
         let mut connection = self.connection.take().ok_or_else(closed)?;
         let counted = async {
             let mut answer = connection.query_iter(sql).await?;
@@ -223,6 +250,7 @@ impl Session {
         pages: mpsc::Sender<Vec<Record>>,
     ) -> Result<()> {
         self.send().await?;
+        self.expect_fit(sql)?;
         let mut connection = self.connection.take().ok_or_else(closed)?;
         let read = self.stream_on(&mut connection, sql, pages).await;
         // After the server's own error the session and its snapshot go on.
@@ -380,11 +408,11 @@ impl Record {
     }
 }
 
-/// Opens a connection. Also returns whether the server is MariaDB.
-async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
+/// Opens a connection. Also returns whether the server is MariaDB, and its `max_allowed_packet`.
+async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool, usize)> {
     let mut connection = config.connect().await.map_err(storage_error)?;
     let found = connection
-        .query_first("SELECT version()")
+        .query_first("SELECT version(), @@max_allowed_packet")
         .await
         .map_err(storage_error)?
         .map(Record);
@@ -410,7 +438,8 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
     query(&mut connection, &settings, &mut Vec::new())
         .await
         .map_err(storage_error)?;
-    Ok((connection, is_mariadb))
+    let packet_bytes_max = found.map_or(Ok(usize::MAX), |row| row.parsed(1))?;
+    Ok((connection, is_mariadb, packet_bytes_max))
 }
 
 /// Runs statements, and adds the rows of each query among them to `results`.

@@ -19,6 +19,10 @@ use crate::shard::Shard;
 /// The character that stands for NUL in the texts of a data cluster, which cannot have that.
 pub const NUL_SUBSTITUTE: &str = "\u{2400}";
 
+/// The size up to which a condition repeats a value for the sake of an index. MySQL limits the size
+/// of a statement.
+const REPEATED_BYTES_MAX: usize = 16 << 10;
+
 /// The parts of SQL in which the engines differ.
 pub struct Syntax {
     /// The engine whose dialect this is.
@@ -316,6 +320,9 @@ impl Syntax {
                     .exact
                     .replace(PLAIN, &self.written_to(table, column, value)?);
                 parts.push(format!("{} = {literal}", column.fill(&column.exact)));
+                if literal.len() > REPEATED_BYTES_MAX {
+                    continue;
+                }
             }
             parts.extend(found);
         }
