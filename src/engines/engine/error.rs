@@ -164,8 +164,7 @@ impl StorageError {
 
     /// Returns the error for the client if the database has refused the values of a row.
     pub fn data_error(&self) -> Option<&Failure> {
-        self.failure()
-            .filter(|failure| cause_of(failure) == Cause::Data)
+        self.failure().filter(|failure| blames_values(failure))
     }
 
     /// Returns the error for the client if rows, objects or locks are in the way of a schema change.
@@ -212,6 +211,11 @@ enum Cause {
 /// Whether a database may accept the same transaction a moment after it has refused it like this.
 pub fn may_be_transient(failure: &Failure) -> bool {
     cause_of(failure) == Cause::Database || failure.sql_state() == SqlState::DEADLOCK_DETECTED
+}
+
+/// Whether a database refuses the values of a row, and not a privilege, a lock or a setting.
+pub fn blames_values(failure: &Failure) -> bool {
+    cause_of(failure) == Cause::Data
 }
 
 /// Whether a database reports a full disk or damage, which another replica may not have.

@@ -13,7 +13,7 @@ use pyql_base::error::SqlState;
 use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Apply, ApplyResult, DeliveryContent, Fault, QueryMode, ReplicaPosition};
-use pyql_engine::{may_be_transient, reports_bad_storage};
+use pyql_engine::{blames_values, reports_bad_storage};
 use pyql_types::id::{Index, TransactionId};
 use pyql_types::write::Failure;
 
@@ -615,11 +615,9 @@ impl Sender {
             return self.fail_permanently(message, false).await;
         }
 
-        // If it is too late to fail the transaction, the source needs a repair, unless it only has
-        // to wait for a lock or a name.
-        let is_waiting = [SqlState::LOCK_NOT_AVAILABLE, SqlState::DUPLICATE_TABLE]
-            .contains(&failure.sql_state());
-        let is_lasting = !is_waiting && !may_be_transient(&failure);
+        // If it is too late to fail the transaction, a refused row needs a repair. Any other cause,
+        // such as a lock or a revoked privilege, can go away, and then the source catches up.
+        let is_lasting = blames_values(&failure);
         skipper.skip_refused(index, id, failure).await
             || self.fail_permanently(message, is_lasting).await
     }
