@@ -31,4 +31,6 @@ pub mod source;
 pub mod transfer;
 pub mod unique;
 
-pub use error::{ErrorCode, Reason, StorageError, blames_values, describe, may_be_transient, reports_bad_storage};
+pub use error::{
+    ErrorCode, Reason, StorageError, blames_values, describe, may_be_transient, reports_bad_storage,
+};

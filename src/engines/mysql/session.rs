@@ -192,7 +192,10 @@ impl Session {
             sql.len(),
             self.packet_bytes_max
         );
-        Err(StorageError::rejected(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)))
+        Err(StorageError::rejected(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            message,
+        )))
     }
 
     /// In a transaction, MariaDB's `information_schema` omits a table while another session alters

@@ -129,6 +129,7 @@ mod tests {
                 name: String::new(),
                 columns: Arc::default(),
                 shape: 2,
+                has_transactions: true,
                 unknown_column: unknown_column.map(str::to_owned),
             })
         };

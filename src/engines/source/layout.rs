@@ -71,6 +71,8 @@ pub struct Layout {
     pub shape: u64,
     /// A column that the data cluster lacks, and that the source does not compute.
     pub unknown_column: Option<String>,
+    /// Whether a rollback undoes writes to the table, which it does not with MyISAM.
+    pub has_transactions: bool,
 }
 
 /// A column of the source. In its templates, `{}` stands for its name or for a literal.
@@ -216,13 +218,16 @@ impl Syntax {
             return Some(column.fill(column.is_null));
         }
         let parts: Vec<_> = match &column.matched {
-            Some(matched) => matched.split(SEARCHED).map(|part| column.fill(part)).collect(),
+            Some(matched) => matched
+                .split(SEARCHED)
+                .map(|part| column.fill(part))
+                .collect(),
             None => vec![column.fill(column.compared?) + " = ", String::new()],
         };
-        Some((self.literal)(column, value).map_or_else(
-            || "1 = 0".to_owned(),
-            |literal| parts.join(&literal),
-        ))
+        Some(
+            (self.literal)(column, value)
+                .map_or_else(|| "1 = 0".to_owned(), |literal| parts.join(&literal)),
+        )
     }
 
     /// The condition that the rows must at least satisfy, if the server can test it.

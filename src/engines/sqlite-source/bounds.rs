@@ -46,7 +46,10 @@ fn beginning(time: i64, offset: i64, separator: i64) -> Option<String> {
         return Some(date.to_owned());
     }
     let separator = char::from(u8::try_from(separator).ok()?);
-    Some(format!("{date}{separator}{}", text.get(DATE_BYTES + 1..MINUTE_BYTES)?))
+    Some(format!(
+        "{date}{separator}{}",
+        text.get(DATE_BYTES + 1..MINUTE_BYTES)?
+    ))
 }
 
 /// The least and the greatest offset in minutes, and likewise the separator, of a column's texts.
@@ -99,7 +102,10 @@ impl Bounds {
     pub(super) fn condition(self, ordinal: &str) -> String {
         let time = ordinal.replace("{}", SEARCHED);
         let [first, last] = [0, 1].map(|end| {
-            format!("{BEGINNING}({time}, {}, {})", self.offsets[end], self.separators[end])
+            format!(
+                "{BEGINNING}({time}, {}, {})",
+                self.offsets[end], self.separators[end]
+            )
         });
         // No character of a timestamp sorts after a tilde.
         format!("{{}} >= coalesce({first}, '') AND {{}} < coalesce({last}, '') || '~'")

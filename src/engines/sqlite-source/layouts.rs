@@ -5,7 +5,8 @@ use std::sync::Arc;
 use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_source::fingerprint::Fingerprint;
 use pyql_source::layout::{
-    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, ParentColumn, SEARCHED, StoredColumn, stores_rows,
+    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, ParentColumn, SEARCHED, StoredColumn,
+    stores_rows,
 };
 use pyql_types::Type;
 use pyql_types::name::quote;
@@ -127,6 +128,7 @@ impl LayoutReader<'_> {
             name: quote(&table.name),
             columns: columns.into(),
             shape: shape(&listed),
+            has_transactions: true,
         }))
     }
 
@@ -146,7 +148,9 @@ impl LayoutReader<'_> {
             Some(spelling) => spelled(column, spelling),
             None => unspelled(table, column, declared),
         };
-        stored.may_convert = Affinity::of(declared).converts(&stored).then_some(ANY_VALUE);
+        stored.may_convert = Affinity::of(declared)
+            .converts(&stored)
+            .then_some(ANY_VALUE);
         if *is_generated {
             stored.assignment = Assignment::Never;
         }

@@ -114,6 +114,7 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
                 name: quote(&table.name),
                 columns: columns.collect::<Option<_>>()?,
                 shape: fingerprint::shape(&listed.fields),
+                has_transactions: listed.is_transactional(),
             };
             Some((table.id, Arc::new(layout)))
         });

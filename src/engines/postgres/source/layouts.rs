@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::{Column, Schema};
 use pyql_db_server::connection::Result;
-use pyql_source::layout::{ANY_VALUE, Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
+use pyql_source::layout::{
+    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows,
+};
 use pyql_types::Type;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -52,6 +54,7 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
                 unknown_column: unknown.map(|row| row[2].clone()),
                 table: table.clone(),
                 name: table.qualified(),
+                has_transactions: true,
                 columns: columns.collect::<Option<_>>()?,
                 shape: xxh3_64(
                     own.iter()

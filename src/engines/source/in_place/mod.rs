@@ -24,6 +24,7 @@ mod rows;
 mod sequences;
 mod spellings;
 mod tables;
+mod undo;
 mod writer;
 
 use std::sync::Arc;

@@ -46,7 +46,9 @@ pub(super) fn doubtful_rows(layout: &Layout, changes: &RowChanges) -> Vec<Row> {
             let column = &layout.columns[*at];
             is_computed(column)
                 || !new[*at].is_null()
-                    && column.may_convert.is_some_and(|may_convert| may_convert(&new[*at]))
+                    && column
+                        .may_convert
+                        .is_some_and(|may_convert| may_convert(&new[*at]))
                     && old.is_none_or(|old| differs_at(old, new, *at))
         })
     };

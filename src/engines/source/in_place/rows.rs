@@ -48,6 +48,7 @@ pub(super) fn first_columns(layout: &Layout, count: usize) -> Layout {
         columns: layout.columns.iter().take(count).cloned().collect(),
         shape: layout.shape,
         unknown_column: layout.unknown_column.clone(),
+        has_transactions: layout.has_transactions,
     }
 }
 
@@ -151,6 +152,8 @@ impl TableWriter<'_> {
                     let error = self.explain_miss(action, &old[start], error).await?;
                     return Err(self.naming(&new[start], error));
                 }
+                // Some of the rows may have stayed, so another try would write them twice.
+                Err(error) if !self.layout.has_transactions => return Err(error),
                 Err(error) => {
                     self.undo("batch", error).await?;
                     lengths.extend([length - length / 2, length / 2]);

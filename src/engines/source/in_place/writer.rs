@@ -27,6 +27,7 @@ use super::managed::{ManagedChange, ReadableTables};
 use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
 use super::tables::{LayoutCache, Search, Tables, shapes};
+use super::undo::UndoLog;
 use super::{read_back, referenced, repair, rows};
 use crate::arrival;
 use crate::drift;
@@ -66,6 +67,7 @@ pub(super) struct Writer {
     own: OwnTables,
     sequences: SequenceEntries,
     batch: Batch,
+    undo: UndoLog,
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
 }
@@ -92,6 +94,7 @@ impl Writer {
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
             batch: Batch::default(),
+            undo: UndoLog::default(),
             sequences: SequenceEntries::default(),
             can_roll_back: true,
         }
@@ -351,6 +354,10 @@ impl Writer {
             return Ok(());
         };
 
+        if self.can_roll_back {
+            self.undo.note(&layout, changes, &old);
+        }
+
         // Queued statements share a round trip with the commit, where nobody can react to their
         // results. So there are six reasons to take the slow path, and write at once:
         // - `at_once`: the caller looks for the transaction that the source refuses, or the rows
@@ -515,6 +522,7 @@ impl WriteConnection for Writer {
         self.readable.want(syntax, &schema, self.tables.database);
         self.is_unfinished = true;
         self.tables.use_schema(&schema);
+        self.undo.undo(&mut self.tables, position.applied).await?;
         self.survey(false).await?;
         self.redefined.clear();
         self.record_versions().await?;
@@ -523,7 +531,8 @@ impl WriteConnection for Writer {
 
     async fn roll_back(&mut self) -> Result<()> {
         self.batch = Batch::default();
-        self.connection().run("ROLLBACK").await.map(drop)
+        self.connection().run("ROLLBACK").await?;
+        self.undo.undo_open(&mut self.tables).await
     }
 
     async fn check(&mut self, _: Index) -> Result<LogPosition> {
@@ -596,6 +605,7 @@ impl WriteConnection for Writer {
         self.check_shapes().await?;
         self.finish_changes().await?;
         self.batch = Batch::begin(self.connection().syntax(), applied);
+        self.undo = UndoLog::begin(applied);
         Ok(())
     }
 
@@ -775,6 +785,7 @@ impl WriteConnection for Writer {
         std::mem::take(&mut self.batch)
             .send(self.connection(), last)
             .await?;
+        self.undo = UndoLog::default();
 
         // The new schema may have tables whose triggers and foreign keys are not silenced yet.
         if let Some(schema) = commit.schema {
