@@ -36,6 +36,10 @@ impl<'a> Translator<'a> {
             let (value, ty) = match &stored.form {
                 Form::Enum(name) => (stored.name.clone(), name.clone()),
                 Form::Citext(schema) => (stored.name.clone(), format!("{schema}.citext")),
+                // The length restores the padding, which pyql does not store.
+                _ if matches!(column.ty, Type::Char(_)) => {
+                    (stored.value("", &column.ty), column.ty.to_string())
+                }
                 _ => (stored.value("", &column.ty), type_name(&column.ty)),
             };
             let has_collation = is_collatable(&column.ty) && !matches!(stored.form, Form::Enum(_));
