@@ -15,7 +15,7 @@ use pyql_db_server::query::{
 use pyql_engine::StorageError;
 use pyql_engine::transfer::READ_BYTES;
 use pyql_types::id::Index;
-use pyql_types::{Row, Type, row_bytes};
+use pyql_types::{Row, Type, Value, row_bytes};
 use tokio_postgres::types::Type as ServerType;
 use tokio_postgres::{Client, RowStream, Statement};
 
@@ -271,12 +271,28 @@ async fn next_batch(
         for (position, ty) in columns.iter().enumerate() {
             // A computed value that pyql cannot read is no sign of a damaged replica.
             let value = receive(&received, position, ty.keeping_blanks());
-            row.push(value.map_err(|_| other_type())?);
+            let value = value.map_err(|_| other_type())?;
+            if matches!(ty.element(), Type::Interval(_)) && has_infinite_interval(&value) {
+                return Err(Untranslatable("an infinite interval".to_owned()).into());
+            }
+            row.push(value);
         }
         bytes += size_of::<Row>() + row_bytes(&row);
         batch.push(row);
     }
     Ok(batch)
+}
+
+/// From version 17 on, the extreme values of an interval stand for infinity, which pyql lacks.
+fn has_infinite_interval(value: &Value) -> bool {
+    match value {
+        Value::Interval(interval) => matches!(
+            (interval.months, interval.days, interval.microseconds),
+            (i32::MAX, i32::MAX, i64::MAX) | (i32::MIN, i32::MIN, i64::MIN)
+        ),
+        Value::Array(array) => array.values.iter().any(has_infinite_interval),
+        _ => false,
+    }
 }
 
 /// Whether a row has these types. The binary formats of different types can be read as each other.

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT, NAMES};
-use super::{alter, layouts, remainder, requirements, settings};
+use super::{alter, intervals, layouts, remainder, requirements, settings};
 use crate::ownership;
 
 /// The number of sequences that one query reads.
@@ -35,6 +35,7 @@ impl Catalog for SourceConnection {
         self.run("SET search_path = ''").await?;
         let mut draft = definitions::read(self, scope, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
+        intervals::check(self, &scope.known, &mut draft).await?;
         let search_path = settings::read(self, &mut draft.found).await?;
         requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;

@@ -13,6 +13,7 @@ mod connection;
 mod definitions;
 mod exchange;
 mod fence;
+mod intervals;
 mod large_objects;
 mod layouts;
 mod opaque;
