@@ -4,6 +4,7 @@ use pyql_catalog::collation::Collation;
 use pyql_expression::collated::{as_call, as_server_key};
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
+use pyql_expression::function::resolve::passes_values;
 use pyql_expression::function::{CollationCall, Function, Intrinsic, Volatility};
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
@@ -11,6 +12,7 @@ use pyql_types::{Type, Value};
 use super::cast::prints_as_stored;
 use super::comparison::without_key;
 use crate::collations::DEFAULT;
+use crate::stored::is_converted;
 use crate::translate::Translator;
 use crate::translate::call::refuse_function;
 use crate::translate::types::{
@@ -20,14 +22,27 @@ use crate::translate::types::{
 /// The functions with these prefixes read the catalog or the session, which are not the client's.
 const CATALOG_PREFIXES: [&str; 5] = ["pg_", "_pg_", "enum_", "ts_debug", "ts_lexize"];
 
-/// The functions that only pass values on, or count them.
-const PASSING: [&str; 5] = [
-    "array_agg",
-    "array_length",
-    "cardinality",
-    "count",
-    "unnest",
+/// The functions with these prefixes use only the text or the JSON of their arguments.
+const PRINTING_PREFIXES: [&str; 10] = [
+    "json",
+    "to_json",
+    "row_to_json",
+    "array_to_json",
+    "array_to_string",
+    "concat",
+    "format",
+    "quote_",
+    "textanycat",
+    "anytextcat",
 ];
+
+/// Whether the server has this very type, also in the fields of a row.
+fn has_real_type(ty: &Type) -> bool {
+    match ty.element() {
+        Type::Row(fields) => fields.iter().all(|field| has_real_type(&field.1)),
+        element => !is_converted(element),
+    }
+}
 
 impl Translator<'_> {
     /// Fails unless the server can call a function with arguments of these types.
@@ -51,7 +66,10 @@ impl Translator<'_> {
         {
             return refuse_function(function);
         }
-        let passes = function.is_window() || PASSING.contains(&function.name);
+        let passes = function.is_window() || passes_values(function.name);
+        let prints = PRINTING_PREFIXES
+            .iter()
+            .any(|prefix| function.name.starts_with(prefix));
         let compares = function.is(ArraySearch)
             || matches!(
                 function.name,
@@ -66,7 +84,8 @@ impl Translator<'_> {
                 Some(_) if function.is_aggregate() => false,
                 Some(_) => is_built_in(ty) || is_cast_for_calls(ty),
                 None if compares => has_equality(ty),
-                None => passes || prints_as_stored(ty),
+                // Any other function may compare the texts that stand in for the values.
+                None => passes || has_real_type(ty) || prints && prints_as_stored(ty),
             };
             if !is_allowed {
                 return refuse(format_args!("function {} of type {ty}", function.name));
