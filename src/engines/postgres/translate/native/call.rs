@@ -131,7 +131,7 @@ impl Translator<'_> {
         for argument in arguments {
             sql.push(match function.extension {
                 Some(_) if is_cast_for_calls(&argument.ty) => self.argument(argument)?,
-                _ if sql.is_empty() => self.first_argument(function, argument)?,
+                _ if sql.is_empty() => self.first_argument(function, argument, arguments.get(1))?,
                 _ => self.expression(argument)?,
             });
         }
@@ -228,9 +228,23 @@ impl Translator<'_> {
     }
 
     /// Gives a text the default collation if the function asks it about letters. The column may
-    /// have "C" in an older mirror. Where "C" is meant, the binder has chosen other functions.
-    pub(super) fn first_argument(&mut self, function: &Function, text: &Expression) -> Translated {
+    /// have "C" in an older mirror. Where "C" is meant, the binder has chosen other functions, or
+    /// has marked the pattern, which is the `second` argument.
+    pub(super) fn first_argument(
+        &mut self,
+        function: &Function,
+        text: &Expression,
+        second: Option<&Expression>,
+    ) -> Translated {
         let sql = self.expression(text)?;
+        let is_marked = matches!(
+            second.and_then(as_call),
+            Some((CollationCall::AsciiPattern, _))
+        );
+        if is_marked {
+            let collation = self.collation(self.ascii_collation(text))?;
+            return Ok(format!("({sql} COLLATE {collation})"));
+        }
         let knows_letters = function.takes_regex
             || function.extension == Some("citext")
             || function.sql_id == "substring_text_text"
@@ -268,16 +282,9 @@ impl Translator<'_> {
         let Some((kind, text)) = as_call(call) else {
             return Ok(None);
         };
-        // An index serves only its own collation, even if another collation has the same letters.
-        let is_default = self.server.profile.knows_only_ascii()
-            && !self.has_column_in(text, |collation| collation != Some(DEFAULT));
-        let ascii = if is_default {
-            Collation::Default
-        } else {
-            Collation::C
-        };
+        let ascii = self.ascii_collation(text);
         let (name, collation) = match kind {
-            CollationCall::FromSortKey | CollationCall::Clause => {
+            CollationCall::FromSortKey | CollationCall::Clause | CollationCall::AsciiPattern => {
                 return self.expression(text).map(Some);
             }
             _ if matches!(text.ty, Type::Array(_)) => {
@@ -288,10 +295,6 @@ impl Translator<'_> {
             CollationCall::AsciiLower => ("lower", ascii),
             CollationCall::AsciiUpper => ("upper", ascii),
             CollationCall::AsciiInitcap => ("initcap", ascii),
-            CollationCall::AsciiPattern if is_default => return self.expression(text).map(Some),
-            CollationCall::AsciiPattern => {
-                return refuse("a computed pattern under the collation \"C\"");
-            }
             _ => return refuse("a nondeterministic collation"),
         };
         let sql = self.expression(text)?;
@@ -299,6 +302,18 @@ impl Translator<'_> {
         Ok(Some(format!(
             "pg_catalog.{name}({sql} COLLATE {collation})"
         )))
+    }
+
+    /// A collation in which only ASCII has letters. An index serves only its own collation, even if
+    /// another collation has the same letters.
+    fn ascii_collation(&self, text: &Expression) -> Collation {
+        if self.server.profile.knows_only_ascii()
+            && !self.has_column_in(text, |collation| collation != Some(DEFAULT))
+        {
+            Collation::Default
+        } else {
+            Collation::C
+        }
     }
 
     /// A collation that maps case by the locale which a call has as its second argument.

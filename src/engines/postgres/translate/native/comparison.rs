@@ -193,7 +193,7 @@ impl Translator<'_> {
         if let Some(symbol @ ("=" | "<>")) = operator.operator {
             return self.equality(operand, symbol, quantifier, &right);
         }
-        let (left, symbol) = self.quantified(operand, operator, array.ty.element())?;
+        let (left, symbol) = self.quantified(operand, operator, array.ty.element(), Some(array))?;
         Ok(format!("({left} {symbol} {quantifier}({right}))"))
     }
 
@@ -207,7 +207,7 @@ impl Translator<'_> {
         let mut left = Vec::new();
         let mut symbol = String::new();
         for ((operand, column), operator) in operands.iter().zip(&query.columns).zip(operators) {
-            let (sql, own) = self.quantified(operand, operator, &column.ty)?;
+            let (sql, own) = self.quantified(operand, operator, &column.ty, None)?;
             left.push(sql);
             symbol = own;
         }
@@ -227,6 +227,7 @@ impl Translator<'_> {
         operand: &Expression,
         operator: &Function,
         right: &Type,
+        array: Option<&Expression>,
     ) -> Translated<(String, String)> {
         let symbol = self.native_operator(operator, &[&operand.ty, right], &Type::Bool)?;
         let symbol = match symbol {
@@ -236,7 +237,7 @@ impl Translator<'_> {
         let left = if is_ordering(&symbol) {
             self.extreme_arguments(std::slice::from_ref(operand))?
         } else {
-            self.first_argument(operator, operand)?
+            self.first_argument(operator, operand, array)?
         };
         Ok((left, symbol))
     }
