@@ -90,7 +90,7 @@ impl MoveContext {
             .with_catalog(|catalog| catalog.common_format());
         Ok(Scope {
             keeps_collations: format >= Format::V0_6,
-            lacks_opaque_types: format < Format::V0_6,
+            has_old_nodes: format < Format::V0_6,
             chosen: chosen.to_vec(),
             known,
             taken: Vec::new(),

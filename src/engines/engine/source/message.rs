@@ -291,10 +291,10 @@ pub struct Scope {
     /// [`SwitchStep::StageLargeObjects`].
     #[serde(default)]
     pub takes_large_objects: bool,
-    /// Whether columns of unknown types become `text`, because a node of 0.5.0 could not read an
-    /// [opaque type](pyql_types::opaque). A leader of that version does not send the field.
+    /// Whether a node of 0.5.0 remains, which knows neither [opaque types](pyql_types::opaque) nor
+    /// `COLUMNS` in the definition of a partition. A leader of that version does not send the field.
     #[serde(default = "is_from_old_leader")]
-    pub lacks_opaque_types: bool,
+    pub has_old_nodes: bool,
 }
 
 fn is_from_old_leader() -> bool {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::source::Phase;
 use pyql_db_server::connection::Result;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::{
@@ -59,7 +60,7 @@ pub(super) async fn read(
             .into_iter()
             .filter(|definition| !foreign.contains(&definition.object)),
     );
-    if !scope.lacks_opaque_types {
+    if !scope.has_old_nodes {
         opaque::declare(connection, chosen, &mut draft).await?;
     }
     let tables = connection
@@ -81,12 +82,16 @@ pub(super) async fn read(
     }
     let attributes = Attributes::read(connection).await?;
     let imported = tables.iter().filter(|table| chosen.has(&table[1]));
+    let by_name: BTreeMap<&str, &[ListedColumn]> = tables
+        .iter()
+        .filter_map(|table| Some((table[5].as_str(), columns.get(&table[0])?.as_slice())))
+        .collect();
+    let columns_of = |name: &str| by_name.get(name).copied().unwrap_or_default();
     for table in in_order(imported.collect(), &columns) {
-        let own = columns.remove(&table[0]).unwrap_or_default();
         add_table(
             &mut draft,
             table,
-            &own,
+            [columns_of(&table[5]), columns_of(&table[9])],
             connection.session.version(),
             (scope, &attributes),
         );
@@ -190,7 +195,7 @@ async fn objects(
 }
 
 /// The definition of a table as it was without its last `added` columns. `parts` has the definitions of
-/// the columns, unless the table is a partition.
+/// the columns. For a partition it has their names, or nothing if they have the order of the parent.
 fn table_definition(
     table: &[String; 14],
     columns: &[ListedColumn],
@@ -213,15 +218,19 @@ fn table_definition(
         ..,
     ] = table;
     let key = Some(key.clone()).filter(|key| !key.is_empty());
+    let parts = parts.iter().take(parts.len().saturating_sub(added));
     let create = if parent.is_empty() {
-        let parts = parts.iter().take(parts.len().saturating_sub(added));
         format!(
             "CREATE TABLE {qualified} ({}) {by}",
             joined(parts.cloned().chain(key))
         )
     } else {
         let own = key.map_or_else(String::new, |key| format!("({key})"));
-        format!("CREATE TABLE {qualified} PARTITION OF {parent} {own} {bound} {by}")
+        let order = match joined(parts.cloned()) {
+            names if names.is_empty() => names,
+            names => format!(" COLUMNS ({names})"),
+        };
+        format!("CREATE TABLE {qualified} PARTITION OF {parent}{order} {own} {bound} {by}")
     };
     // An array with the id of the file, and the number of each column.
     let file = file
@@ -274,7 +283,9 @@ fn growth(
         }) else {
             return Some(Growth::default());
         };
-        if let Some(part) = declared.next() {
+        if let Some(part) = declared.next()
+            && table[9].is_empty()
+        {
             growth.add_column(qualified, name, part, attribute.fill.as_deref());
         }
     }
@@ -285,7 +296,7 @@ fn growth(
 fn add_table(
     draft: &mut Draft,
     table: &[String; 14],
-    columns: &[ListedColumn],
+    [columns, of_parent]: [&[ListedColumn]; 2],
     version: i32,
     known: Known<'_>,
 ) {
@@ -306,16 +317,9 @@ fn add_table(
     ] = table;
     let object = format!("table {flat}");
     let parts = if parent.is_empty() {
-        let (scope, _) = known;
-        column_definitions(
-            draft,
-            &object,
-            columns,
-            scope,
-            known_table(table, &scope.known),
-        )
+        table_parts(draft, table, columns, known)
     } else {
-        Vec::new()
+        partition_parts(draft, table, [columns, of_parent], known.0)
     };
     // The server refuses to update a published table that it must identify by such a column.
     let is_virtual = version >= 18
@@ -341,6 +345,76 @@ fn add_table(
     draft.add_table(&definition, imported);
 }
 
+/// Whether an import may copy a table again, since the source accepts the writes.
+fn can_copy_again(scope: &Scope) -> bool {
+    let mut sources = scope.known.sources();
+    sources.all(|source| !matches!(source.phase, Phase::Serving | Phase::CuttingBack))
+}
+
+/// The parts of a [`table_definition`]. Columns that 0.5.0 has imported as text stay so, unless
+/// the source has changed the table in a way for which it is copied again.
+fn table_parts(
+    draft: &mut Draft,
+    table: &[String; 14],
+    columns: &[ListedColumn],
+    known: Known<'_>,
+) -> Vec<String> {
+    let (scope, _) = known;
+    let object = format!("table {}", table[2]);
+    let earlier = known_table(table, &scope.known);
+    if columns
+        .iter()
+        .any(|column| column[2] != "text" && was_text(earlier, column))
+    {
+        let report = draft.report().clone();
+        let parts = column_definitions(draft, &object, columns, scope, earlier);
+        let hash = match growth(table, columns, &parts, known) {
+            Some(growth) => growth.from,
+            None => Some(table_definition(table, columns, &parts, 0).hash()),
+        };
+        let mut sources = scope.known.sources();
+        let imported = sources.find_map(|source| source.imported.get(&object));
+        if !can_copy_again(scope) || imported.map(|imported| imported.hash) == hash {
+            return parts;
+        }
+        *draft.report() = report;
+    }
+    column_definitions(draft, &object, columns, scope, None)
+}
+
+fn was_text(earlier: Option<&Table>, column: &ListedColumn) -> bool {
+    let found = earlier.and_then(|table| table.column_named(&column[1]));
+    found.is_some_and(|(_, found)| found.ty == Type::Text)
+}
+
+/// The parts of a partition's [`table_definition`].
+fn partition_parts(
+    draft: &mut Draft,
+    table: &[String; 14],
+    [columns, of_parent]: [&[ListedColumn]; 2],
+    scope: &Scope,
+) -> Vec<String> {
+    let names = || columns.iter().map(|column| &column[1]);
+    // Version 0.5.0 has given each partition the order of its parent.
+    let has_other_order = known_table(table, &scope.known).is_some_and(|earlier| {
+        let positions = names().filter_map(|name| Some(earlier.column_named(name)?.0));
+        !positions.is_sorted()
+    });
+    if has_other_order && (scope.has_old_nodes || !can_copy_again(scope)) {
+        draft.report().leave_out(
+            &format!("the order of the columns of table {}", table[2]),
+            Importance::Usable,
+            "as in pyql 0.5.0, it is the order of the parent",
+            "",
+        );
+        return Vec::new();
+    }
+    if scope.has_old_nodes || names().eq(of_parent.iter().map(|column| &column[1])) {
+        return Vec::new();
+    }
+    names().map(|name| quote(name)).collect()
+}
+
 /// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out.
 fn column_definitions(
     draft: &mut Draft,
@@ -352,9 +426,7 @@ fn column_definitions(
     let typed: Vec<_> = columns
         .iter()
         .map(|column| {
-            let earlier = known.and_then(|known| known.column_named(&column[1]));
-            let was_text = earlier.is_some_and(|(_, earlier)| earlier.ty == Type::Text);
-            let ty = unknown_type(draft, table, column, scope, was_text)
+            let ty = unknown_type(draft, table, column, scope, was_text(known, column))
                 .unwrap_or_else(|| carried_type(draft, table, column));
             format!("{} {ty}", quote(&column[1]))
         })
@@ -388,6 +460,9 @@ fn column_definitions(
 /// The name of the table with which columns are tried.
 const PROBE: &str = "public.\"pyql probe\"";
 
+/// The kind of the findings about columns whose type pyql does not know.
+const UNKNOWN_TYPE: &str = "unknown-type";
+
 /// The type that a column gets if pyql does not know the source's type. `None` for a known type.
 fn unknown_type(
     draft: &mut Draft,
@@ -408,21 +483,30 @@ fn unknown_type(
             let is_row = draft.schema().table_of_type(ty.element().oid()).is_some();
             was_text && (is_opaque || is_row)
         }
-        None => was_text || scope.lacks_opaque_types,
+        None => was_text || scope.has_old_nodes,
     };
     if stays_text {
         if column[9] == "p" {
             refuse_partitions(draft, table, name);
         }
-        draft.report().notes.push(format!(
-            "column {name} of {table} is altered: as in pyql 0.5.0, it has the text of its type {declared}"
-        ));
+        let text = format!(
+            "column {name} of {table} is altered: as in pyql 0.5.0, it has the text of its type {declared}, so comparisons can miss rows, and invalid values are not refused"
+        );
+        if was_text {
+            draft.report().notes.push(text);
+        } else {
+            let (element, _) = declared.split_once(['(', '[']).unwrap_or((declared.as_str(), ""));
+            let (_, own) = element.rsplit_once('.').unwrap_or(("", element));
+            draft.report().ask_consent(UNKNOWN_TYPE, own, text);
+        }
         return Some("text".to_owned());
     }
-    if is_opaque {
-        draft.report().notes.push(format!(
-            "column {name} of {table} is limited: pyql does not know its type {declared}, so you can read and copy its values, but not enter, compare or sort them"
-        ));
+    if let Some(opaque) = ty.as_ref().and_then(Type::opaque_part) {
+        let unknown = opaque.catalog_name();
+        let text = format!(
+            "column {name} of {table} needs type {unknown}, which pyql does not know: you can read and copy its values, but not enter, compare or sort them. To work on their text, change the column's type to text"
+        );
+        draft.report().ask_consent(UNKNOWN_TYPE, &unknown, text);
     }
     (is_opaque || ty.is_none()).then(|| declared.clone())
 }

@@ -8,7 +8,7 @@ use pyql_catalog::partition::Bound;
 use pyql_catalog::schema::{Check, Table};
 use pyql_expression::function::partition_text::condition_text;
 use pyql_parser::syntax::{
-    ColumnConstraintKind, ColumnDefinition, CreateTable, LikeOption, PartitionAction,
+    ColumnConstraintKind, ColumnDefinition, CreateTable, LikeOption, Name, PartitionAction,
     PartitionBound, Path,
 };
 use pyql_plan::statement::SchemaCheck;
@@ -23,20 +23,26 @@ use crate::table::create::Draft;
 pub(super) const LEVELS_MAX: usize = 32;
 
 impl DdlPlanner<'_> {
-    /// Gives a new partition the columns, checks and indexes of its parent.
-    pub(crate) fn draft_partition(&mut self, draft: &mut Draft, path: &Path) -> Result<()> {
+    /// Gives a new partition the columns, checks and indexes of its parent. The columns that
+    /// `order` names come first.
+    pub(crate) fn draft_partition(&mut self, draft: &mut Draft, path: &Path, order: &[Name]) -> Result<()> {
         use LikeOption::{Constraints, Defaults, Generated, Indexes, Storage};
         let parent = self.existing_table(path)?;
         if !self.schema.is_partitioned(parent.id) {
             let message = format!("\"{}\" is not partitioned", parent.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        self.like(
-            draft,
-            path,
-            &[Constraints, Defaults, Generated, Indexes, Storage],
-        )?;
-        Ok(())
+        // A source would create the partition with the order of its parent.
+        if !order.is_empty() && !self.actor().is_system() {
+            return Err(Error::unsupported("COLUMNS after PARTITION OF"));
+        }
+        let mut model = Table::clone(&parent);
+        model.columns.sort_by_cached_key(|column| {
+            let position = order.iter().position(|name| name.text == column.name);
+            position.unwrap_or(order.len())
+        });
+        let options = [Constraints, Defaults, Generated, Indexes, Storage];
+        self.like_table(draft, &model, &options)
     }
 
     /// Adds a default or constraints to a column of a new partition.

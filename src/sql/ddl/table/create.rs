@@ -61,7 +61,7 @@ impl DdlPlanner<'_> {
         draft.is_partitioned = create.partition_by.is_some();
         self.set_table_options(draft.table.id, &create.options)?;
         if let Some((parent, _)) = &create.partition_of {
-            self.draft_partition(&mut draft, parent)?;
+            self.draft_partition(&mut draft, parent, &create.column_order)?;
         }
         if let Some(parent) = &create.inherits {
             self.draft_inheritor(&mut draft, create, parent)?;
@@ -395,6 +395,16 @@ impl DdlPlanner<'_> {
             let position = pyql_parser::parse::position(self.text, location);
             return Err(self.unknown_relation(path).with_position(Some(position)));
         };
+        self.like_table(draft, &source, options)
+    }
+
+    /// Like [`Self::like`], for a table that was found.
+    pub(crate) fn like_table(
+        &mut self,
+        draft: &mut Draft,
+        source: &Table,
+        options: &[LikeOption],
+    ) -> Result<()> {
         let first = draft.table.columns.len();
         for (_, original) in source.visible() {
             if draft.table.column_named(&original.name).is_some() {
@@ -449,14 +459,14 @@ impl DdlPlanner<'_> {
         // A generated column may use those that follow it.
         for at in first..draft.table.columns.len() {
             let generated = draft.table.columns[at].generated.as_ref();
-            let generated = generated.map(|sql| draft.table.expression_like(sql, &source));
+            let generated = generated.map(|sql| draft.table.expression_like(sql, source));
             draft.edit().columns[at].generated = generated;
         }
         if options.contains(&LikeOption::Constraints) {
-            self.like_checks(draft, &source, options);
+            self.like_checks(draft, source, options);
         }
         if options.contains(&LikeOption::Indexes) {
-            self.like_indexes(draft, &source, options);
+            self.like_indexes(draft, source, options);
         }
         Ok(())
     }

@@ -65,6 +65,7 @@ impl Parser<'_> {
             elements,
             inherits,
             partition_of: None,
+            column_order: Vec::new(),
             partition_by,
         })))
     }

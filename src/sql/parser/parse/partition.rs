@@ -16,6 +16,11 @@ impl Parser<'_> {
         if_not_exists: bool,
     ) -> Result<Statement> {
         let parent = self.path()?;
+        let column_order = if self.take_keyword("columns") {
+            self.parenthesized(Self::name)?
+        } else {
+            Vec::new()
+        };
         let elements = if self.is_mark("(") {
             self.parenthesized(Self::partition_element)?
         } else {
@@ -25,6 +30,7 @@ impl Parser<'_> {
             path,
             if_not_exists,
             elements,
+            column_order,
             inherits: None,
             partition_of: Some((parent, self.partition_bound()?)),
             partition_by: self.partition_by()?,

@@ -21,6 +21,8 @@ pub struct CreateTable {
     pub elements: Vec<TableElement>,
     /// `PARTITION OF parent FOR VALUES …`.
     pub partition_of: Option<(Path, PartitionBound)>,
+    /// `PARTITION OF parent COLUMNS (…)`, by which an import orders the columns of a partition.
+    pub column_order: Vec<Name>,
     /// `PARTITION BY`; `None` if the table is not partitioned.
     pub partition_by: Option<PartitionBy>,
     /// `INHERITS (parent)`.
