@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::access::{Access, Setting};
+use crate::outline::Outline;
 
 /// What a [`Report`] says between an object that is left out and the reason.
 const NOT_CARRIED: &str = "is not carried: ";
@@ -31,6 +32,9 @@ pub struct Definitions {
     pub after_rows: Vec<Definition>,
     /// The tables that a data cluster accepts.
     pub tables: Vec<ImportedTable>,
+    /// What the imported relations must look like afterwards. An agent of 0.5.0 sends none.
+    #[serde(default)]
+    pub outlines: Vec<Outline>,
     /// The actions of foreign keys whose effects the change stream leaves out.
     pub cascades: Vec<Cascade>,
     /// The materialized views that have rows, as qualified names.
@@ -330,6 +334,14 @@ impl Report {
         let start = format!("{object} {NOT_CARRIED}");
         let mut lines = self.notes.iter().chain(&self.set_aside);
         lines.find(|line| line.starts_with(&start))
+    }
+
+    /// Whether the report says that an object is left out, or altered.
+    pub fn explains(&self, object: &str) -> bool {
+        let starts = [NOT_CARRIED, "is altered: "].map(|verb| format!("{object} {verb}"));
+        let findings = self.needs_consent.iter().map(|finding| &finding.text);
+        let mut lines = self.notes.iter().chain(&self.set_aside).chain(findings);
+        lines.any(|line| starts.iter().any(|start| line.starts_with(start)))
     }
 
     /// Records that a cutover needs consent by name; see [`Finding::new`].

@@ -15,11 +15,12 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
 use pyql_engine::source::message::SourceError;
 use pyql_introspection::definitions::{Definition, Definitions, Importance, Object, Report};
+use pyql_source::import::unexplained;
 use pyql_source::layout::stores_rows;
 use pyql_types::id::TableId;
 
 use crate::apply::Link;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, refuse_any};
 use crate::work::{ImportTransaction, MoveContext};
 
 /// The number of objects after which an import that clients do not see commits.
@@ -325,6 +326,16 @@ pub(crate) fn expect_tables(
     };
     let omission = report.omission_of(&lost.object);
     Err(Failure::refused(omission.unwrap_or(&lost.object)))
+}
+
+/// Fails if the imported relations differ from the source's in a way that the report does not explain.
+pub(crate) fn expect_outlines(
+    work: &ImportTransaction,
+    definitions: &Definitions,
+    report: &Report,
+) -> Result<()> {
+    let differences = unexplained(&work.schema(), &definitions.outlines, report);
+    refuse_any("the import differs from the source", differences.iter())
 }
 
 async fn create_one(

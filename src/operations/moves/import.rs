@@ -92,6 +92,13 @@ impl Migration {
             &mut report,
         ))
         .await?;
+        match define::expect_outlines(&work, &definitions, &report) {
+            // Clients read the tables already, so the stream goes on.
+            Err(failure) if source.phase != Phase::Importing => {
+                report.cutover_obstacles.push(failure.reason());
+            }
+            compared => compared?,
+        }
         counters::take_from_source(&mut work, &agent).await?;
         self.show_report(report);
         if !is_fenced(&source) {

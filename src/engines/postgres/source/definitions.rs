@@ -17,7 +17,7 @@ use pyql_types::name::{joined, quote};
 use super::added::Attributes;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
-use super::{access, closure, large_objects, opaque};
+use super::{access, closure, large_objects, opaque, outlines};
 use crate::release_collations::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
@@ -101,6 +101,7 @@ pub(super) async fn read(
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
     add_materialized(connection, &mut draft).await?;
+    draft.found.outlines = outlines::read(connection, chosen).await?;
     Ok(draft)
 }
 

@@ -17,6 +17,7 @@ mod intervals;
 mod large_objects;
 mod layouts;
 mod opaque;
+mod outlines;
 mod pgoutput;
 mod queries;
 mod reading;

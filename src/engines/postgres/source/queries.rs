@@ -296,6 +296,10 @@ pub(super) const FINDINGS: &str = "
     SELECT root, 'a', format('trigger %s of table %s fires for a replica''s writes, so it is disabled in the source', tgname, flat)
     FROM pg_trigger JOIN relations c ON c.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND tgname <> '_pyql_guard'
     UNION ALL
+    SELECT root, 'a', format('column %s of table %s is altered: a partition has no identity of its own, so an INSERT into it must give a value', attname, flat)
+    FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attidentity <> '' AND NOT attisdropped
+    WHERE relispartition AND current_setting('server_version_num')::int < 170000
+    UNION ALL
     SELECT root, 'c', format('rule %s of table %s applies to a replica''s writes. Run: ALTER TABLE %s ENABLE RULE %I;', rulename, flat, qualified, rulename)
     FROM pg_rewrite JOIN relations c ON c.oid = ev_class WHERE ev_enabled IN ('A', 'R')
     UNION ALL

@@ -15,6 +15,7 @@ use pyql_plan::Planner;
 use pyql_types::Type;
 use pyql_types::id::UserId;
 
+use super::comparison::unexplained;
 use super::planning::{applied, applied_in, catalog_of_roles, definition_context};
 
 /// Definitions that are being put together.
@@ -165,7 +166,7 @@ impl Draft {
     }
 
     /// The definitions that have failed come last, since some may succeed on a node, which has the
-    /// system relations.
+    /// system relations. Tables that differ from their outlines are refused.
     pub fn finish(mut self) -> Examination {
         for (definition, error) in self.waiting {
             self.found.failing.leave_out(
@@ -176,6 +177,8 @@ impl Draft {
             );
             self.found.after_rows.push(definition);
         }
+        let differences = unexplained(&self.schema, &self.found.outlines, &self.found.forecast());
+        self.found.report.refusals.extend(differences);
         self.found.is_complete = true;
         Examination {
             names: None,

@@ -1,5 +1,6 @@
 //! Finds out which of a source's definitions a data cluster accepts, by planning them.
 
+mod comparison;
 mod draft;
 mod planning;
 #[cfg(test)]
@@ -8,11 +9,13 @@ mod tests;
 use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
 use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable, Object};
+use pyql_introspection::outline::Outline;
 use pyql_introspection::translate::{Dialect, Translator};
 use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
 use pyql_plan::Planner;
 use pyql_types::name::{joined, public};
 
+pub use self::comparison::unexplained;
 pub use self::draft::{Draft, Examination, SourceNames};
 pub use self::planning::{applied, catalog_of_roles, definition_context, plan, plan_definition};
 
@@ -119,6 +122,15 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
         ));
     }
     let definition = table_definition(table, dialect);
+    let names = table.columns.iter().map(|column| column.name.clone());
+    draft.found.outlines.push(Outline {
+        object: object.clone(),
+        root: object.clone(),
+        namespace: "public".to_owned(),
+        name: table.name.clone(),
+        columns: names.map(|name| (name, String::new())).collect(),
+        parts: Vec::new(),
+    });
     let imported = ImportedTable {
         object,
         namespace: "public".to_owned(),

@@ -92,6 +92,9 @@ pub(super) fn keep_new(
     definitions
         .tables
         .retain(|table| !old.contains(&table.object));
+    definitions
+        .outlines
+        .retain(|outline| !old.contains(&outline.object));
     let schema = &statements.schema;
     definitions.materialized.retain(|view| {
         let namespace = schema.namespace_named(&view.namespace);

@@ -186,6 +186,7 @@ impl Migration {
             &mut attempt.report,
         ))
         .await?;
+        define::expect_outlines(&work, found, &attempt.report)?;
         check_report(&attempt.report, options(&attempt.arrival))?;
         work.progress.last_key = attempt.last_key;
         counters::take_for(&mut work, &agent, &arriving(&before)).await?;
