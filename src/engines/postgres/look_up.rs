@@ -31,7 +31,8 @@ pub(super) async fn rows(
         return Ok(None);
     };
     // The server prints such columns, and the last query may have left its client's formats.
-    let is_printed = |column: &ColumnLayout| matches!(column.form, Form::Cast | Form::Converted | Form::Opaque);
+    let is_printed =
+        |column: &ColumnLayout| matches!(column.form, Form::Cast | Form::Converted | Form::Opaque);
     let prints = all
         .iter()
         .filter_map(|look_up| session.reader.layouts.get(&look_up.table.id))

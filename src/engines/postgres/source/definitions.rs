@@ -496,7 +496,9 @@ fn unknown_type(
         if was_text {
             draft.report().notes.push(text);
         } else {
-            let (element, _) = declared.split_once(['(', '[']).unwrap_or((declared.as_str(), ""));
+            let (element, _) = declared
+                .split_once(['(', '['])
+                .unwrap_or((declared.as_str(), ""));
             let (_, own) = element.rsplit_once('.').unwrap_or(("", element));
             draft.report().ask_consent(UNKNOWN_TYPE, own, text);
         }

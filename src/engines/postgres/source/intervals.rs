@@ -36,7 +36,11 @@ pub(super) async fn check(
         if !is_new(table) || schema.views.contains_key(&table.id) {
             continue;
         }
-        for column in table.columns.iter().filter(|column| has_interval(&column.ty)) {
+        for column in table
+            .columns
+            .iter()
+            .filter(|column| has_interval(&column.ty))
+        {
             let printed = format!("pg_catalog.concat({})", quote(&column.name));
             let sql = format!(
                 "SELECT {printed} FROM ONLY {} WHERE {printed} LIKE '%infinity%' LIMIT {TRIED_MAX}",

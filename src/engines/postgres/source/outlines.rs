@@ -44,7 +44,9 @@ pub(super) async fn read(
     chosen: Chosen<'_>,
 ) -> Result<Vec<Outline>> {
     let mut all = BTreeMap::new();
-    let relations = connection.texts::<5>(&format!("{COMMON}{RELATIONS}")).await?;
+    let relations = connection
+        .texts::<5>(&format!("{COMMON}{RELATIONS}"))
+        .await?;
     for [oid, root, object, namespace, name] in relations {
         if !chosen.has(&root) {
             continue;

@@ -24,7 +24,9 @@ pub fn unexplained(schema: &Arc<Schema>, outlines: &[Outline], report: &Report) 
     let refusal = |outline: &Outline| {
         let difference = first_difference(outline, report, &context)?;
         let objects = [&outline.object, &outline.root];
-        let is_refused = objects.iter().any(|object| report.refusal_of(object).is_some());
+        let is_refused = objects
+            .iter()
+            .any(|object| report.refusal_of(object).is_some());
         (!is_refused).then(|| format!(
             "{}: pyql's copy of its definition differs: {difference}. Change it, or import the other tables with --tables.",
             outline.object
@@ -62,13 +64,18 @@ fn first_difference(outline: &Outline, report: &Report, context: &Context) -> Op
         let subjects = ["column", "NOT NULL of column", "the collation of column"];
         if !wanted.is_empty()
             && own != *wanted
-            && !subjects.iter().any(|subject| is_explained(format!("{subject} {name}")))
+            && !subjects
+                .iter()
+                .any(|subject| is_explained(format!("{subject} {name}")))
         {
             return Some(format!("column {name} is {own} instead of {wanted}"));
         }
     }
 
-    let own: Vec<&str> = table.visible().map(|(_, column)| column.name.as_str()).collect();
+    let own: Vec<&str> = table
+        .visible()
+        .map(|(_, column)| column.name.as_str())
+        .collect();
     if own != expected && !is_explained("the order of the columns".to_owned()) {
         let [own, expected] = [own, expected].map(|names| names.join(", "));
         return Some(format!("its columns are ({own}) instead of ({expected})"));
@@ -109,7 +116,11 @@ fn parts(schema: &Schema, table: &Table) -> BTreeSet<String> {
     for check in &table.checks {
         add("constraint", &check.name);
     }
-    for column in table.columns.iter().filter(|column| column.default.is_some()) {
+    for column in table
+        .columns
+        .iter()
+        .filter(|column| column.default.is_some())
+    {
         add("default of column", &column.name);
     }
     for trigger in schema.triggers_of(table.id) {
@@ -119,7 +130,11 @@ fn parts(schema: &Schema, table: &Table) -> BTreeSet<String> {
         for policy in &privileges.policies {
             add("policy", &policy.name);
         }
-        all.extend(privileges.has_row_security.then(|| "row security".to_owned()));
+        all.extend(
+            privileges
+                .has_row_security
+                .then(|| "row security".to_owned()),
+        );
     }
     all
 }

@@ -25,7 +25,12 @@ pub(super) const LEVELS_MAX: usize = 32;
 impl DdlPlanner<'_> {
     /// Gives a new partition the columns, checks and indexes of its parent. The columns that
     /// `order` names come first.
-    pub(crate) fn draft_partition(&mut self, draft: &mut Draft, path: &Path, order: &[Name]) -> Result<()> {
+    pub(crate) fn draft_partition(
+        &mut self,
+        draft: &mut Draft,
+        path: &Path,
+        order: &[Name],
+    ) -> Result<()> {
         use LikeOption::{Constraints, Defaults, Generated, Indexes, Storage};
         let parent = self.existing_table(path)?;
         if !self.schema.is_partitioned(parent.id) {
