@@ -9,7 +9,6 @@ use pyql_catalog::Catalog;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
 use pyql_catalog::group::Format;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::WriteExecutor;
