@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::group::Format;
 use pyql_catalog::{Agent, SequenceValues};
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
@@ -24,6 +25,9 @@ pub trait AgentEndpoint: Send + Sync {
 
     /// The replica, if an agent in this process has it open.
     async fn in_process(&self) -> Option<Arc<dyn LocalEndpoint>>;
+
+    /// A format that the agent is certain to know.
+    fn format(&self) -> Format;
 
     /// Switches to a new address of the replica's agent.
     fn moved_to(&self, agent: &Agent);

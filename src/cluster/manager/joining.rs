@@ -223,7 +223,7 @@ impl JoinManager {
         let found = described.map_err(|fault| undescribed(&agent, &fault, applicant.by_admin))?;
         if found.is_unguarded && known_replica(cluster, found.database).is_none() {
             let message = "the database's user may not create triggers, so writes of other programs would be \
-                           accepted and then erased: grant TRIGGER, or start pyql agent with --allow-unguarded";
+                           accepted and then erased: grant TRIGGER, or use `pyql agent --allow-unguarded`";
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 message,
@@ -246,7 +246,7 @@ impl JoinManager {
             .filter(|other| other.id != cluster.id);
         if let Some(other) = others.find(|other| other.joined.contains(&found.database)) {
             let message = format!(
-                "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with --tables",
+                "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with `pyql agent --tables`",
                 other.name
             );
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));

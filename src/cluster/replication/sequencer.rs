@@ -431,7 +431,8 @@ impl SequencerTask {
                 CommitContent::Writes(writes) => {
                     // This also runs before an oversized transaction, which keeps the log in the
                     // order of validation.
-                    if bytes + size > ENTRY_BYTES_MAX && !entry.is_empty() {
+                    let share = self.share_of_entry(&writes, size);
+                    if bytes + share > ENTRY_BYTES_MAX && !entry.is_empty() {
                         self.propose_batch(std::mem::take(&mut entry)).await;
                         bytes = 0;
                     }
@@ -444,7 +445,7 @@ impl SequencerTask {
                     if size > ENTRY_BYTES_MAX {
                         self.propose_in_chunks(admitted).await;
                     } else {
-                        bytes += size;
+                        bytes += share;
                         entry.push(admitted);
                     }
                 }
@@ -452,6 +453,17 @@ impl SequencerTask {
         }
 
         self.propose_batch(entry).await;
+    }
+
+    /// The bytes of an entry that a transaction takes. A source commits whole entries, so a
+    /// transaction that its subscribers must get by itself takes all of them.
+    fn share_of_entry(&self, writes: &[Write], size: usize) -> usize {
+        let definition = self.replicas.definition();
+        if definition.is_some_and(|definition| definition.schema.publishes(writes)) {
+            size.max(ENTRY_BYTES_MAX)
+        } else {
+            size
+        }
     }
 
     /// Accepts a submission, or tells its client why not.

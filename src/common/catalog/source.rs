@@ -2,14 +2,16 @@
 //!
 //! It is part of the schema, so that each change of it has its place among the writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
 use pyql_types::id::{TableId, UserId};
+use pyql_types::write::Write;
 use serde::{Deserialize, Serialize};
 
 use super::adoption::Share;
+use super::schema::Schema;
 
 /// The state of a data cluster that has a source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
@@ -58,6 +60,10 @@ pub struct Carried {
     pub settings: Vec<(Option<UserId>, String, u64)>,
     /// The last refresh of each materialized view.
     pub views: BTreeMap<TableId, u64>,
+    /// The tables that are known not to be [published](Schema::is_published), so that a new table
+    /// counts as published. `None` if the source publishes nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unpublished: Option<BTreeSet<TableId>>,
 }
 
 impl Carried {
@@ -145,6 +151,28 @@ impl Source {
     /// Whether clients see none of the data cluster's objects.
     pub fn hides_all(&self) -> bool {
         matches!(self.phase, Phase::Importing | Phase::Standby)
+    }
+}
+
+impl Schema {
+    /// Whether a source that is a replica may have published tables.
+    pub fn has_published(&self) -> bool {
+        self.sources()
+            .any(|source| source.phase == Phase::Serving && source.carried.unpublished.is_some())
+    }
+
+    /// Whether the table's source sends its changes to subscribers, who must get each of them.
+    pub fn is_published(&self, table: TableId) -> bool {
+        let source = self.adopter(table.0).and_then(|id| self.source_in(id));
+        let serving = source.filter(|source| source.phase == Phase::Serving);
+        let unpublished = serving.and_then(|source| source.carried.unpublished.as_ref());
+        unpublished.is_some_and(|unpublished| !unpublished.contains(&table))
+    }
+
+    /// Whether one of the writes changes a published table.
+    pub fn publishes(&self, writes: &[Write]) -> bool {
+        let mut tables = writes.iter().flat_map(Write::tables);
+        self.has_published() && tables.any(|table| self.is_published(*table))
     }
 }
 

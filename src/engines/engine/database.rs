@@ -138,6 +138,12 @@ pub fn between_names(sql: &str, mut change: impl FnMut(&str) -> String) -> Strin
 /// be reached, everything fails with 57P03.
 #[boxed_async]
 pub trait Database: Send + Sync {
+    /// Fails as [`Database::identify`] would if no session can be opened, but stores nothing. An engine
+    /// can leave that to `identify`, if nothing has to precede that call.
+    async fn check_login(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns the uuid that the database has stored, after storing `new` if it
     /// has none.
     async fn identify(&self, new: Uuid) -> Result<Uuid>;

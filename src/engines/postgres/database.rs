@@ -36,6 +36,7 @@ use super::connection::Connection;
 use super::session::Session;
 use super::values::receive;
 use super::{existing, pooler};
+use crate::source::publications::OF_ALL_TABLES;
 use crate::errors::storage_error;
 
 /// The timeout for a connection. Requests fail after it while the server is away.
@@ -78,6 +79,8 @@ pub struct PostgresDatabase {
     schema: tokio::sync::Mutex<Option<Session>>,
     /// Set once connections are known to keep their sessions.
     probed: OnceCell<()>,
+    /// Set once the database has had its identity.
+    was_identified: OnceCell<()>,
 }
 
 /// A connection that a request uses.
@@ -103,6 +106,7 @@ impl PostgresDatabase {
             idle: Arc::default(),
             schema: tokio::sync::Mutex::default(),
             probed: OnceCell::new(),
+            was_identified: OnceCell::new(),
         };
         Ok((database, name))
     }
@@ -179,6 +183,12 @@ impl PostgresDatabase {
 
 #[boxed_async]
 impl Database for PostgresDatabase {
+    async fn check_login(&self) -> Result<()> {
+        self.probed.get_or_try_init(|| self.refuse_pooler()).await?;
+        self.release(self.acquire_connection().await?);
+        Ok(())
+    }
+
     async fn identify(&self, new: Uuid) -> Result<Uuid> {
         self.probed.get_or_try_init(|| self.refuse_pooler()).await?;
         let lent = self.acquire_connection().await?;
@@ -188,6 +198,13 @@ impl Database for PostgresDatabase {
             if let Ok(Some(row)) = client.query_opt(FIND_IDENTITY, &[]).await {
                 return row.try_get::<_, String>(0);
             }
+            // After a release, a health check must not stop the subscribers of all tables.
+            let published = format!("SELECT FROM {OF_ALL_TABLES} LIMIT 1");
+            if self.was_identified.initialized()
+                && client.query_opt(published.as_str(), &[]).await?.is_some()
+            {
+                return Ok(new.to_string());
+            }
             client.batch_execute(CREATE_IDENTITY).await?;
             let insert = "INSERT INTO pyql.identity VALUES (0, $1) ON CONFLICT DO NOTHING";
             client.execute(insert, &[&new.to_string()]).await?;
@@ -195,6 +212,7 @@ impl Database for PostgresDatabase {
         };
         let found = found.await.map_err(reported)?;
         self.release(lent);
+        self.was_identified.get_or_init(|| async {}).await;
         stored_uuid(&found, "pyql.identity")
     }
 

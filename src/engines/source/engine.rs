@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
+use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
@@ -240,6 +241,12 @@ pub trait Catalog: Send {
         Ok(BTreeMap::new())
     }
 
+    /// Tells by their flat names which tables are [published](Schema::is_published). The result is
+    /// empty if the database has neither publications nor other consumers of its changes.
+    async fn published(&mut self) -> Result<BTreeMap<String, bool>> {
+        Ok(BTreeMap::new())
+    }
+
     /// Returns each partition or inheriting table, with its parent.
     async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {
         Ok(Vec::new())
@@ -347,6 +354,22 @@ impl From<String> for Alteration {
 /// Keeps other programs from writing. The triggers read the table `guard` of [`crate::state`].
 #[boxed_async]
 pub trait WriteFence: Send {
+    /// Describes how pyql's first table would disturb other users, if the database has none yet.
+    async fn first_table_findings(&mut self) -> Result<Vec<Finding>> {
+        Ok(Vec::new())
+    }
+
+    /// Shields those users as far as possible, once the owner has accepted the findings.
+    /// [`WriteFence::forget_identity`] undoes that.
+    async fn shield_other_users(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Whether [`WriteFence::shield_other_users`] has changed something that is not undone yet.
+    async fn has_shield(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Prepares the database for pyql's own tables.
     async fn enter(&mut self) -> Result<()>;
 

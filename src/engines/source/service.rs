@@ -274,6 +274,11 @@ impl SourceService {
                 }
                 let conflict = shard_tables::conflict(connection, &scope.chosen).await?;
                 examined.definitions.report.refusals.extend(conflict);
+                // The agent has outlived a release, and only its start asks for this consent.
+                for finding in connection.first_table_findings().await? {
+                    let refusal = format!("{finding}. Restart the agent to accept that.");
+                    examined.definitions.report.refusals.push(refusal);
+                }
                 SourceAnswer::Examined(Box::new(examined.definitions))
             }
             SourceRequest::Claim { write_to } => {
@@ -299,6 +304,7 @@ impl SourceService {
                 check_unrestored(connection, index).await?
             }
             SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
+            SourceRequest::Published => SourceAnswer::Published(connection.published().await?),
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {
                 SourceAnswer::Counters(connection.counters(&counters).await?)

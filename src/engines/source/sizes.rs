@@ -42,7 +42,7 @@ pub async fn refuse_large_rows(
         );
         if state::number(connection, &sql).await?.is_some() {
             refusals.push(format!(
-                "table {}: it has a row of more than {} MiB. Shorten it, or import the other tables with --tables.",
+                "table {}: it has a row of more than {} MiB. Shorten it.",
                 layout.table.flat_name(),
                 ROW_BYTES_MAX >> 20
             ));

@@ -87,6 +87,10 @@ impl Agent {
         }
     }
 
+    pub(crate) async fn published(&self) -> Result<BTreeMap<String, bool>> {
+        ask!(self, SourceRequest::Published, SourceAnswer::Published(tables) => tables)
+    }
+
     pub(crate) async fn marker(&self) -> Result<Position> {
         ask!(self, SourceRequest::Marker, SourceAnswer::Position(position) => position)
     }

@@ -106,6 +106,7 @@ impl Migration {
         let mut notices = compared.verdict(options.sets_aside)?;
         check(&self.report)?;
         self.show_activity(Some("preparing the cutover"));
+        Box::pin(self.note_published()).await?;
         let agent = self.agent()?;
         self.approach(&agent, source.number).await?;
         let began = self.now();
@@ -265,6 +266,7 @@ impl Migration {
     pub(crate) async fn cut_over_fenced(&mut self, options: CutoverOptions) -> Result<()> {
         self.import().await?;
         check_report(&self.report, options)?;
+        Box::pin(self.note_published()).await?;
         let agent = self.agent()?;
         let schema = self.site.schema()?;
         if !options.copies_nothing {

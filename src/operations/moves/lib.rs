@@ -44,6 +44,7 @@ mod losses;
 mod migration;
 mod native;
 mod pipeline;
+mod published;
 mod refill;
 mod release;
 mod verify;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsConfig;
+use pyql_catalog::consent::Consent;
 use pyql_endpoint::directory::failed;
 use pyql_engine::database::Database;
 use pyql_mysql as mysql;
@@ -35,6 +36,8 @@ pub struct Config {
     pub login: LocalLogin,
     /// What the owner permits pyql to do with the database.
     pub options: AgentOptions,
+    /// What the owner accepts for the first table that pyql creates in a database.
+    pub consent: Consent,
 }
 
 /// The name and password of the one user of an agent's REST API.

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_catalog::consent::{Consent, Finding, flags_for};
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_engine::database::Database;
@@ -97,6 +99,8 @@ impl Identities {
         let first = first.filter(|uuid| position == 0 && !self.has_joined(*uuid));
         let known = joined.or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
+        database.check_login().await?;
+        shield_other_users(&wanted.location, &config.consent, runtime).await?;
         database.identify(for_first(former, uuid)).await?;
         let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
         let connection = &mut *connection;
@@ -215,6 +219,29 @@ async fn connect(
     let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let mirrored = mirrored.map_err(|error| Error::new(state, error.to_string()))?;
     Ok((connection, mirrored.is_some()))
+}
+
+/// Must precede pyql's first table in a database. Fails without the consent that this needs.
+async fn shield_other_users(
+    location: &DatabaseLocation,
+    consent: &Consent,
+    runtime: &Runtime,
+) -> Result<()> {
+    let database = location.user_database()?;
+    if database.engine() != EngineKind::Postgres {
+        return Ok(());
+    }
+    let mut connection = database.source().connect(runtime).await.map_err(unread)?;
+    let findings = connection.first_table_findings().await.map_err(unread)?;
+    let missing = consent.missing(findings);
+    if missing.is_empty() {
+        return connection.shield_other_users().await.map_err(unread);
+    }
+    let texts: Vec<_> = missing.iter().map(Finding::to_string).collect();
+    let message = "the database needs your consent, and nothing was changed";
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .detail(texts.join("\n"))
+        .hint(format!("To accept that, add: {}", flags_for(&missing))))
 }
 
 /// Fails if the database has an object that pyql would take for its own, and drop.

@@ -216,7 +216,7 @@ struct Cluster {
     /// the schema pyql_kept in PostgreSQL, and is renamed in SQLite and MySQL
     #[arg(long, help_heading = "Replication")]
     replace: bool,
-    /// With --action init: accepts that something stops working. Give the name that the error shows in
+    /// Accepts that something stops working. Give the name that the error shows in
     /// brackets, such as job:nightly, or a whole kind, such as job. Repeat the flag for more names
     #[arg(
         long,
@@ -380,6 +380,7 @@ impl Agent {
             tls: self.tls.config(),
             data: self.data,
             login: self.local.login(user, !joins.is_empty())?,
+            consent: Consent::new(self.cluster.accept.clone(), self.cluster.set_aside),
             options: AgentOptions {
                 allows_unguarded: self.allow_unguarded,
                 refills: self.refill,

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_endpoint::message::{
@@ -532,6 +533,10 @@ impl ReadEndpoint for Remote {
 
 #[boxed_async]
 impl AgentEndpoint for Remote {
+    fn format(&self) -> Format {
+        self.calls.transport.format()
+    }
+
     async fn ask_source(&self, request: SourceRequest) -> Result<SourceAnswer, SourceError> {
         let limit = if request.reads_tables() {
             SOURCE_SCAN_MAX

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::ClusterState;
 use pyql_parser::command::Isolation;
 use pyql_raft::command::SchemaEntry;
 use pyql_transaction::commit::{ChunkedCommit, CommitContent, CommitRequest};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::{HeldLocks, LockKey, Mode};
 use pyql_transaction::read_set::ReadSet;
-use pyql_transaction::write_set::SpilledWrites;
+use pyql_transaction::write_set::{SpilledWrites, WriteSet};
 use pyql_types::id::{Index, TableId};
 use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::write::Write;
@@ -80,6 +81,21 @@ impl OpenTransaction {
         (logged || record.signal.is_some() || has_answer).then_some(record)
     }
 
+    /// The net changes, unless a table is published, whose subscribers must get each change.
+    fn writes_to_log(&self, write_set: WriteSet) -> Result<Vec<Write>> {
+        let needs_order = |definition: Arc<ClusterState>| {
+            let schema = &definition.schema;
+            let is_published = |table: &TableId| schema.is_published(*table);
+            schema.has_published() && write_set.tables().iter().any(is_published)
+        };
+        let has_only_rows = self.draft.changes().is_empty() && !write_set.is_empty();
+        if has_only_rows && self.cluster.definition().is_ok_and(needs_order) {
+            write_set.into_ordered_writes()
+        } else {
+            Ok(write_set.into_writes())
+        }
+    }
+
     async fn log_and_wait(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
         // A large transaction has spilled its rows, which are logged in chunks before its last
         // entry.
@@ -88,7 +104,7 @@ impl OpenTransaction {
             Some(bulk) => Box::pin(self.complete_chunks(bulk, cancel)).await?,
             None => (None, None),
         };
-        let writes = write_set.into_writes();
+        let writes = self.writes_to_log(write_set)?;
         let logged = !writes.is_empty() || !self.draft.changes().is_empty() || bulk.is_some();
 
         let idempotency_record = self.take_idempotency_record(logged);
@@ -202,7 +218,8 @@ impl OpenTransaction {
         } else if self.write_set_mut().bulk().is_some() {
             return Ok(None);
         } else {
-            return Ok(Some(std::mem::take(self.write_set_mut()).into_writes()));
+            let write_set = std::mem::take(self.write_set_mut());
+            return self.writes_to_log(write_set).map(Some);
         };
         Err(cannot_prepare(refused))
     }

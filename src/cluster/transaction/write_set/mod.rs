@@ -10,6 +10,7 @@
 
 mod bulk;
 mod changes;
+mod history;
 mod scratch;
 mod search;
 
@@ -534,41 +535,11 @@ impl WriteSet {
     /// Moves everything to a scratch file, change by change, so that marks stay
     /// valid.
     pub fn spill(&mut self, mut bulk: SpilledWrites) -> Result<()> {
-        let undo = std::mem::take(&mut self.undo);
-        let mut tables = Arc::unwrap_or_clone(std::mem::take(&mut self.overlay)).tables;
-
-        // In reverse order, each undo step finds the row that its change wrote.
-        let mut changes = Vec::with_capacity(undo.len());
-        for step in undo.into_iter().rev() {
-            match step {
-                Undo::Row {
-                    table,
-                    key,
-                    previous,
-                    ..
-                } => {
-                    let written = Arc::make_mut(tables.entry(table).or_default());
-                    let Some(made) = written.replace(key.clone(), previous) else {
-                        return Err(Error::internal("a written row is lost"));
-                    };
-                    let committed = self.before.get(&(table, key)).copied().flatten();
-                    changes.push((table, Some((made, committed))));
-                }
-                Undo::Table {
-                    table, previous, ..
-                } => {
-                    match previous {
-                        Some(previous) => tables.insert(table, previous),
-                        None => tables.remove(&table),
-                    };
-                    changes.push((table, None));
-                }
-            }
-        }
+        let history = self.take_history()?;
 
         // The remaining rows were not changed by this step, but loaded or
         // written earlier.
-        for (table, written) in &tables {
+        for (table, written) in &history.earlier {
             if written.truncated {
                 bulk.mark_fully_loaded(*table);
             }
@@ -580,13 +551,13 @@ impl WriteSet {
         }
 
         // Replaying the changes in their order gives each the same position in the new undo log.
-        for (table, change) in changes.into_iter().rev() {
+        for (table, change) in history.changes {
             match change {
                 None => bulk.truncate(table),
-                Some((OverlayRow { key, row }, committed)) => {
+                Some(RowChange { key, before, after }) => {
                     let rules = self.rules.get(&table);
                     let rules = rules.ok_or_else(|| Error::internal("rules are lost"))?;
-                    bulk.put(rules, key, committed, row)?;
+                    bulk.put(rules, key, before, after)?;
                 }
             }
         }

@@ -7,6 +7,7 @@
 //! Applying entries uses the CPU on the thread that polls the future, for
 //! some microseconds for each row.
 
+mod published;
 mod refusal;
 mod speculation;
 
@@ -21,7 +22,7 @@ use pyql_catalog::schema::Schema;
 use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
 };
-use pyql_engine::partial::{NewPartialReplica, PartialReplica, Search};
+use pyql_engine::partial::{NewPartialReplica, PartialReplica, Search, TableChanges};
 use pyql_engine::position::{
     LogPosition, OUTCOME_WINDOW, check_meaning, oldest_outcomes, pack, unpack,
 };
@@ -32,6 +33,7 @@ use pyql_types::chunk::{ChunkReader, changes};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use pyql_types::write::{Applied, Outcome, Write};
 
+use self::published::{changes_source, may_publish};
 use self::refusal::{Refusal, single_groups};
 use super::connection::{
     Commit, Schemas, Server, TableSearch, WriteConnection, failed, table_of, unless_damaged,
@@ -321,8 +323,15 @@ impl Writer {
             outcomes.extend(entry.check_stored(stored)?);
         }
 
-        // A schema entry gets its own transaction, because DDL commits at once on some servers.
-        let mut parts = new.chunk_by(|one, next| !one.is_schema() && !next.is_schema());
+        // A schema entry gets its own transaction, because DDL commits at once on some servers. So
+        // does an entry that subscribers get, also if that has only begun within this delivery.
+        let schema = Arc::clone(&self.schema);
+        let is_source = self.session.may_refuse();
+        let may_begin = new.iter().any(changes_source);
+        let is_alone = |entry: &ApplyEntry<'_>| {
+            entry.is_schema() || is_source && (may_begin || may_publish(&schema, entry))
+        };
+        let mut parts = new.chunk_by(|one, next| !is_alone(one) && !is_alone(next));
         let last = parts.next_back().unwrap_or_default();
         for part in parts.collect::<Vec<_>>() {
             let upto = part.last().map_or(applied, |entry| entry.index);
@@ -464,6 +473,10 @@ impl Writer {
         }
 
         // The server gets only the resulting rows, so it cannot decide differently.
+        let is_published = tables.iter().any(|table| run.schema.is_published(*table));
+        if is_published && self.session.may_refuse() && self.write_in_order(entries, run).await? {
+            return Ok(());
+        }
         self.write_changes(tables, run).await
     }
 
@@ -681,14 +694,26 @@ impl Writer {
     ) -> Result<(), StorageError> {
         for table in tables {
             let changes = self.partial.changes(table)?;
-            run.touched.entry(table).or_default().add(&changes);
-            if self.state == State::SeekingRefusal || run.schema.version != self.schema.version {
-                self.session.write_now(&changes).await?;
-            } else {
-                self.session.write(&changes).await?;
-            }
+            self.write_table(&changes, false, run).await?;
         }
         self.partial.clear()
+    }
+
+    /// Writes the changes of one table. They may be queued, unless they are needed `at_once`.
+    async fn write_table(
+        &mut self,
+        changes: &TableChanges,
+        at_once: bool,
+        run: &mut OpenDelivery,
+    ) -> Result<(), StorageError> {
+        let touched = run.touched.entry(changes.table.id).or_default();
+        touched.add(changes);
+        let alters = run.schema.version != self.schema.version;
+        if at_once || alters || self.state == State::SeekingRefusal {
+            self.session.write_now(changes).await
+        } else {
+            self.session.write(changes).await
+        }
     }
 
     /// The session, for replacing all data. Afterwards [`Self::recover_position`] must be

@@ -80,6 +80,8 @@ pub enum SourceRequest {
         /// The address that the write fence names when it refuses a write.
         write_to: String,
     },
+    /// Answered by [`SourceAnswer::Published`]. An agent of version 0.5.0 does not know it.
+    Published,
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -241,6 +243,8 @@ pub enum SourceAnswer {
     ViewFailed(String),
     /// The tables wait for a repair. The notes say what could not be created.
     Refilling(Vec<String>),
+    /// Whether each table is published, by its flat name. It is empty if nothing can be.
+    Published(BTreeMap<String, bool>),
 }
 
 /// Why a request was not carried out.

@@ -55,6 +55,9 @@ const ACCOUNTS: &str = "SELECT grantee FROM information_schema.schema_privileges
     UNION SELECT grantee FROM information_schema.table_privileges WHERE table_schema = database() \
     UNION SELECT grantee FROM information_schema.column_privileges WHERE table_schema = database() ORDER BY 1 LIMIT 50";
 
+/// A user without the privilege EVENT sees none.
+const EVENTS: &str = "SELECT event_name FROM information_schema.events WHERE event_schema = database() AND status = 'ENABLED' ORDER BY 1";
+
 pub(super) async fn add(
     connection: &mut SourceConnection,
     catalog: &ServerCatalog,
@@ -64,6 +67,7 @@ pub(super) async fn add(
     add_zone(connection, found).await?;
     let report = &mut found.report;
     name_variables(connection, report).await?;
+    name_other_users(connection, report).await?;
     for row in connection.records(OPTIONS).await? {
         let table = row.string(0);
         let options = row.string(1);
@@ -97,6 +101,31 @@ pub(super) async fn add(
     report.notes.push(format!(
         "the server's accounts{accounts} and their grants are left out: all objects belong to the owner of the pyql database"
     ));
+    Ok(())
+}
+
+/// Says what pyql will do to events, direct clients and the readers of the binary log.
+async fn name_other_users(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
+    for row in connection.records(EVENTS).await? {
+        let event = row.string(0);
+        let text = format!(
+            "event {event} will fail if it writes to the tables. Run its statements through pyql, with another scheduler"
+        );
+        report.ask_consent("job", &event, text);
+    }
+    report.notes.push(
+        "other programs can only read the tables once pyql takes over the writes, unless they connect through pyql. \
+         Its clients log in from any host, and do not share the locks of GET_LOCK"
+            .to_owned(),
+    );
+    let binary_log = connection.records("SELECT @@global.log_bin + 0").await?;
+    if binary_log.iter().any(|row| row.string(0) == "1") {
+        report.notes.push(
+            "once pyql takes over the writes, readers of the binary log get pyql's own tables too, and only the net changes of \
+             several transactions: a row that is inserted and soon deleted, as in an outbox, may never reach them"
+                .to_owned(),
+        );
+    }
     Ok(())
 }
 

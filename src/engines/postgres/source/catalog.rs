@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT, NAMES};
-use super::{alter, intervals, layouts, remainder, requirements, settings};
+use super::{alter, intervals, layouts, other_users, publications, remainder, requirements, settings};
 use crate::ownership;
 
 /// The number of sequences that one query reads.
@@ -38,6 +38,7 @@ impl Catalog for SourceConnection {
         intervals::check(self, &scope.known, &mut draft).await?;
         let search_path = settings::read(self, &mut draft.found).await?;
         requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
+        other_users::name(self, chosen, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;
         let mut names = None;
         if !draft.schema().routines.is_empty() {
@@ -96,6 +97,10 @@ impl Catalog for SourceConnection {
         aspect: Aspect,
     ) -> Result<BTreeMap<u32, u64>> {
         ownership::versions(self.idle_session(), objects, aspect).await
+    }
+
+    async fn published(&mut self) -> Result<BTreeMap<String, bool>> {
+        publications::tables(self).await
     }
 
     async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {
@@ -192,6 +197,18 @@ impl Catalog for SourceConnection {
                     .to_owned(),
             ));
         }
-        Ok(alter::translate(step))
+        let mut translated = alter::translate(step);
+        if let Ok(alteration) = &mut translated
+            && matches!(
+                step.change,
+                SchemaChange::CreateNamespace(_) | SchemaChange::CreateTable(_)
+            )
+            && !alteration.now.is_empty()
+            && publications::has_stand_ins(self).await?
+        {
+            let extension = publications::extension(self.session.version());
+            alteration.now.push(extension);
+        }
+        Ok(translated)
     }
 }

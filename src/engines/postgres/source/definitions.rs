@@ -516,7 +516,7 @@ fn unknown_type(
 
 fn refuse_partitions(draft: &mut Draft, table: &str, column: &str) {
     draft.report().refusals.push(format!(
-        "{table}: it is partitioned by column {column}, whose values pyql compares in another way, so queries would miss rows. Change its type or collation, or import the other tables with --tables."
+        "{table}: it is partitioned by column {column}, whose values pyql compares in another way, so queries would miss rows. Change its type or collation."
     ));
 }
 

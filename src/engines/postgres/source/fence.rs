@@ -9,6 +9,7 @@
 
 use std::collections::HashSet;
 
+use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::source::message::LargeObjectOwners;
@@ -21,6 +22,7 @@ use super::capture::IDENTITIES;
 use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::exchange::FOR_ROWS;
 use super::large_objects;
+use super::publications;
 use super::requirements::may_silence_triggers;
 use crate::ownership::{self, FUNCTION, is_fence_of};
 use crate::write_fence::IS_OUTSIDER;
@@ -94,6 +96,18 @@ fn tables(schema: &Schema) -> impl Iterator<Item = String> {
 
 #[boxed_async]
 impl WriteFence for SourceConnection {
+    async fn first_table_findings(&mut self) -> Result<Vec<Finding>> {
+        publications::findings(self).await
+    }
+
+    async fn shield_other_users(&mut self) -> Result<()> {
+        publications::replace(self).await
+    }
+
+    async fn has_shield(&mut self) -> Result<bool> {
+        publications::has_stand_ins(self).await
+    }
+
     async fn enter(&mut self) -> Result<()> {
         self.run(&create_function(self.config.shard))
             .await
@@ -118,6 +132,10 @@ impl WriteFence for SourceConnection {
             .await?;
         }
         shard_tables::leave(self).await?;
+        let in_use = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = 'pyql' AND tablename ~ '(identity|source|position)$'";
+        if state::number(self, in_use).await?.is_none() {
+            publications::restore(self).await?;
+        }
         // The schema stays if the user has objects in it, or could not create it again.
         let sql = "DO $$ BEGIN IF has_database_privilege(current_database(), 'CREATE') THEN DROP SCHEMA IF EXISTS pyql; END IF; \
             EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";

@@ -317,7 +317,7 @@ pub(super) const FINDINGS: &str = "
     UNION ALL SELECT NULL, 'n', 'the schema pyql_kept is not carried' FROM pg_namespace WHERE nspname = 'pyql_kept'
     UNION ALL
     SELECT DISTINCT root, 'r', format('table %s: it is partitioned by ranges of text in the locale %s of the C library, whose order pyql cannot reproduce, so queries would miss rows. '
-        'Partition it with COLLATE \"C\" or an ICU collation, or import the other tables with --tables.', root, locale)
+        'Partition it with COLLATE \"C\" or an ICU collation.', root, locale)
     FROM pg_partitioned_table JOIN relations c ON c.oid = partrelid JOIN pg_collation l ON l.oid = ANY (partcollation::oid[]),
         LATERAL (SELECT CASE WHEN collprovider = 'c' THEN collcollate::text
             WHEN collprovider = 'd' AND coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') = 'c' THEN datcollate::text END

@@ -11,7 +11,7 @@ use super::definitions::Chosen;
 use super::queries::COMMON;
 
 /// The catalogs whose objects are carried or named elsewhere, each with the condition for such a row.
-const HANDLED: [(&str, &str); 18] = [
+const HANDLED: [(&str, &str); 19] = [
     ("pg_attrdef", "true"),
     (
         "pg_class",
@@ -32,6 +32,7 @@ const HANDLED: [(&str, &str); 18] = [
     ("pg_namespace", "true"),
     ("pg_policy", "true"),
     ("pg_proc", "pronamespace IN (SELECT oid FROM spaces)"),
+    ("pg_publication_namespace", "true"),
     ("pg_publication_rel", "true"),
     ("pg_rewrite", "ev_enabled <> 'D'"),
     ("pg_statistic_ext", "true"),

@@ -140,7 +140,7 @@ impl Draft {
         match self.add(definition) {
             Ok(()) => self.found.tables.push(table),
             Err(error) => self.report().refusals.push(format!(
-                "{}: a data cluster refuses it: {}. Change it, or import the other tables with --tables.",
+                "{}: a data cluster refuses it: {}. Change it.",
                 definition.object,
                 error.message()
             )),

@@ -162,30 +162,33 @@ impl Batch {
     /// Keeps rows that were read, so that an update knows which columns it changes.
     pub(super) fn remember(&mut self, table: &Table, rows: &[Row]) {
         for row in rows {
-            self.old_bytes += row_bytes(row);
-            if self.old_bytes > OLD_BYTES_MAX {
+            if self.old_bytes + row_bytes(row) > OLD_BYTES_MAX {
                 return;
             }
+            self.old_bytes += row_bytes(row);
             let known = self.old.entry(table.id).or_default();
             known.insert(encode_key(&key_of(table, row)), row.clone());
         }
     }
 
-    /// Returns the remembered rows with these keys, and the other keys. Forgets all rows of the table.
+    /// Takes the remembered rows with these keys, and returns them with the other keys.
     pub(super) fn take_old(&mut self, table: TableId, keys: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
-        let mut known = self.old.remove(&table).unwrap_or_default();
+        let known = self.old.entry(table).or_default();
         let mut rows = Vec::new();
         let mut missing = Vec::new();
         for key in keys {
             match known.remove(&encode_key(&key)) {
-                Some(row) => rows.push(row),
+                Some(row) => {
+                    self.old_bytes = self.old_bytes.saturating_sub(row_bytes(&row));
+                    rows.push(row);
+                }
                 None => missing.push(key),
             }
         }
         (rows, missing)
     }
 
-    /// Forgets the remembered rows, whose columns are about to change.
+    /// Forgets the remembered rows, whose columns are about to change, or which are all deleted.
     pub(super) fn forget_old(&mut self) {
         self.old.clear();
     }

@@ -213,6 +213,9 @@ impl Writer {
     /// Returns the rows that changes remove or update, as they are stored.
     async fn old_rows(&mut self, changes: &TableChanges) -> Result<Vec<Row>> {
         let table = &changes.table;
+        if changes.emptied {
+            self.batch.forget_old();
+        }
         let (mut old, missing) = self.batch.take_old(table.id, changes.old_keys().collect());
         if !missing.is_empty() {
             self.flush().await?;
@@ -223,6 +226,13 @@ impl Writer {
                 limit: 1,
             };
             old.extend(self.tables.search(table, search).await?);
+        }
+
+        // A transaction that subscribers get may change these rows again.
+        if self.tables.schema.has_published() {
+            for rows in [&changes.updated, &changes.added] {
+                self.batch.remember(table, rows);
+            }
         }
         Ok(old)
     }

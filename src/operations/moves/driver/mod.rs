@@ -35,6 +35,10 @@ const STOPPED_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// is only unreachable.
 const AUTOMATIC_FAILURES_MAX: u32 = 8;
 
+/// The number of further failures after which it is given up all the same, if the source answers a
+/// trivial request after each. An error such as a missing privilege does not tell that it will recur.
+const ANSWERED_FAILURES_MAX: u32 = 3;
+
 /// The number of times that an order is begun again because definitions have changed.
 const REPEATS_MAX: u32 = 8;
 
@@ -57,6 +61,7 @@ pub(crate) fn start(services: &GroupServices) {
             migration: Migration::new(site, manager.clone()),
             group: services.group.clone(),
             failures: 0,
+            answered_failures: 0,
             awaiting: Vec::new(),
             verifying: Arc::default(),
             told_counters: BTreeMap::new(),
@@ -76,6 +81,8 @@ struct Driver {
     group: Arc<GroupHandle>,
     /// The number of successive steps that have failed.
     failures: u32,
+    /// See [`ANSWERED_FAILURES_MAX`].
+    answered_failures: u32,
     /// The callers that wait for an import or an automatic cutover.
     awaiting: Vec<Reply>,
     /// Shared with a verification that runs.
@@ -311,6 +318,18 @@ impl Driver {
         self.failures += 1;
         self.migration.follower = None;
         self.migration.show_activity(None);
+        let may_give_up = source.automatic.is_some() && self.failures >= AUTOMATIC_FAILURES_MAX;
+        let is_unclear = matches!(failure, Failure::Source(SourceError::Failed(_)));
+        if may_give_up && is_unclear && self.source_answers().await {
+            self.answered_failures += 1;
+        } else {
+            self.answered_failures = 0;
+        }
+        let failure = if self.answered_failures >= ANSWERED_FAILURES_MAX {
+            Failure::refused(failure.reason())
+        } else {
+            failure
+        };
         let is_unreachable = matches!(failure, Failure::Source(SourceError::Failed(_)))
             || matches!(failure, Failure::Cluster(_));
         let gives_up = source.automatic.is_some()
@@ -341,6 +360,13 @@ impl Driver {
             RETRY_PAUSE_MAX
         };
         (RETRY_PAUSE * (1 << self.failures.min(12))).min(limit)
+    }
+
+    async fn source_answers(&mut self) -> bool {
+        match self.migration.agent() {
+            Ok(agent) => agent.counters(Vec::new()).await.is_ok(),
+            Err(_) => false,
+        }
     }
 
     /// Makes the next steps fix what a failure says about the source.

@@ -96,6 +96,9 @@ impl Driver {
             return Ok(None);
         }
         migration.manager.joins.list_replicas_in_source().await?;
+        if let Err(failure) = Box::pin(migration.note_published()).await {
+            tracing::debug!(reason = failure.reason(), "publications were not read");
+        }
         let agent = migration.agent()?;
         let schema = migration.site.adopted()?;
         let counters = counters::for_source(&migration.site.cluster, &schema);

@@ -58,7 +58,7 @@ pub(super) async fn examine(
     check_room(needed, free, &mut report);
     if examined.definitions.tables.is_empty() && report.refusals.is_empty() {
         if !database.can_fence_writes(runtime).await.map_err(unread)? {
-            print("The user may not create triggers, so a join needs --allow-unguarded.\n");
+            print("The user may not create triggers, so a join needs `pyql agent --allow-unguarded`.\n");
         }
         print(
             "Nothing is refused. The database has no tables. It can join as a replica that pyql fills.\n",
@@ -86,6 +86,8 @@ pub(crate) async fn forecast(
     let mut examined = connection.examine(scope, pyql_planner::plan).await?;
     pyql_agent::review(&mut examined);
     let mut report = examined.definitions.forecast();
+    let findings = connection.first_table_findings().await?;
+    report.needs_consent.extend(findings);
     report
         .refusals
         .extend(refuse_large_rows(&mut *connection, &examined.schema).await?);
@@ -105,7 +107,7 @@ fn check_room(needed: u64, free: Option<u64>, report: &mut Report) {
     match free {
         None if mebibytes > 0 => report.notes.push(format!("the tables need about {mebibytes} MiB of disk space on each node")),
         Some(free) if free < needed => report.refusals.push(format!(
-            "the tables: they need about {mebibytes} MiB on each node, and one has {} MiB free. Add disk space, or join with --no-embedded.",
+            "the tables: they need about {mebibytes} MiB on each node, and one has {} MiB free. Add disk space, or join with `pyql agent --no-embedded`.",
             free >> 20
         )),
         _ => {}
@@ -153,7 +155,7 @@ pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> 
         section("Refused at a cutover", &report.cutover_obstacles),
         section(
             &format!(
-                "Stops working when pyql takes over the writes, which needs {}",
+                "Stops working or changes, which needs {}",
                 flags_for(&findings)
             ),
             &named,
@@ -190,7 +192,8 @@ fn next_step(report: &Report) -> &'static str {
         (true, false, true) => {
             "Nothing is refused. `pyql agent --action init` imports it; its writers are refused from then on.\n"
         }
-        _ => "",
+        (false, ..) => "To leave a refused table out, name the other tables with --tables.\n",
+        (true, false, false) => "",
     }
 }
 

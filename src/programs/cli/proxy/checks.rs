@@ -56,7 +56,8 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
         None if !progress.has_served => {
-            let (schema, findings) = report(setup).await?;
+            let of_mirrors = mirror_findings(setup).await?;
+            let (schema, findings) = report(setup, of_mirrors).await?;
             for mirror in setup.mirrors {
                 check_mirror(setup, mirror, &schema).await?;
             }
@@ -102,8 +103,26 @@ pub(super) fn of_another_cluster(database: &Database) -> Error {
     )
 }
 
+/// What pyql's own tables will do to the other users of the mirrors.
+async fn mirror_findings(setup: &Setup<'_>) -> Result<Vec<Finding>> {
+    let runtime = setup.runtime;
+    let mut all = Vec::new();
+    for mirror in setup.mirrors.iter().filter(|mirror| !mirror.is_missing()) {
+        let read = async {
+            mirror.engine.refuse_pooler(runtime).await?;
+            let mut connection = mirror.engine.source().connect(runtime).await?;
+            connection.first_table_findings().await
+        };
+        for mut finding in read.await.map_err(|error| mirror.unread(&error))? {
+            finding.text = format!("in {}, {}", mirror.name, finding.text);
+            all.push(finding);
+        }
+    }
+    Ok(all)
+}
+
 /// Prints the doctor's report, and returns the schema that the import will have, and what needs consent.
-async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
+async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, Vec<Finding>)> {
     let source = setup.source;
     let scope = Scope {
         lacks_embedded: true,
@@ -113,6 +132,7 @@ async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
     };
     let found = forecast(&*source.engine, &scope, setup.runtime).await;
     let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
+    report.needs_consent.extend(of_mirrors);
     // The proxy copies no rows, so it needs no change stream.
     report.stream_obstacles.clear();
     // Its start is the cutover.

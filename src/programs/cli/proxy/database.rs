@@ -5,17 +5,18 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use pyql_agent::{AgentOptions, Config, DatabaseLocation, LocalLogin, RunningAgent, UserDatabase};
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_manager::joining::Applicant;
-use pyql_node::NodeConfig;
 use pyql_source::shard::Shard;
 use pyql_source::shard_tables;
 use pyql_source::standing::Standing;
 use pyql_types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::setup::{Progress, Setup};
 
 /// The pause between two attempts to start the agent of a database that is down.
 const START_PAUSE: Duration = Duration::from_secs(2);
@@ -101,13 +102,24 @@ impl Database {
         )
     }
 
-    /// Starts the agent as soon as the database answers.
-    pub(super) async fn start_agent(
-        &self,
-        node: &NodeConfig,
-        host: IpAddr,
-        runtime: &Runtime,
-    ) -> Result<()> {
+    /// The error with which the proxy ends if the database can never join.
+    pub(super) fn cannot_join(&self, cause: &Error) -> Error {
+        let message = format!("{} cannot join: {}", self.name, cause.message());
+        let mut error = Error::new(cause.state(), message);
+        if let Some(detail) = &cause.report().detail {
+            error = error.detail(detail.clone());
+        }
+        if let Some(hint) = &cause.report().hint {
+            error = error.hint(hint.clone());
+        }
+        error
+    }
+
+    /// Starts the agent as soon as the database answers. Fails if another attempt would not help,
+    /// unless the proxy has served with this database before, and can go on without it.
+    pub(super) async fn start_agent(&self, setup: &Setup<'_>, host: IpAddr) -> Result<()> {
+        let node = setup.config;
+        let runtime = setup.runtime;
         let data = node
             .data
             .join(format!("agents/{:016x}", xxh3_64(self.name.as_bytes())));
@@ -115,6 +127,7 @@ impl Database {
         let last_port = std::fs::read_to_string(&port_file)
             .ok()
             .and_then(|text| text.parse::<u16>().ok());
+        let is_known = last_port.is_some() && Progress::read(&node.data)?.has_served;
         let mut last_failure = String::new();
         let agent = loop {
             let port = last_port.filter(|port| TcpListener::bind((host, *port)).is_ok());
@@ -125,9 +138,13 @@ impl Database {
                 data: data.clone(),
                 login: LocalLogin::Refused,
                 options: AgentOptions::default(),
+                consent: setup.accepted.clone(),
             };
             match RunningAgent::start(config, runtime).await {
                 Ok(agent) => break agent,
+                Err(error) if !is_known && is_lasting(&error) => {
+                    return Err(self.cannot_join(&error));
+                }
                 Err(error) if error.message() == last_failure => {}
                 Err(error) => {
                     tracing::warn!(database = self.name, %error, "a database cannot be opened; the proxy keeps trying");
@@ -162,6 +179,16 @@ impl Database {
             agent.stop().await;
         }
     }
+}
+
+/// Whether a failed join would fail again unless the owner acts. An outage passes by itself.
+pub(super) fn is_lasting(error: &Error) -> bool {
+    let is_connection = error.state().class() == *b"08";
+    !is_connection
+        && matches!(
+            error.kind(),
+            Kind::Denied | Kind::Request | Kind::Unsupported | Kind::Data
+        )
 }
 
 impl Role {

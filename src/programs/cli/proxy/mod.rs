@@ -184,7 +184,7 @@ impl Proxy {
         checks::before_start(&mut setup).await?;
         let starts = all
             .iter()
-            .map(|database| database.start_agent(&config, peer.ip(), &runtime));
+            .map(|database| database.start_agent(&setup, peer.ip()));
         let mut starting = Box::pin(try_join_all(starts));
         let started = runtime
             .timeout(AGENTS_WAIT, &mut starting)

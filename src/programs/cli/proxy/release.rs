@@ -113,8 +113,9 @@ impl OfflineRelease<'_> {
         let mut checked = Vec::new();
         match &role {
             Role::Free => {
+                let outcome = self.remove_shield(source, &risks).await?;
                 print(&format!(
-                    "{} does not belong to a pyql cluster. Nothing was changed.\n",
+                    "{} does not belong to a pyql cluster. {outcome}\n",
                     source.name
                 ));
                 print_other_databases(data.zip(log.as_ref()), None);
@@ -154,6 +155,24 @@ impl OfflineRelease<'_> {
             print("This was a dry run. Nothing was changed.\n");
         }
         Ok(())
+    }
+
+    /// Undoes what an agent has done for the subscribers of a database that has not joined, and
+    /// describes the outcome.
+    async fn remove_shield(&self, source: &Database, risks: &[String]) -> Result<&'static str> {
+        let unread = |error| source.unread(&error);
+        let engine = source.engine.source();
+        let mut connection = engine.connect(self.runtime).await.map_err(unread)?;
+        if self.is_dry_run || !connection.has_shield().await.map_err(unread)? {
+            return Ok("Nothing was changed.");
+        }
+        self.accept(source, risks)?;
+        connection.forget_identity().await.map_err(unread)?;
+        Ok(if connection.has_shield().await.map_err(unread)? {
+            "Repeat this as a superuser, so that its publications are FOR ALL TABLES again."
+        } else {
+            "Its publications are FOR ALL TABLES again."
+        })
     }
 
     /// Fails if there are risks, unless the owner accepts them.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use pyql_auth::password::{self, random_verifier};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -22,7 +22,7 @@ use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::checks::{native_obstacle, of_another_cluster};
-use super::database::Database;
+use super::database::{Database, is_lasting};
 use super::{Consent, refused};
 use crate::agent::encoded;
 use crate::explained;
@@ -104,8 +104,8 @@ pub(super) struct Setup<'a> {
 }
 
 impl Setup<'_> {
-    /// Returns when all databases have joined. Once the data cluster serves, a database that cannot
-    /// join does not stop the proxy.
+    /// Returns when all databases have joined. Fails if a new database never can. A database that is
+    /// down, or that has joined before, does not stop the proxy.
     pub(super) async fn run(&self, node: &Node, admin_password: Option<String>) -> Result<()> {
         node.groups.system.leader().await;
         // A follower may not have applied the system log yet.
@@ -137,13 +137,12 @@ impl Setup<'_> {
             tracing::warn!(%error, "the user and password of --db may not work on pyql's port");
         }
         self.greet(node, id)?;
-        let mirrors = join_all(
+        let mirrors = try_join_all(
             self.mirrors
                 .iter()
                 .map(|mirror| self.keep_joining(node, id, mirror)),
         );
-        tokio::join!(self.keep_joining(node, id, self.source), mirrors);
-        Ok(())
+        tokio::try_join!(self.keep_joining(node, id, self.source), mirrors).map(drop)
     }
 
     fn store_progress(&self, id: ClusterId, has_served: bool) -> Result<()> {
@@ -271,11 +270,15 @@ impl Setup<'_> {
         progress.store(&self.config.data, self.runtime)
     }
 
-    async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) {
+    async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
         let mut pause = RETRY_PAUSE;
         while let Err(error) = self.announce(node, id, database).await {
             if error.state() == SqlState::WAS_RELEASED {
-                return tracing::error!(reason = explained(&error), "a database has not joined");
+                tracing::error!(reason = explained(&error), "a database has not joined");
+                break;
+            }
+            if database.name != self.source.name && is_lasting(&error) && is_new(node, id, database)? {
+                return Err(database.cannot_join(&error));
             }
             tracing::error!(
                 database = database.name,
@@ -285,6 +288,7 @@ impl Setup<'_> {
             self.runtime.sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(pause * 2);
         }
+        Ok(())
     }
 
     /// Adds a new mirror, or tells the data cluster the new address of an agent.
@@ -317,9 +321,7 @@ impl Setup<'_> {
             return Err(of_another_cluster(database));
         }
         applicant.replace = self.consent.replace && database.name != self.source.name;
-        let is_new = !entry(node, id)?
-            .joined
-            .contains(&applicant.database.unwrap_or_default());
+        let is_new = is_new(node, id, database)?;
         let options = JoinOptions {
             start: Some(StartFlags {
                 cluster: id.0.to_string(),
@@ -386,6 +388,12 @@ fn entry(node: &Node, id: ClusterId) -> Result<Arc<Cluster>> {
     let catalog = node.groups.parts().logs.node.catalog();
     let dropped = || refused("the proxy's pyql database was dropped").hint(OTHER_DIRECTORY);
     catalog.clusters.get(&id).cloned().ok_or_else(dropped)
+}
+
+/// Whether a database, whose agent has started, is no replica of the data cluster yet.
+fn is_new(node: &Node, id: ClusterId, database: &Database) -> Result<bool> {
+    let endpoint = database.applicant().and_then(|applicant| applicant.database);
+    Ok(!entry(node, id)?.joined.contains(&endpoint.unwrap_or_default()))
 }
 
 /// Makes this node the leader of the data cluster, since only a leader lets databases join.

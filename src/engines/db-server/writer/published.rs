@@ -1,0 +1,160 @@
+//! Writes the transactions of [published](Schema::is_published) tables to their source.
+//!
+//! Subscribers must see each change, also a row that an outbox inserts and deletes at once. So the
+//! log has such a transaction alone in its entry, with all its changes in their order. The source
+//! commits the entry alone, and gets these changes instead of the net result.
+
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_engine::StorageError;
+use pyql_engine::apply::{ApplyContent, ApplyEntry};
+use pyql_engine::partial::TableChanges;
+use pyql_types::write::{RowChange, Write};
+
+use super::{OpenDelivery, Writer};
+use crate::connection::table_of;
+
+/// The number of successive updates or deletions up to which each is a statement, and so keeps its
+/// place in their order.
+const SINGLE_CHANGES_MAX: usize = 100;
+
+/// Whether an entry may change a published table. The tables of chunks are not known in advance.
+pub(super) fn may_publish(schema: &Schema, entry: &ApplyEntry<'_>) -> bool {
+    let ApplyContent::Transactions {
+        transactions,
+        chunks,
+        ..
+    } = entry.content
+    else {
+        return false;
+    };
+    schema.has_published()
+        && (chunks.is_some()
+            || transactions
+                .iter()
+                .any(|transaction| schema.publishes(&transaction.writes)))
+}
+
+/// Whether other tables may be published after an entry than before.
+pub(super) fn changes_source(entry: &ApplyEntry<'_>) -> bool {
+    let is_of_source = |change: &SchemaChange| matches!(change, SchemaChange::Source(_));
+    matches!(entry.content, ApplyContent::Schema { changes, .. } if changes.iter().any(is_of_source))
+}
+
+/// Whether a write has its new rows. A point write changes one row, and is its own net result.
+fn has_rows(write: &Write) -> bool {
+    !matches!(write, Write::Update { .. } | Write::Delete { .. })
+}
+
+fn no_changes(table: &Arc<Table>) -> TableChanges {
+    TableChanges {
+        table: table.clone(),
+        emptied: false,
+        removed: Vec::new(),
+        updated: Vec::new(),
+        added: Vec::new(),
+        entries: Vec::new(),
+    }
+}
+
+fn table_changes(table: &Arc<Table>, rows: &[RowChange]) -> TableChanges {
+    let mut changes = no_changes(table);
+    let key = table.key_positions();
+    for change in rows {
+        let keeps_key = change.after.as_ref().is_some_and(|row| {
+            let values = key.iter().map(|position| row.get(*position));
+            values.eq(change.key.iter().map(Some))
+        });
+        if change.before.is_some() && keeps_key {
+            changes.updated.extend(change.after.clone());
+            continue;
+        }
+        if change.before.is_some() {
+            changes.removed.push(change.key.clone());
+        }
+        changes.added.extend(change.after.clone());
+    }
+    changes
+}
+
+impl Writer {
+    /// Writes a decided group change by change, if it is one successful transaction that needs that.
+    /// Returns whether it was.
+    pub(super) async fn write_in_order(
+        &mut self,
+        entries: &[ApplyEntry<'_>],
+        run: &mut OpenDelivery,
+    ) -> Result<bool, StorageError> {
+        let [entry] = entries else {
+            return Ok(false);
+        };
+        let ApplyContent::Transactions {
+            transactions: [only],
+            chunks,
+            ..
+        } = entry.content
+        else {
+            return Ok(false);
+        };
+        let outcome = run.outcomes.get(&entry.index).and_then(|all| all.last());
+        if !outcome.is_some_and(|outcome| outcome.id == only.id && outcome.result.is_ok())
+            || !only.writes.iter().all(has_rows)
+        {
+            return Ok(false);
+        }
+        if let Some(chunks) = chunks {
+            for position in 0..chunks.count() {
+                for write in chunks.read(position).map_err(StorageError::failed)? {
+                    self.write_one(&write, run).await?;
+                }
+            }
+        }
+        for write in &only.writes {
+            self.write_one(write, run).await?;
+        }
+        self.partial.clear()?;
+        Ok(true)
+    }
+
+    async fn write_one(
+        &mut self,
+        write: &Write,
+        run: &mut OpenDelivery,
+    ) -> Result<(), StorageError> {
+        let schema = run.schema.clone();
+        for id in write.tables() {
+            let table = table_of(&schema, *id)?;
+            match write {
+                Write::Insert { rows, .. } => {
+                    let changes = TableChanges {
+                        added: rows.clone(),
+                        ..no_changes(table)
+                    };
+                    self.write_table(&changes, false, run).await?;
+                }
+                // Only an immediate write can react if one of these rows takes another's unique value.
+                Write::Rows { changes, .. } if changes.len() > SINGLE_CHANGES_MAX => {
+                    let changes = table_changes(table, changes);
+                    self.write_table(&changes, true, run).await?;
+                }
+                Write::Rows { changes, .. } => {
+                    for change in changes.chunks(1) {
+                        let changes = table_changes(table, change);
+                        self.write_table(&changes, false, run).await?;
+                    }
+                }
+                Write::Truncate { .. } => {
+                    let changes = TableChanges {
+                        emptied: true,
+                        ..no_changes(table)
+                    };
+                    self.write_table(&changes, false, run).await?;
+                }
+                Write::Update { .. } | Write::Delete { .. } | Write::EndOfStatement => {}
+            }
+        }
+        Ok(())
+    }
+}
