@@ -72,7 +72,7 @@ impl Proxied {
     async fn await_ready(&mut self) -> Result<(), String> {
         let ready = "not highly available";
         eventually("the proxy is ready, or ends", async || {
-            self.log.text().contains(ready) || !matches!(self.child.try_wait(), Ok(None))
+            self.log.text().contains(ready) || self.has_ended()
         })
         .await;
         let said = self.log.text();
@@ -136,6 +136,10 @@ impl Proxied {
     /// The data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.directory.path().join("data")
+    }
+
+    pub(crate) fn has_ended(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
     }
 
     pub(crate) fn process_id(&self) -> u32 {

@@ -16,6 +16,7 @@ mod join_faults;
 mod large_objects;
 mod leaving;
 mod mysql;
+mod other_users;
 mod ownership;
 mod postgres;
 mod proxy;
