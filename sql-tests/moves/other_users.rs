@@ -218,7 +218,11 @@ async fn first_check() {
     let admin = as_superuser(&source);
     let rule = "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'host shop all 10.0.0.0/8 reject', \
         'host all all 127.0.0.1/32 trust', current_setting('hba_file')); END $$";
-    directly(&admin, &format!("{rule}; CREATE PUBLICATION whole FOR ALL TABLES")).await;
+    directly(
+        &admin,
+        &format!("{rule}; CREATE PUBLICATION whole FOR ALL TABLES"),
+    )
+    .await;
 
     let said = start(&admin, &["--accept=job"]).await.expect_err("it asks");
     let missing = "add: --accept host-rules --accept partitions --accept publication:whole";
@@ -238,10 +242,15 @@ async fn first_check() {
         "add: --accept job:2 --accept job:nightly --accept partitions --accept stopped-subscribers:whole",
     ] {
         let found = rest.split_once(part);
-        rest = found.unwrap_or_else(|| panic!("no {part} at its place: {said}")).1;
+        rest = found
+            .unwrap_or_else(|| panic!("no {part} at its place: {said}"))
+            .1;
     }
     assert!(!said.contains("hunter2"));
-    let flags = ["--accept=job,partitions", "--accept=stopped-subscribers:whole"];
+    let flags = [
+        "--accept=job,partitions",
+        "--accept=stopped-subscribers:whole",
+    ];
     start(&source, &flags).await.expect("it starts");
 }
 
@@ -347,20 +356,39 @@ fn unknown_flags() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut wrong = Vec::new();
     let mut count = 0;
-    for path in SPEAKERS.iter().flat_map(|path| source_files(&root.join(path))) {
+    for path in SPEAKERS
+        .iter()
+        .flat_map(|path| source_files(&root.join(path)))
+    {
         let code = std::fs::read_to_string(&path).expect("it is readable");
-        let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let own = if path.ends_with("release.rs") { "release" } else { "proxy" };
-        for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
+        let code = code
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let own = if path.ends_with("release.rs") {
+            "release"
+        } else {
+            "proxy"
+        };
+        for line in code
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"))
+        {
             for (start, _) in line.match_indices("--") {
-                let flag = line[start..].split(|character| !is_in_flag(character)).next();
+                let flag = line[start..]
+                    .split(|character| !is_in_flag(character))
+                    .next();
                 let flag = flag.unwrap_or_default();
                 if flag.trim_matches('-').is_empty() || flag.starts_with(OF_MYSQL) {
                     continue;
                 }
                 let named = line[..start].rsplit_once("pyql ");
                 let named = named.and_then(|(_, rest)| rest.split([' ', '`']).next());
-                let has = |command: &str| help(command).split(|character| !is_in_flag(character)).any(|word| word == flag);
+                let has = |command: &str| {
+                    help(command)
+                        .split(|character| !is_in_flag(character))
+                        .any(|word| word == flag)
+                };
                 count += 1;
                 if !has(own) && !named.is_some_and(has) {
                     wrong.push(format!("{}: {flag} in {}", path.display(), line.trim()));

@@ -36,8 +36,8 @@ use super::connection::Connection;
 use super::session::Session;
 use super::values::receive;
 use super::{existing, pooler};
-use crate::source::publications::OF_ALL_TABLES;
 use crate::errors::storage_error;
+use crate::source::publications::OF_ALL_TABLES;
 
 /// The timeout for a connection. Requests fail after it while the server is away.
 const CONNECT_MAX: Duration = Duration::from_secs(3);

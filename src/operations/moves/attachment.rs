@@ -72,12 +72,11 @@ pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
 
 /// Fails with 0A000 if a report rules out the import.
 pub(crate) fn check_refusals(report: &Report) -> Result<()> {
-    refuse_any("the database cannot be imported", report.refusals.iter())
-        .map_err(|error| {
-            let advice = "`pyql agent --tables` can import the other tables.";
-            let message = format!("{}\n{advice}", error.reason());
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).into()
-        })
+    refuse_any("the database cannot be imported", report.refusals.iter()).map_err(|error| {
+        let advice = "`pyql agent --tables` can import the other tables.";
+        let message = format!("{}\n{advice}", error.reason());
+        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).into()
+    })
 }
 
 impl Migration {

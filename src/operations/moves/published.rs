@@ -23,7 +23,10 @@ impl Migration {
         let is_known = |format: Format| format >= Format::V0_6;
         if agent.0.engine() != EngineKind::Postgres
             || !is_known(format)
-            || !agent.0.agent().is_some_and(|agent| is_known(agent.format()))
+            || !agent
+                .0
+                .agent()
+                .is_some_and(|agent| is_known(agent.format()))
         {
             return Ok(());
         }

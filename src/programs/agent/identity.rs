@@ -239,9 +239,11 @@ async fn shield_other_users(
     }
     let texts: Vec<_> = missing.iter().map(Finding::to_string).collect();
     let message = "the database needs your consent, and nothing was changed";
-    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .detail(texts.join("\n"))
-        .hint(format!("To accept that, add: {}", flags_for(&missing))))
+    Err(
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .detail(texts.join("\n"))
+            .hint(format!("To accept that, add: {}", flags_for(&missing))),
+    )
 }
 
 /// Fails if the database has an object that pyql would take for its own, and drop.

@@ -20,7 +20,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT, NAMES};
-use super::{alter, intervals, layouts, other_users, publications, remainder, requirements, settings};
+use super::{
+    alter, intervals, layouts, other_users, publications, remainder, requirements, settings,
+};
 use crate::ownership;
 
 /// The number of sequences that one query reads.

@@ -122,9 +122,15 @@ async fn ask_for_jobs(
             AND coalesce(j ->> 'command', '') !~* '^\s*(vacuum|analyze|reindex)\M[^;]*;?\s*$' ORDER BY 1",
         text(database)
     );
-    connection.idle_session().run("SET row_security = on").await?;
+    connection
+        .idle_session()
+        .run("SET row_security = on")
+        .await?;
     let jobs = connection.list(&sql).await;
-    connection.idle_session().run("SET row_security = off").await?;
+    connection
+        .idle_session()
+        .run("SET row_security = off")
+        .await?;
     for job in jobs? {
         let text = format!(
             "pg_cron's job {job} will fail if it writes to the tables. Run it through pyql, with another scheduler"
@@ -159,7 +165,8 @@ async fn name_partitions(
     chosen: Chosen<'_>,
     report: &mut Report,
 ) -> Result<()> {
-    let sql = format!("{COMMON} SELECT DISTINCT root FROM relations WHERE relkind = 'p' ORDER BY 1");
+    let sql =
+        format!("{COMMON} SELECT DISTINCT root FROM relations WHERE relkind = 'p' ORDER BY 1");
     let mut tables = connection.list(&sql).await?;
     tables.retain(|table| chosen.has(table));
     let Some(tables) = listed(&tables) else {

@@ -30,7 +30,9 @@ const KEPT_NAME: &str = "'pyql_kept_' || pg_catalog.left(pg_catalog.encode(pg_ca
 
 /// Each stand-in `s` with its original `k`.
 fn stand_ins() -> String {
-    format!("pg_catalog.pg_publication s JOIN pg_catalog.pg_publication k ON k.pubname = {KEPT_NAME}")
+    format!(
+        "pg_catalog.pg_publication s JOIN pg_catalog.pg_publication k ON k.pubname = {KEPT_NAME}"
+    )
 }
 
 /// The owner's publications, apart from the originals of stand-ins.
@@ -67,7 +69,12 @@ pub(super) async fn findings(connection: &mut SourceConnection) -> Result<Vec<Fi
             Finding::new("stopped-subscribers", &name, text)
         }
     };
-    Ok(connection.texts(&sql).await?.into_iter().map(finding).collect())
+    Ok(connection
+        .texts(&sql)
+        .await?
+        .into_iter()
+        .map(finding)
+        .collect())
 }
 
 /// The statement that adds new schemas to the stand-ins, or before version 15 new tables.

@@ -58,7 +58,9 @@ pub(super) async fn examine(
     check_room(needed, free, &mut report);
     if examined.definitions.tables.is_empty() && report.refusals.is_empty() {
         if !database.can_fence_writes(runtime).await.map_err(unread)? {
-            print("The user may not create triggers, so a join needs `pyql agent --allow-unguarded`.\n");
+            print(
+                "The user may not create triggers, so a join needs `pyql agent --allow-unguarded`.\n",
+            );
         }
         print(
             "Nothing is refused. The database has no tables. It can join as a replica that pyql fills.\n",

@@ -277,7 +277,10 @@ impl Setup<'_> {
                 tracing::error!(reason = explained(&error), "a database has not joined");
                 break;
             }
-            if database.name != self.source.name && is_lasting(&error) && is_new(node, id, database)? {
+            if database.name != self.source.name
+                && is_lasting(&error)
+                && is_new(node, id, database)?
+            {
                 return Err(database.cannot_join(&error));
             }
             tracing::error!(
@@ -392,8 +395,12 @@ fn entry(node: &Node, id: ClusterId) -> Result<Arc<Cluster>> {
 
 /// Whether a database, whose agent has started, is no replica of the data cluster yet.
 fn is_new(node: &Node, id: ClusterId, database: &Database) -> Result<bool> {
-    let endpoint = database.applicant().and_then(|applicant| applicant.database);
-    Ok(!entry(node, id)?.joined.contains(&endpoint.unwrap_or_default()))
+    let endpoint = database
+        .applicant()
+        .and_then(|applicant| applicant.database);
+    Ok(!entry(node, id)?
+        .joined
+        .contains(&endpoint.unwrap_or_default()))
 }
 
 /// Makes this node the leader of the data cluster, since only a leader lets databases join.
