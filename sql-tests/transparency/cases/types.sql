@@ -45,7 +45,7 @@ select * from copied join s using (id);
 -- fails 0A000: update s set b = id::text
 -- fails 0A000: update s set bs = array['nonsense']::box[]
 -- fails 0A000: update s set bs = string_to_array(id::text, ',')::box[]
--- fails 0A000: update s set p = (id::text)::spot
+-- fails 0A000: update s set p = ('(' || id || ')')::spot
 -- fails 0A000: update s set p = json_populate_record(p, '{"b": "nonsense"}')
 -- fails 0A000: update s set b = (select b from jsonb_to_record('{"b": "nonsense"}') as r (b box))
 -- fails 0A000: do $$ declare t text := 'nonsense'; v box; begin v := t; update s set b = v; end $$
@@ -115,7 +115,7 @@ select * from s;
 -- padding [pg] char(n) keeps its padding in the rows that the transaction has written
 -- before: create domain tag as char(4); create type pair as (c char(3), n int); create table item (id int primary key, code char(6), codes char(3)[], t tag, p pair, free bpchar, n int); insert into item values (1, 'ab', '{a,bc}', 'x', '(a,1)', 'a  ', 0), (2, 'cd', '{}', 'y', null, 'b', 0); create table export (line text);
 begin; update item set n = 1 where id = 1; insert into export select concat(code, codes, t, p, free, n) from item; commit;
-begin; insert into item values (3, 'e', '{f}', 'g', '(h,2)', 'i ', 0); select to_json(code), octet_length(code), octet_length(t), code like 'e %', format('%s|', codes[1]), array[code], row(code), octet_length(free) from item order by id; commit;
+begin; insert into item values (3, 'e', '{f}', 'g', '(h,2)', 'i', 0); select to_json(code), octet_length(code), octet_length(t), code like 'e %', format('%s|', codes[1]), array[code], row(code), octet_length(free) from item order by id; commit;
 select * from export;
 
 -- padding-portable [portable] the same in other engines

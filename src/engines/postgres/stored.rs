@@ -46,8 +46,22 @@ pub(super) fn printed_as_stored(value: &Value, ty: &Type) -> Value {
         Value::Packed(..) if ty.is_vector() => {
             printed(&Vector::of(value).to_array(), &server_type(ty))
         }
+        // The server reads a `text[]`, whose delimiter is a comma.
+        Value::Array(array) if ty.element().delimiter() != b',' => {
+            printed(&as_texts(array, ty), &server_type(ty))
+        }
         _ => printed(value, ty),
     }
+}
+
+/// Converts each element of an array of this type to its text.
+fn as_texts(array: &Array, ty: &Type) -> Value {
+    let values = array.values.iter();
+    Value::Array(Arc::new(Array {
+        element: Type::Text,
+        dimensions: array.dimensions.clone(),
+        values: values.map(|value| printed(value, ty.element())).collect(),
+    }))
 }
 
 /// The text of a literal of the [`server_type`].
@@ -64,15 +78,7 @@ pub(super) fn send(
 ) {
     let stored = match value {
         _ if !is_converted(ty) => return with(value, ty, out),
-        Value::Array(array) => Value::Array(Arc::new(Array {
-            element: Type::Text,
-            dimensions: array.dimensions.clone(),
-            values: array
-                .values
-                .iter()
-                .map(|value| printed(value, ty.element()))
-                .collect(),
-        })),
+        Value::Array(array) => as_texts(array, ty),
         Value::Packed(..) if ty.is_vector() => Vector::of(value).to_array(),
         value => printed(value, ty),
     };
