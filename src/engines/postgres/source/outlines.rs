@@ -13,13 +13,14 @@ const RELATIONS: &str = "
     SELECT oid, root, CASE relkind WHEN 'v' THEN 'view ' WHEN 'm' THEN 'materialized view ' ELSE 'table ' END || flat, nspname, relname
     FROM relations WHERE relkind IN ('r', 'p', 'v', 'm')";
 
-/// The columns. pyql derives the types of a view itself. Since version 17, a partition has the
-/// mark of its parent's identity, but no sequence.
+/// The columns. pyql derives the types of a view itself, and has only the base types of the domains
+/// in `information_schema`. Since version 17, a partition has the mark of its parent's identity,
+/// but no sequence.
 const COLUMNS: &str = "
-    SELECT attrelid, attname, CASE WHEN relkind IN ('r', 'p') THEN format_type(atttypid, atttypmod) END, attnotnull, attgenerated <> '',
+    SELECT attrelid, attname, CASE WHEN relkind IN ('r', 'p') AND ty !~ '^information_schema[.]' THEN ty END, attnotnull, attgenerated <> '',
         attidentity <> '' AND EXISTS (SELECT FROM pg_depend
             WHERE (classid, refclassid, refobjid, refobjsubid, deptype) = ('pg_class'::regclass, classid, attrelid, attnum, 'i') AND objid <> attrelid)
-    FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+    FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped, format_type(atttypid, atttypmod) AS ty
     WHERE relkind IN ('r', 'p', 'v', 'm') ORDER BY attnum";
 
 /// See [`Outline::parts`]. pyql chooses the names of what a partition gets from its parent, and
@@ -68,7 +69,11 @@ pub(super) async fn read(
     let columns = connection.texts::<6>(&format!("{COMMON}{COLUMNS}")).await?;
     for [oid, name, ty, not_null, generated, identity] in columns {
         if let Some(outline) = all.get_mut(&oid) {
-            let text = description(&ty, not_null == "t", generated == "t", identity == "t");
+            let text = if ty.is_empty() {
+                ty
+            } else {
+                description(&ty, not_null == "t", generated == "t", identity == "t")
+            };
             outline.columns.push((name, text));
         }
     }
