@@ -79,6 +79,7 @@ update e set n = 1 returning *;
 insert into e (id, c) select 2, c from e;
 insert into e (id, i) select 3, i from e where id = 1;
 -- fails 0A000: select id from e where c = '(1,2),(3,4)'
+-- fails 0A000: alter type cube rename to other
 -- fails 0A000: update e set i = '0-393-04002-X'
 select * from e;
 

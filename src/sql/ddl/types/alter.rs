@@ -14,6 +14,9 @@ use crate::planner::DdlPlanner;
 
 impl DdlPlanner<'_> {
     pub(crate) fn alter_type(&mut self, old: &UserType, action: &TypeAction) -> Result<()> {
+        if old.ty().is_opaque() {
+            return old.ty().refuse_opaque("ALTER TYPE");
+        }
         let mut new = old.clone();
         self.enter(old.namespace);
         match action {
