@@ -32,6 +32,7 @@ mod round_trip;
 pub(crate) mod shards;
 pub(crate) mod sources;
 mod undisturbed;
+mod unknown_types;
 mod upgrade;
 mod writes;
 

@@ -83,6 +83,33 @@ async fn revocation_survives() {
     becomes(&upgrade.moved.client().await, granted, "f t").await;
 }
 
+/// A column that 0.5.0 has imported as text is not copied again. A partition that it has given the
+/// column order of its parent is.
+async fn old_forms_are_followed() {
+    let mut upgrade = Upgrade::start(Kind::Postgres, FOLLOW).await;
+    let mut source = upgrade.moved.direct().await;
+    let tables = "CREATE TABLE shapes (id int PRIMARY KEY, b box); INSERT INTO shapes VALUES (1, '1,1,0,0');
+        CREATE TABLE p (id int, v int) PARTITION BY RANGE (id); CREATE TABLE part (v int, id int);
+        ALTER TABLE p ATTACH PARTITION part DEFAULT; INSERT INTO part VALUES (100, 1)";
+    source.run(tables).await;
+    let oid = "SELECT 'shapes'::regclass::oid";
+    let before = upgrade.moved.followed(oid).await;
+    for process in NODE_LAST {
+        upgrade.upgrade(process).await;
+    }
+    source
+        .run("ALTER TABLE shapes ADD n int; INSERT INTO shapes VALUES (2, '2,2,0,0')")
+        .await;
+    let client = upgrade.in_sync().await;
+    for step in ["cutover", "cutback", "cutover"] {
+        run(&client, &format!("CALL pyql.{step}()")).await;
+        let boxes = answer(&client, "SELECT b FROM shapes ORDER BY b").await;
+        assert_eq!(boxes, "(1,1),(0,0) (2,2),(0,0)");
+        assert_eq!(answer(&client, "SELECT * FROM part").await, "100 1");
+        assert_eq!(answer(&client, oid).await, before);
+    }
+}
+
 impl Upgrade {
     async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
         let previous = previous_program();
@@ -362,6 +389,7 @@ async fn proxy(kind: Kind, has_mirror: bool) {
 tests! {
     #![ignore = "run by ./test all"]
     upgrade_keeps_a_revocation_from_public_nightly: revocation_survives().await,
+    upgrade_keeps_following_unknown_types_as_text_nightly: old_forms_are_followed().await,
     postgresql_serves_with_the_node_upgraded_first_nightly: serving(Kind::Postgres, NODE_FIRST).await,
     postgresql_serves_with_the_agents_upgraded_first_nightly: serving(Kind::Postgres, NODE_LAST).await,
     mysql_serves_with_the_node_upgraded_first_nightly: serving(Kind::Mysql, NODE_FIRST).await,

@@ -1,7 +1,8 @@
-//! Tests of the translation of views and triggers.
+//! Tests of the translation of views and triggers, and of the comparison with the source.
 
 use pyql_catalog::schema::Action;
-use pyql_introspection::definitions::Cascade;
+use pyql_introspection::definitions::{Cascade, Importance, Report};
+use pyql_introspection::outline::Outline;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Column, Existing, ForeignTrigger, ForeignView, Table};
 use pyql_types::Type;
@@ -167,4 +168,41 @@ fn version_of_a_cascade_is_stable() {
         super::cascade_version(&cascade),
         r#"Cascade { child: "größe", columns: ["a", "b\""], parent: "p", parent_columns: ["c", "d"], on_delete: SetNull, on_update: Restrict }"#
     );
+}
+
+#[test]
+fn only_unexplained_differences_from_an_outline_are_refused() {
+    let examined = super::examine(&shop(), Dialect::Mysql, pyql_planner::plan);
+    let mut report = examined.definitions.forecast();
+    assert!(report.refusals.is_empty());
+    let outlines = examined.definitions.outlines;
+    let refusal = |change: fn(&mut Outline), report: &Report| {
+        let mut outlines = outlines.clone();
+        change(&mut outlines[0]);
+        super::unexplained(&examined.schema, &outlines, report).concat()
+    };
+    let add_index = |outline: &mut Outline| outline.parts.push("index i".to_owned());
+    for (found, expected) in [
+        (
+            refusal(|outline| outline.columns.swap(0, 1), &report),
+            "(Id, name, active) instead of (name, Id, active)",
+        ),
+        (
+            refusal(|outline| outline.columns.truncate(2), &report),
+            "instead of (Id, name)",
+        ),
+        (
+            refusal(|outline| outline.columns[1].1 = "box".to_owned(), &report),
+            "column name is text instead of box",
+        ),
+        (
+            refusal(|outline| outline.name.push('s'), &report),
+            "it is missing",
+        ),
+        (refusal(add_index, &report), "index i is missing"),
+    ] {
+        assert!(found.contains(expected), "{found}");
+    }
+    report.leave_out("index i of table Item", Importance::Usable, "why", "");
+    assert_eq!(refusal(add_index, &report), "");
 }
