@@ -77,7 +77,10 @@ async fn use_json(proxy: &Proxied) {
         ("", json!({"id": 4, "bs": ["nonsense"]})),
         ("", json!({"id": 4, "p": {"b": "nonsense"}})),
         ("/update", json!({"set": {"c": "1"}, "where": {"id": 1}})),
-        ("/select", json!({"select": ["id"], "where": {"b": "(0,0),(1,1)"}})),
+        (
+            "/select",
+            json!({"select": ["id"], "where": {"b": "(0,0),(1,1)"}}),
+        ),
         ("/select", json!({"select": ["id"], "order": ["a"]})),
     ] {
         let (status, said) = ask("POST", &format!("{table}{path}"), login, Some(body)).await;
@@ -112,26 +115,51 @@ async fn through_the_proxy() {
 async fn off_postgresql() {
     let mut moved = Move::new(Kind::Postgres, "shop", SHAPES).await;
     let mut source = moved.direct().await;
-    source.run("CREATE TABLE notes (id int PRIMARY KEY, n text)").await;
+    source
+        .run("CREATE TABLE notes (id int PRIMARY KEY, n text)")
+        .await;
     moved.join(FOLLOW).await;
     source.run(COPY_ROW).await;
-    source.run("ALTER TABLE shapes ADD l line DEFAULT '{1,2,3}'").await;
-    source.run("ALTER TABLE notes ALTER n TYPE box USING n::box").await;
+    source
+        .run("ALTER TABLE shapes ADD l line DEFAULT '{1,2,3}'")
+        .await;
+    source
+        .run("ALTER TABLE notes ALTER n TYPE box USING n::box")
+        .await;
     source.run(PARTITION).await;
     let expected = source.run(ALL).await;
     assert_eq!(moved.followed(ALL).await, expected);
     let client = moved.client().await;
-    assert_eq!(answer(&client, "SELECT id FROM notes ORDER BY n").await, "0A000");
-    source.run("ALTER TABLE p ADD w int DEFAULT 7; INSERT INTO part VALUES (200, 2, 8)").await;
-    assert_eq!(moved.followed("SELECT * FROM part ORDER BY id").await, "100 1 7 200 2 8");
+    assert_eq!(
+        answer(&client, "SELECT id FROM notes ORDER BY n").await,
+        "0A000"
+    );
+    source
+        .run("ALTER TABLE p ADD w int DEFAULT 7; INSERT INTO part VALUES (200, 2, 8)")
+        .await;
+    assert_eq!(
+        moved.followed("SELECT * FROM part ORDER BY id").await,
+        "100 1 7 200 2 8"
+    );
 
     let unaccepted = failure(&client, "CALL pyql.cutover(set_aside => true)").await;
     refused(unaccepted, "--accept unknown-type:box");
-    run(&client, "CALL pyql.cutover(set_aside => true, accept => '{unknown-type}')").await;
+    run(
+        &client,
+        "CALL pyql.cutover(set_aside => true, accept => '{unknown-type}')",
+    )
+    .await;
     let bed = &moved.bed;
-    let _mirror = bed.join_new(Engine::Mysql, "target", "shop", &[]).await.expect("it joins");
+    let _mirror = bed
+        .join_new(Engine::Mysql, "target", "shop", &[])
+        .await
+        .expect("it joins");
     bed.is_in_sync("shop").await.expect("it is filled");
-    run(&bed.client("pyql").await, "CREATE DATABASE cloned TEMPLATE shop").await;
+    run(
+        &bed.client("pyql").await,
+        "CREATE DATABASE cloned TEMPLATE shop",
+    )
+    .await;
     assert_eq!(answer(&bed.client("cloned").await, ALL).await, expected);
     moved.remove().await;
 
@@ -178,7 +206,10 @@ async fn upgraded_proxy() {
     run(&client, COPY_ROW).await;
     run(&client, "INSERT INTO p VALUES (2, 200); CALL pyql.verify()").await;
     let expected = directly(&source, ALL).await;
-    for id in answer(&client, "SELECT id FROM pyql.replicas").await.split(' ') {
+    for id in answer(&client, "SELECT id FROM pyql.replicas")
+        .await
+        .split(' ')
+    {
         let sql = format!("SET pyql.replica = {id}; {ALL}");
         assert_eq!(answer(&client, &sql).await, expected);
     }

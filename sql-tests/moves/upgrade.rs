@@ -88,7 +88,8 @@ async fn revocation_survives() {
 async fn old_forms_are_followed() {
     let mut upgrade = Upgrade::start(Kind::Postgres, FOLLOW).await;
     let mut source = upgrade.moved.direct().await;
-    let tables = "CREATE TABLE shapes (id int PRIMARY KEY, b box); INSERT INTO shapes VALUES (1, '1,1,0,0');
+    let tables =
+        "CREATE TABLE shapes (id int PRIMARY KEY, b box); INSERT INTO shapes VALUES (1, '1,1,0,0');
         CREATE TABLE p (id int, v int) PARTITION BY RANGE (id); CREATE TABLE part (v int, id int);
         ALTER TABLE p ATTACH PARTITION part DEFAULT; INSERT INTO part VALUES (100, 1)";
     source.run(tables).await;
