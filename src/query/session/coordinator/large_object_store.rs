@@ -184,10 +184,17 @@ impl Store<'_> {
             return Ok(());
         }
         self.lock(object).await?;
-        let sql = "SELECT pageno, data FROM pyql_large_objects.pg_largeobject WHERE loid = $1 AND pageno IN ($2, $3)";
-        let edges = self
-            .run(sql, vec![oid(object), page_of(start), page_of(end - 1)])
-            .await?;
+
+        // Only pages that are written in part are read, and each by its key. Any other query would
+        // bring all pages that the transaction has written to an external replica.
+        let sql = "SELECT pageno, data FROM pyql_large_objects.pg_largeobject WHERE loid = $1 AND pageno = $2";
+        let mut partial = vec![start, end];
+        partial.retain(|offset| offset % PAGE_BYTES != 0);
+        partial.dedup_by_key(|offset| *offset / PAGE_BYTES);
+        let mut edges = Vec::new();
+        for offset in partial {
+            edges.extend(self.run(sql, vec![oid(object), page_of(offset)]).await?);
+        }
         let first = start - start % PAGE_BYTES;
         let last = pages(&edges)
             .map(|(at, page)| at + page.len() as i64)
