@@ -193,3 +193,30 @@ select * from k;
 -- fails 55000: alter table doc drop body;
 insert into doc values (1, 'a', 1);
 select * from doc;
+
+-- json-numbers [mysql mysql+pg] MySQL would store other numbers in a document
+-- before: create table j (id int primary key, v json); create table k (v json);
+-- reference: create table j (id int primary key, v jsonb); create table k (v jsonb);
+-- fails 22000: insert into j values (1, '{"p": 19.90}');
+-- fails 22000: insert into k values ('[123456789012345678901234567890]');
+insert into j values (2, '{"p": 19.9, "q": [1.0, 0.0000001, 9007199254740993], "s": "19.90"}'); insert into k values ('["1.50"]');
+-- fails 22000: update j set v = '0.12345678901234567890123';
+select * from j, k;
+
+-- large-packet [maria+pg] a statement would exceed max_allowed_packet, so that the server would close the connection
+-- before: create table t (id int primary key, v longtext);
+-- reference: create table t (id int primary key, v text);
+-- fails 54000: insert into t values (1, repeat('x', 17000000));
+insert into t values (1, 'x');
+
+-- no-rollback [maria maria+pg mysql+pg] a refused transaction has written to tables without transactions
+-- before: create table a (id int primary key, n int) engine = MyISAM; insert into a values (1, 1), (2, 2); create table k (n int) engine = MyISAM; insert into k values (1), (1), (2);
+-- before: create table z (id int primary key) partition by range (id) (partition low values less than (10));
+-- reference: create table a (id int primary key, n int); insert into a values (1, 1), (2, 2); create table k (n int); insert into k values (1), (1), (2); create table z (id int primary key);
+-- fails 23514: insert into a values (3, 3); update a set n = n + 1 where id = 1; delete from a where id = 2; insert into z values (10);
+-- fails 23514: insert into k values (1), (5); update k set n = 1 where n = 2; insert into z values (10);
+-- fails 23514: delete from k where n = 1; insert into z values (10);
+-- direct: select * from a order by id
+-- direct: select * from k order by n
+update a set n = n + 1; update k set n = n + 1; insert into z values (1);
+select * from a, k;

@@ -266,7 +266,65 @@ fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
 
 #[cfg(test)]
 mod tests {
+    use pyql_source::import::applied;
+    use rusqlite::StatementStatus;
+
     use super::*;
+    use crate::connection::SYNTAX;
+
+    /// Returns the most instructions that SQLite needs to find one of some keys. `key` computes the
+    /// stored key from the number `i` of a row.
+    fn search_cost(declared: &str, ty: &str, key: &str, rows: u32) -> i32 {
+        let connection = Connection::open_in_memory().unwrap();
+        crate::spelling::register(&connection).unwrap();
+        let sql = format!(
+            "CREATE TABLE entries (name PRIMARY KEY, number, content);
+            CREATE TABLE t (n int, k {declared}, PRIMARY KEY (n, k));
+            WITH r (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r WHERE i < {rows})
+            INSERT INTO t SELECT 1, {key} FROM (SELECT i, 1700000000 + i * 3600 AS at FROM r)"
+        );
+        connection.execute_batch(&sql).unwrap();
+        let create = format!("CREATE TABLE public.t (n int8, k {ty}, PRIMARY KEY (n, k))");
+        let schema = applied(&Arc::new(Schema::empty()), &create, pyql_planner::plan).unwrap();
+        let mut spellings = Spellings::load(&connection, "entries").unwrap();
+        spellings.survey(&schema, true).unwrap();
+        let (_, layout) = read(&connection, "entries", &schema).unwrap().pop_first().unwrap();
+
+        let column = &layout.columns[1];
+        let mut first = connection.prepare("SELECT k FROM t WHERE rowid <= 60").unwrap();
+        let keys = first.query_map([], |row| {
+            Ok(values::decode(row.get_ref(0)?, &column.ty, &column.form).unwrap())
+        });
+        let costs = keys.unwrap().map(|key| {
+            let condition = SYNTAX.equals(column, &key.unwrap()).unwrap();
+            let sql = format!("SELECT count(*) FROM t WHERE n = 1 AND {condition}");
+            let mut search = connection.prepare(&sql).unwrap();
+            assert_eq!(search.query_row([], |row| row.get::<_, i64>(0)), Ok(1), "{sql}");
+            search.get_status(StatementStatus::VmStep)
+        });
+        costs.max().unwrap()
+    }
+
+    #[test]
+    fn cost_of_finding_a_key_does_not_grow_with_the_table() {
+        let plain = "datetime(at, 'unixepoch')";
+        let separators = "CASE i % 3 WHEN 0 THEN datetime(at, 'unixepoch') || '.50' \
+            WHEN 1 THEN strftime('%Y-%m-%dT%H:%M', at, 'unixepoch') ELSE date(at + i * 86400, 'unixepoch') END";
+        let zones = "CASE i % 3 WHEN 0 THEN datetime(at + 7200, 'unixepoch') || '.123456789+02:00' \
+            WHEN 1 THEN datetime(at - 34200, 'unixepoch') || '-09:30' \
+            ELSE strftime('%Y-%m-%d %H:%M:59.9999999Z', at, 'unixepoch') END";
+        for (declared, ty, key) in [
+            ("timestamp", "timestamp", plain),
+            ("timestamp", "timestamp", separators),
+            ("datetime", "timestamptz", zones),
+            ("", "text", "CASE i % 3 WHEN 0 THEN i WHEN 1 THEN i + 0.5 ELSE 'k' || i END"),
+            ("blob", "bytea", "iif(i % 2, 'k' || i, CAST('k' || i AS blob))"),
+            ("string", "text", "iif(i % 2, 'k' || i, i)"),
+        ] {
+            let [small, large] = [2000, 6000].map(|rows| search_cost(declared, ty, key, rows));
+            assert_eq!(small, large, "{key}");
+        }
+    }
 
     #[test]
     fn stored_shape_is_stable() {
