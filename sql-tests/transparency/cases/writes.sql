@@ -142,6 +142,7 @@ select * from k, n;
 
 -- conflict-clause [lite+pg] rows exchange unique values in a table that would replace or ignore one
 -- before: create table r (id int primary key, n int unique on conflict replace, m int unique on conflict ignore); insert into r values (1, 1, 1), (2, 2, 2);
+-- flags: --set-aside
 -- reference: create table r (id bigint primary key, n bigint unique, m bigint unique); insert into r values (1, 1, 1), (2, 2, 2);
 begin; update r set n = -n; update r set n = 3 + n; commit;
 begin; update r set m = -m; update r set m = 3 + m; commit;

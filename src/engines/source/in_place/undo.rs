@@ -65,11 +65,15 @@ impl UndoLog {
             *self = UndoLog::default();
         }
         while let Some(write) = self.writes.last() {
+            // Savepoints exist only in a transaction.
+            let begin = tables.connection.syntax().begin_write;
+            tables.connection.run(begin).await?;
             if is_keyless(&write.layout.table) {
                 write.undo_by_values(tables).await?;
             } else {
                 write.undo_by_keys(tables).await?;
             }
+            tables.connection.run("COMMIT").await?;
             self.writes.pop();
         }
         match self.emptied.take() {
