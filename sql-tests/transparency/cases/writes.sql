@@ -221,3 +221,14 @@ insert into t values (1, 'x');
 -- direct: select * from k order by n
 update a set n = n + 1; update k set n = n + 1; insert into z values (1);
 select * from a, k;
+
+-- scaled-double [maria+pg mysql+pg] the server stores 1.14 as 1.1400000000000001, and prints 1.14
+-- before: create table f (id int primary key, d double(8,2), f float(8,2)); insert into f values (0, 1.14, 1.14); create table k (d double(8,2), n int); insert into k values (-0.07, 0);
+-- reference: create table f (id int primary key, d float8, f float4); insert into f values (0, 1.14, 1.14); create table k (d float8, n int); insert into k values (-0.07, 0);
+insert into f select g, (g - 200) * 0.07, (g - 200) * 0.07 from generate_series(1, 400) g;
+select * from f;
+select id from f where d = 1.14;
+select id from f where d between -0.07 and 1.14;
+insert into k values (1.14, 0); update k set n = 1;
+delete from k where d = 1.14;
+select * from k;

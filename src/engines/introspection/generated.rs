@@ -6,6 +6,10 @@
 /// The beginning of the name of a check that limits a number.
 pub const RANGE_LIMIT: &str = "pyql_range_";
 
+/// The beginning of the name of a check that limits a double to the digits that its source prints.
+/// Imports by 0.5.0 have a [`RANGE_LIMIT`] instead, and have read such doubles with all their bits.
+pub const SCALE_LIMIT: &str = "pyql_scale_";
+
 /// The beginning of the name of a check that limits a length.
 pub const LENGTH_LIMIT: &str = "pyql_length_";
 
@@ -25,6 +29,7 @@ pub(crate) const ASSIGNING_TRIGGER: &str = "pyql_assign";
 pub fn is_generated(name: &str) -> bool {
     let limits = [
         RANGE_LIMIT,
+        SCALE_LIMIT,
         LENGTH_LIMIT,
         VALUES_LIMIT,
         TEXT_LIMIT,

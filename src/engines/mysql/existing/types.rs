@@ -2,7 +2,7 @@
 
 use pyql_expression::function::string::quote_literal;
 use pyql_introspection::MAX_NAME_BYTES;
-use pyql_introspection::generated::{LENGTH_LIMIT, RANGE_LIMIT, TEXT_LIMIT, VALUES_LIMIT};
+use pyql_introspection::generated::{LENGTH_LIMIT, RANGE_LIMIT, SCALE_LIMIT, TEXT_LIMIT, VALUES_LIMIT};
 use pyql_types::Type;
 use pyql_types::interval::IntervalModifier;
 use pyql_types::name::{joined, quote};
@@ -285,7 +285,12 @@ fn fraction(field: &ListedColumn, ty: Type) -> MappedType {
             field.scale
         ));
     }
-    MappedType::limited(ty, RANGE_LIMIT, conditions.join(" AND "))
+    let prefix = if field.base == "double" && field.declared.contains(',') {
+        SCALE_LIMIT
+    } else {
+        RANGE_LIMIT
+    };
+    MappedType::limited(ty, prefix, conditions.join(" AND "))
 }
 
 fn dated(field: &ListedColumn) -> MappedType {

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use pyql_catalog::schema::{Column, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
+use pyql_introspection::generated::SCALE_LIMIT;
 use pyql_source::layout::{ANY_VALUE, Assignment, NUL_SUBSTITUTE, PLAIN, StoredColumn};
 use pyql_types::name::joined;
 use pyql_types::settings::Io;
@@ -26,8 +27,17 @@ const ZERO_DATE: &str = "'0000-00-00'";
 /// The size from which bytes are written in base 64, so that large values fit into a packet.
 const HEXADECIMAL_BYTES_MAX: usize = 1024;
 
+/// The scale up to which the server's error in rounding is too small to change a FLOAT.
+const FLOAT_SCALE_MAX: u8 = 6;
+
 /// The template for the bytes of a text in UTF-8.
 const UTF8: &str = "CAST(CONVERT({} USING utf8mb4) AS BINARY)";
+
+/// The template for a number as the server prints it, which is with the scale of its column.
+const AS_PRINTED: &str = "CAST(CAST({} AS CHAR) AS DOUBLE) + 0e0";
+
+/// The base type in the form of a double that is read as it is printed. Its scale follows.
+const SCALED: &str = "scaled";
 
 /// What a date becomes that is not in the calendar.
 pub(crate) const AS_NULL: &str = "null";
@@ -36,6 +46,31 @@ const AS_INFINITY: &str = "infinity";
 /// Describes a column. Its form is the server's base type, and then the character set or what invalid
 /// dates become.
 pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> StoredColumn {
+    let stored = described(table, column, field);
+    let has_scale = matches!(field.base.as_str(), "float" | "double") && field.declared.contains(',');
+    if !has_scale {
+        return stored;
+    }
+    // The server rounds with an error, so that a `double(8,2)` stores 1.14 as 1.1400000000000001.
+    let mut checks = table.checks.iter();
+    if field.base == "float" || !checks.any(|check| check.name.starts_with(SCALE_LIMIT)) {
+        return StoredColumn {
+            may_convert: (field.base == "double" || field.scale > FLOAT_SCALE_MAX).then_some(ANY_VALUE),
+            ..stored
+        };
+    }
+    StoredColumn {
+        form: format!("{SCALED} {}", field.scale),
+        compared: Some(AS_PRINTED),
+        exact: AS_PRINTED.to_owned(),
+        sorted: AS_PRINTED.to_owned(),
+        may_convert: (field.size > u64::from(f64::DIGITS)).then_some(ANY_VALUE),
+        ..stored
+    }
+}
+
+/// Like [`stored`], without regard to the scale of a float.
+fn described(table: &Table, column: &Column, field: &ListedColumn) -> StoredColumn {
     let ty = &column.ty;
     let is_in_key = table
         .primary_key()
@@ -155,6 +190,11 @@ pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
     let input = |text: &str| text::input(text, ty, Io::stored()).ok();
     let utf8 = || std::str::from_utf8(bytes).ok();
     let value = match (ty, form(column)) {
+        (Type::Float8, (SCALED, scale)) => utf8().and_then(|text| {
+            let stored: f64 = text.parse().ok()?;
+            let printed = format!("{stored:.*}", scale.parse::<usize>().ok()?);
+            printed.parse().ok().map(Value::Float)
+        }),
         (Type::Bytea | Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8, _) => {
             column_types::read(bytes, ty)
         }
