@@ -232,3 +232,10 @@ select id from f where d between -0.07 and 1.14;
 insert into k values (1.14, 0); update k set n = 1;
 delete from k where d = 1.14;
 select * from k;
+
+-- distant-date [lite lite+pg] a date that pyql could not read again
+-- before: create table t (id int primary key, d date, at timestamp);
+-- fails 22000: insert into t values (1, '12345-01-01', null);
+-- fails 22000: insert into t values (1, null, '12345-01-01 10:00');
+insert into t values (1, 'infinity', '-infinity'), (2, '9999-12-31', '0001-01-01');
+select * from t where d < '12345-01-01' and at < '12345-01-01';

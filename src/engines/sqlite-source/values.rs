@@ -216,6 +216,11 @@ pub(super) fn is_epoch(column: &StoredColumn) -> bool {
     matches!(column.ty, Type::Timestamptz(_)) && column.form.parse::<i64>().is_ok()
 }
 
+/// Writes a date or timestamp; `None` if it would not be read as such, as after the year 9999.
+fn readable(printed: &str, ty: &Type) -> Option<String> {
+    time(printed, &ty.without_modifier()).map(|_| text(printed))
+}
+
 /// Writes a value; `None` if SQLite would change it.
 pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
     let ty = &column.ty;
@@ -247,8 +252,9 @@ pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
             (time.checked_sub(UNIX_EPOCH)? / unit(*digits)).to_string()
         }
         (Value::Timestamp(time) | Value::Timestamptz(time), _) => {
-            text(&timestamp_text(*time, ty, form))
+            readable(&timestamp_text(*time, ty, form), ty)?
         }
+        (Value::Date(_), _) => readable(&printed(), ty)?,
         (Value::Time(_), _) => text(&clock_text(&printed(), form)),
         _ => text(&printed().replace(NUL_SUBSTITUTE, "\0")),
     })
