@@ -239,3 +239,9 @@ select * from k;
 -- fails 22000: insert into t values (1, null, '12345-01-01 10:00');
 insert into t values (1, 'infinity', '-infinity'), (2, '9999-12-31', '0001-01-01');
 select * from t where d < '12345-01-01' and at < '12345-01-01';
+
+-- hidden-rowid [lite+pg] columns hide two names of the rowid
+-- before: create table t (_rowid_ int, ROWID int, v int); insert into t values (1, 1, 1), (1, 1, 2);
+-- reference: create table t (_rowid_ int, "ROWID" int, v int); insert into t values (1, 1, 1), (1, 1, 2);
+update t set v = 7 where v = 2;
+delete from t where v = 1;

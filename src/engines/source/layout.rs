@@ -46,8 +46,8 @@ pub struct Syntax {
     pub wait_for_writers: &'static str,
     /// What precedes VALUES, so that any value can be inserted.
     pub before_values: &'static str,
-    /// The name of a row's address. Without one, UPDATE and DELETE have LIMIT.
-    pub row_address: Option<&'static str>,
+    /// The names of a row's address. Without any, UPDATE and DELETE have LIMIT.
+    pub row_addresses: &'static [&'static str],
     /// Whether schema changes can be rolled back. MySQL commits at each one.
     pub has_transactional_ddl: bool,
     /// Writes a value; `None` if the column cannot hold it.
@@ -206,6 +206,14 @@ impl Syntax {
         format!("{}{}", self.own_prefix, shard.name(table))
     }
 
+    /// A name of a row's address that no column of the table hides.
+    pub(crate) fn row_address(&self, layout: &Layout) -> Option<&'static str> {
+        self.row_addresses.iter().copied().find(|address| {
+            let hides = |name: &str| self.engine == EngineKind::Sqlite && name.eq_ignore_ascii_case(address);
+            !layout.table.visible().any(|(_, column)| hides(&column.name))
+        })
+    }
+
     /// Writes a value of one of pyql's own columns.
     pub fn constant(&self, value: &Value) -> String {
         let column = StoredColumn::plain("", pyql_types::text::natural_type(value));
@@ -340,7 +348,7 @@ impl Syntax {
     /// What follows WHERE in an UPDATE or DELETE of exactly one row.
     pub(crate) fn one_row(&self, layout: &Layout, row: &Row) -> Result<String> {
         let condition = self.same_row(layout, row)?;
-        Ok(match self.row_address {
+        Ok(match self.row_address(layout) {
             _ if !is_keyless(&layout.table) => condition,
             Some(address) => format!(
                 "{address} = (SELECT {address} FROM {} WHERE {condition} LIMIT 1)",

@@ -55,7 +55,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     begin_write: "BEGIN IMMEDIATE",
     wait_for_writers: "",
     before_values: "",
-    row_address: Some("_rowid_"),
+    row_addresses: &["_rowid_", "rowid", "oid"],
     has_transactional_ddl: true,
     literal: values::literal,
     set_counter: |counter, value| {

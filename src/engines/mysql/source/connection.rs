@@ -49,7 +49,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     begin_write: "START TRANSACTION",
     wait_for_writers: "SET innodb_lock_wait_timeout = 1; ",
     before_values: "",
-    row_address: None,
+    row_addresses: &[],
     has_transactional_ddl: false,
     literal: values::literal,
     set_counter: |counter, value| {

@@ -75,7 +75,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     wait_for_writers: "SELECT set_config('lock_timeout', least(700, setting::int * 7 / 10)::text, true) \
         FROM pg_settings WHERE name = 'deadlock_timeout'; ",
     before_values: "OVERRIDING SYSTEM VALUE",
-    row_address: Some("ctid"),
+    row_addresses: &["ctid"],
     has_transactional_ddl: true,
     literal,
     set_counter: |counter, value| {

@@ -51,7 +51,7 @@ async fn among(
         same.push(number);
     }
 
-    let address = match connection.syntax().row_address {
+    let address = match connection.syntax().row_address(layout) {
         Some(address) => format!("CAST({address} AS text)"),
         None => "''".to_owned(),
     };

@@ -68,7 +68,7 @@ pub(super) fn take_returned(
     changes: &mut RowChanges,
 ) -> Vec<Row> {
     // The engines with addresses are also those with RETURNING.
-    let can_return = syntax.row_address.is_some() && !layout.columns.iter().all(is_computed);
+    let can_return = !syntax.row_addresses.is_empty() && !layout.columns.iter().all(is_computed);
     if can_return && is_keyless(&layout.table) && !doubtful_positions(layout).is_empty() {
         std::mem::take(&mut changes.inserted)
     } else {

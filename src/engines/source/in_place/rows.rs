@@ -207,13 +207,13 @@ impl TableWriter<'_> {
     async fn conditions(&mut self, rows: &[Row]) -> Result<Vec<String>> {
         let syntax = self.connection.syntax();
         let layout = self.layout;
-        let found = if syntax.row_address.is_some() && is_keyless(&layout.table) {
+        let found = if syntax.row_address(layout).is_some() && is_keyless(&layout.table) {
             addresses(self.connection, layout, rows).await?
         } else {
             vec![None; rows.len()]
         };
         let each = rows.iter().zip(found);
-        each.map(|(row, address)| match syntax.row_address.zip(address) {
+        each.map(|(row, address)| match syntax.row_address(layout).zip(address) {
             Some((name, address)) => Ok(format!("{name} = {}", syntax.constant(&address))),
             None => syntax.one_row(layout, row),
         })
