@@ -245,3 +245,14 @@ select * from t where d < '12345-01-01' and at < '12345-01-01';
 -- reference: create table t (_rowid_ int, "ROWID" int, v int); insert into t values (1, 1, 1), (1, 1, 2);
 update t set v = 7 where v = 2;
 delete from t where v = 1;
+
+-- caseless-key [lite lite+pg] a key has another case in a letter that NOCASE does not know
+-- before: create table t (k text collate nocase primary key, u text collate nocase unique); insert into t values ('René', 'été'), ('ab', 'x');
+-- reference: create extension citext; create table t (k citext primary key, u citext unique); insert into t values ('René', 'été'), ('ab', 'x');
+-- fails 23505: insert into t values ('RENÉ', 'a');
+-- fails 23505: insert into t values ('b', 'ÉTÉ');
+insert into t values ('Renée', 'étés'), ('abc', 'xy');
+update t set u = 'y' where k = 'AB';
+update t set k = 'rené' where k = 'René';
+delete from t where k = 'Renée';
+select * from t;

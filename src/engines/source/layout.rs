@@ -209,8 +209,13 @@ impl Syntax {
     /// A name of a row's address that no column of the table hides.
     pub(crate) fn row_address(&self, layout: &Layout) -> Option<&'static str> {
         self.row_addresses.iter().copied().find(|address| {
-            let hides = |name: &str| self.engine == EngineKind::Sqlite && name.eq_ignore_ascii_case(address);
-            !layout.table.visible().any(|(_, column)| hides(&column.name))
+            let hides = |name: &str| {
+                self.engine == EngineKind::Sqlite && name.eq_ignore_ascii_case(address)
+            };
+            !layout
+                .table
+                .visible()
+                .any(|(_, column)| hides(&column.name))
         })
     }
 

@@ -12,7 +12,9 @@ use pyql_types::Type;
 use pyql_types::name::quote;
 use rusqlite::{Connection, Result};
 
-use super::spelling::{AS_READ, IN_ANY_CLASS, Spelling, Spellings, ordinal, parent_of};
+use super::spelling::{
+    AS_READ, CASELESS, IN_ANY_CASE, IN_ANY_CLASS, Spelling, Spellings, ordinal, parent_of,
+};
 use super::typing::DIGITS_TYPE;
 use super::values::{self, AS_TEXT};
 
@@ -247,8 +249,10 @@ fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
         }
         _ if ty.is_number() => (Some(PLAIN), PLAIN),
         Type::Date => (Some(PLAIN), "({})"),
-        // NOCASE ignores the case of fewer letters than citext, but a key is found by its own spelling.
-        _ if ty.is_citext() => (is_in_key.then_some(PLAIN), "lower({}) COLLATE BINARY"),
+        _ if ty.is_citext() => {
+            stored.matched = Some(matched(IN_ANY_CASE, CASELESS));
+            (None, "lower({}) COLLATE BINARY")
+        }
         _ if !ty.is_string() && *ty != Type::Uuid => (None, AS_READ),
         _ if affinity == Affinity::Text => (Some(PLAIN), "{} COLLATE BINARY"),
         // SQLite converts the other side as it has converted the stored text, and can use an index.
@@ -285,13 +289,21 @@ mod tests {
         );
         connection.execute_batch(&sql).unwrap();
         let create = format!("CREATE TABLE public.t (n int8, k {ty}, PRIMARY KEY (n, k))");
-        let schema = applied(&Arc::new(Schema::empty()), &create, pyql_planner::plan).unwrap();
+        let mut schema = Arc::new(Schema::empty());
+        for sql in ["CREATE EXTENSION citext WITH SCHEMA public", &create] {
+            schema = applied(&schema, sql, pyql_planner::plan).unwrap();
+        }
         let mut spellings = Spellings::load(&connection, "entries").unwrap();
         spellings.survey(&schema, true).unwrap();
-        let (_, layout) = read(&connection, "entries", &schema).unwrap().pop_first().unwrap();
+        let (_, layout) = read(&connection, "entries", &schema)
+            .unwrap()
+            .pop_first()
+            .unwrap();
 
         let column = &layout.columns[1];
-        let mut first = connection.prepare("SELECT k FROM t WHERE rowid <= 60").unwrap();
+        let mut first = connection
+            .prepare("SELECT k FROM t WHERE rowid <= 60")
+            .unwrap();
         let keys = first.query_map([], |row| {
             Ok(values::decode(row.get_ref(0)?, &column.ty, &column.form).unwrap())
         });
@@ -299,7 +311,11 @@ mod tests {
             let condition = SYNTAX.equals(column, &key.unwrap()).unwrap();
             let sql = format!("SELECT count(*) FROM t WHERE n = 1 AND {condition}");
             let mut search = connection.prepare(&sql).unwrap();
-            assert_eq!(search.query_row([], |row| row.get::<_, i64>(0)), Ok(1), "{sql}");
+            assert_eq!(
+                search.query_row([], |row| row.get::<_, i64>(0)),
+                Ok(1),
+                "{sql}"
+            );
             search.get_status(StatementStatus::VmStep)
         });
         costs.max().unwrap()
@@ -317,9 +333,22 @@ mod tests {
             ("timestamp", "timestamp", plain),
             ("timestamp", "timestamp", separators),
             ("datetime", "timestamptz", zones),
-            ("", "text", "CASE i % 3 WHEN 0 THEN i WHEN 1 THEN i + 0.5 ELSE 'k' || i END"),
-            ("blob", "bytea", "iif(i % 2, 'k' || i, CAST('k' || i AS blob))"),
+            (
+                "",
+                "text",
+                "CASE i % 3 WHEN 0 THEN i WHEN 1 THEN i + 0.5 ELSE 'k' || i END",
+            ),
+            (
+                "blob",
+                "bytea",
+                "iif(i % 2, 'k' || i, CAST('k' || i AS blob))",
+            ),
             ("string", "text", "iif(i % 2, 'k' || i, i)"),
+            (
+                "text COLLATE NOCASE",
+                "public.citext",
+                "i || iif(i % 2, 'k', 'É')",
+            ),
         ] {
             let [small, large] = [2000, 6000].map(|rows| search_cost(declared, ty, key, rows));
             assert_eq!(small, large, "{key}");

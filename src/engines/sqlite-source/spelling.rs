@@ -12,6 +12,7 @@ use std::collections::HashMap;
 
 use pyql_catalog::schema::{Column, ForeignKey, Schema, Table};
 use pyql_source::layout::{StoredColumn, stores_rows};
+use pyql_types::encode::encode_key;
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
 use rusqlite::functions::FunctionFlags;
@@ -31,6 +32,14 @@ pub(super) const AS_READ: &str =
 /// The template with which an index finds all stored values that may be read as a text or as bytes.
 pub(super) const IN_ANY_CLASS: &str =
     "{} IN (CAST({searched} AS TEXT), CAST({searched} AS BLOB), pyql_number({searched}))";
+
+/// The template with which an index finds a `citext`. NOCASE knows only the letters of ASCII, so
+/// each case of the first other letter has its own range.
+pub(super) const IN_ANY_CASE: &str = "({} BETWEEN pyql_case({searched}, 0, 0) AND pyql_case({searched}, 0, 1) \
+    OR {} BETWEEN pyql_case({searched}, 1, 0) AND pyql_case({searched}, 1, 1))";
+
+/// The template whose results are equal if texts are equal as `citext`.
+pub(super) const CASELESS: &str = "pyql_caseless({})";
 
 /// The types that [`ORDINAL`] reads, by their numbers. The digits are the unit of a stored number.
 static ORDINAL_TYPES: [Type; 10] = [
@@ -62,6 +71,16 @@ pub(super) fn register(connection: &Connection) -> Result<()> {
         let number = text.parse().map(Stored::Integer);
         Ok(number.ok().or_else(|| text.parse().ok().map(Stored::Real)))
     })?;
+    connection.create_scalar_function("pyql_caseless", 1, flags, |call| {
+        Ok(printed(call.get_raw(0)).map(|text| encode_key(&[Value::Citext(text.into())])))
+    })?;
+    connection.create_scalar_function("pyql_case", 3, flags, |call| {
+        Ok(case_bound(
+            &call.get::<String>(0)?,
+            call.get(1)?,
+            call.get(2)?,
+        ))
+    })?;
     bounds::register(connection)?;
     connection.create_scalar_function(ORDINAL, 2, flags, |call| {
         let ty = ORDINAL_TYPES.get(call.get::<u32>(1)? as usize);
@@ -73,6 +92,25 @@ pub(super) fn register(connection: &Connection) -> Result<()> {
             _ => None,
         })
     })
+}
+
+/// An end of the range of the texts that begin like `text`, up to its first letter outside of ASCII.
+fn case_bound(text: &str, is_upper: bool, is_last: bool) -> String {
+    let has_case = |letter: char| letter.is_lowercase() || letter.is_uppercase();
+    let mut letters = text.char_indices();
+    let Some((at, letter)) = letters.find(|(_, letter)| !letter.is_ascii() && has_case(*letter))
+    else {
+        return text.to_owned();
+    };
+    let cased: Vec<char> = if is_upper {
+        letter.to_uppercase().collect()
+    } else {
+        letter.to_lowercase().collect()
+    };
+    let mut bound = text[..at].to_owned();
+    bound.push(if let [only] = cased[..] { only } else { letter });
+    bound.extend(is_last.then_some(char::MAX));
+    bound
 }
 
 /// The template that calls [`ORDINAL`]; `None` if the type has neither truth values nor times.

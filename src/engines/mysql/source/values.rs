@@ -47,7 +47,8 @@ const AS_INFINITY: &str = "infinity";
 /// dates become.
 pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> StoredColumn {
     let stored = described(table, column, field);
-    let has_scale = matches!(field.base.as_str(), "float" | "double") && field.declared.contains(',');
+    let has_scale =
+        matches!(field.base.as_str(), "float" | "double") && field.declared.contains(',');
     if !has_scale {
         return stored;
     }
@@ -55,7 +56,8 @@ pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> St
     let mut checks = table.checks.iter();
     if field.base == "float" || !checks.any(|check| check.name.starts_with(SCALE_LIMIT)) {
         return StoredColumn {
-            may_convert: (field.base == "double" || field.scale > FLOAT_SCALE_MAX).then_some(ANY_VALUE),
+            may_convert: (field.base == "double" || field.scale > FLOAT_SCALE_MAX)
+                .then_some(ANY_VALUE),
             ..stored
         };
     }

@@ -213,10 +213,12 @@ impl TableWriter<'_> {
             vec![None; rows.len()]
         };
         let each = rows.iter().zip(found);
-        each.map(|(row, address)| match syntax.row_address(layout).zip(address) {
-            Some((name, address)) => Ok(format!("{name} = {}", syntax.constant(&address))),
-            None => syntax.one_row(layout, row),
-        })
+        each.map(
+            |(row, address)| match syntax.row_address(layout).zip(address) {
+                Some((name, address)) => Ok(format!("{name} = {}", syntax.constant(&address))),
+                None => syntax.one_row(layout, row),
+            },
+        )
         .collect()
     }
 
