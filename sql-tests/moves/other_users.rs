@@ -274,9 +274,9 @@ async fn hopeless_joins() {
     let admin = as_superuser(&source);
 
     // The agent cannot start.
-    directly(&admin, "REVOKE CREATE ON DATABASE shop FROM app").await;
-    refused(start(&source, &[]).await, "permission denied");
-    directly(&admin, "GRANT CREATE ON DATABASE shop TO app").await;
+    directly(&source, "CREATE SCHEMA pyql; CREATE TABLE pyql.own ()").await;
+    refused(start(&source, &[]).await, "cannot join");
+    directly(&source, "DROP SCHEMA pyql CASCADE").await;
 
     // The import fails each time, with an error that looks like an outage.
     let veto = "CREATE FUNCTION veto() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no triggers here'; END $$; \

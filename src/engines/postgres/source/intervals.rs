@@ -49,7 +49,7 @@ pub(super) async fn check(
             let mut values = connection.list(&sql).await?.into_iter();
             if values.any(|value| text::input(&value, &column.ty, Io::stored()).is_err()) {
                 draft.report().refusals.push(format!(
-                    "column {} of table {}: it has an infinite interval, which pyql cannot store. Replace these values, or import the other tables with --tables.",
+                    "column {} of table {}: it has an infinite interval, which pyql cannot store. Replace these values.",
                     column.name,
                     table.flat_name()
                 ));

@@ -27,10 +27,12 @@ pub fn unexplained(schema: &Arc<Schema>, outlines: &[Outline], report: &Report) 
         let is_refused = objects
             .iter()
             .any(|object| report.refusal_of(object).is_some());
-        (!is_refused).then(|| format!(
-            "{}: pyql's copy of its definition differs: {difference}. Change it, or import the other tables with --tables.",
-            outline.object
-        ))
+        (!is_refused).then(|| {
+            format!(
+                "{}: pyql's copy of its definition differs: {difference}. Change it.",
+                outline.object
+            )
+        })
     };
     outlines.iter().filter_map(refusal).collect()
 }
