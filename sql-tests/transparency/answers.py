@@ -99,7 +99,7 @@ def prepared(session):
 def describe(answer):
     if answer.state:
         return f"{answer.state} {answer.message}"
-    return f"{answer.tag} {answer.rows!s:.600} {[text for _, text in answer.notices] or ''!s:.300}"
+    return f"{answer.tag} {answer.columns} {answer.rows!s:.600} {[text for _, text in answer.notices] or ''!s:.300}"
 
 
 class Comparison:
@@ -132,8 +132,6 @@ class Comparison:
             admin.run("CREATE USER postgres")
         self.clients = self.direct, self.twin, self.proxy = [connect(url, self.path, self.variables) for url in (direct, twin, proxy.url)]
         self.replicas = proxy.replicas
-        if proxy.consent:
-            self.refused["consent"] = " ".join(proxy.consent)
 
     def run(self, step, replica):
         """Returns the answers of the direct database, of its twin, and of the proxy."""
@@ -173,7 +171,8 @@ class Comparison:
             if self.is_refusal(expected, answer):
                 self.refused[key] = f"{' '.join(step.sql.split()):.80} -- {answer.state} {' '.join(answer.message.split()):.160}"
                 break
-            if not agree(step, expected, answer) and (step.treatment == "count" or answer.state):
+            has_names = answer.state or expected.columns == answer.columns or is_regression_file(self.name)
+            if not (agree(step, expected, answer) and has_names) and (step.treatment == "count" or answer.state):
                 return expected, f"{step.sql}\n  directly: {describe(expected)}\n  on replica {replica}: {describe(answer)}"
             if not (answer.columns and re.match(r"(?is)\(*(select\b.*\bfrom|table|with)\b", step.sql) and answer.tag.startswith("SELECT")):
                 break
@@ -207,11 +206,11 @@ class Comparison:
                 waiting += generated(step, expected)
                 if wrong:
                     yield f"answer {key}", wrong
-                if trouble := proxy.trouble():
+                if trouble := proxy.check():
                     yield "sync", f"after {step.sql}\n  {trouble}"
                     return
         self.finish()
-        if trouble := proxy.out_of_sync():
+        if trouble := proxy.await_sync():
             yield "sync", trouble
         yield from changes_of_refusals(self.name, self.refused)
 

@@ -60,6 +60,8 @@ def schema(url):
         objects["dump"].append(dumped.stderr)
     _, *parts = HEADER.split(dumped.stdout)
     for name, kind, namespace, text in zip(*[iter(parts)] * 4):
+        # Names that pyql makes up have an oid.
+        name = re.sub(r"_\d{5,}", "_N", name)
         key = "privileges" if kind.endswith("ACL") else f"{kind} {name}" if namespace in ("-", "public") else f"{kind} {namespace}.{name}"
         for line in text.splitlines():
             if re.fullmatch(r"ALTER .* OWNER TO .*;", line):
@@ -67,12 +69,6 @@ def schema(url):
             elif line and not re.match(r"--|\\unrestrict |SET default_table", line):
                 objects[key].append(line)
     return objects
-
-
-def schema_differences(direct, twin, found):
-    for key in sorted(direct.keys() | found.keys()):
-        if direct[key] == twin[key] != found[key]:
-            yield key, "\n".join(list(difflib.unified_diff(direct[key], found[key], n=1, lineterm=""))[2:40])
 
 
 def rows(answer, columns):
@@ -113,10 +109,12 @@ def sequence_differences(sessions, name):
 def failures(*urls):
     direct, twin, source, mirror = (schema(url) for url in urls)
     assert "dump" not in direct, direct["dump"]
-    for key, difference in schema_differences(direct, twin, source):
-        yield f"source {key}", difference
-    if differences := list(schema_differences(direct, twin, mirror)):
-        yield "mirror schema", "\n".join(f"{key}\n{difference}" for key, difference in differences)
+    for key in sorted(direct.keys() | source.keys() | mirror.keys()):
+        found = {"source": source[key], "mirror": mirror[key]}
+        wrong = [replica for replica, lines in found.items() if direct[key] == twin[key] != lines]
+        if wrong:
+            differences = (difflib.unified_diff(direct[key], found[replica], "direct", replica, n=1, lineterm="") for replica in wrong)
+            yield f"{'both' if wrong[1:] else wrong[0]} {key}", "\n".join(line for lines in differences for line in list(lines)[1:40])
 
     sessions = [Session(url, None) for url in urls]
     for session in sessions:

@@ -20,6 +20,9 @@ PAUSE = 0.05
 # What the log says about a replica that has failed, even if it was repaired at once, and about a panic.
 TROUBLE = re.compile(r"(?m)^.*(out of sync|quarantined|\(XX001\)|panicked).*$")
 
+# On a busy machine, a replica may fall behind. It then catches up from the log.
+LATE = re.compile(r"silent for too long|much slower than the majority")
+
 
 def wait_until(condition):
     deadline = time.monotonic() + WAIT_MAX
@@ -35,6 +38,7 @@ class Proxy:
         self.flags = [f"--db={source}", f"--mirror={mirror}", f"--data={self.directory.name}/data"]
         # The flags with which the owner has accepted what the first check names.
         self.consent = []
+        self.delays = 0
 
     def said(self):
         return self.log.read_text(errors="replace")
@@ -52,28 +56,28 @@ class Proxy:
                 return self.start()
             return self.said()
         self.url = f"postgres://{self.source.username}:{self.source.password}@{ready[1]}"
-        with contextlib.closing(Session(self.url, None)) as session:
-            def replicas():
-                return session.run("SELECT id, state, reason FROM pyql.replicas ORDER BY id").rows
-
-            def is_in_sync():
-                return [state for _, state, _ in replicas()] == ["in_sync"] * 2
-
-            wait_until(lambda: is_in_sync() or self.trouble())
-            if self.trouble() or not is_in_sync():
-                return f"{replicas()}\n{self.said()}"
-            self.replicas = [replica for replica, _, _ in replicas()]
+        if problem := self.await_sync():
+            return f"{problem}\n{self.said()}"
+        self.replicas = [replica for replica, _, _ in self.states]
         return None
 
-    def trouble(self):
-        return "\n".join(match[0] for match in TROUBLE.finditer(self.said()))
+    def await_sync(self):
+        """Describes the replicas that do not get in sync, or have failed."""
+        def is_in_sync():
+            self.states = session.run("SELECT id, state, reason FROM pyql.replicas ORDER BY id").rows
+            return [state for _, state, _ in self.states] == ["in_sync"] * 2
 
-    def out_of_sync(self):
-        """Describes the replicas that are not in sync, or have been repaired."""
         with contextlib.closing(Session(self.url, None)) as session:
-            answer = session.run("SELECT id, state, reason FROM pyql.replicas ORDER BY id")
-        is_sound = [row[:2] for row in answer.rows] == [(replica, "in_sync") for replica in self.replicas]
-        return self.trouble() or ("" if is_sound else f"{answer.message or answer.rows}")
+            wait_until(lambda: is_in_sync() or self.trouble())
+            return self.trouble() or ("" if is_in_sync() else f"{self.states}")
+
+    def trouble(self):
+        return "\n".join(match[0] for match in TROUBLE.finditer(self.said()) if not LATE.search(match[0]))
+
+    def check(self):
+        """Describes a failure that the log has. Waits for a replica that has only fallen behind."""
+        delays, self.delays = self.delays, len(LATE.findall(self.said()))
+        return self.await_sync() if self.delays > delays else self.trouble()
 
     def kill(self):
         if self.process:
