@@ -12,11 +12,11 @@ use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::CommentTarget;
-use pyql_catalog::schema::{Namespace, Schema, Sequence, View};
+use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::trigger::Trigger;
 use pyql_catalog::user_type::UserType;
 use pyql_expression::context::Context;
-use pyql_expression::function::deparse_stored;
+use pyql_expression::function::{definitions, deparse_stored};
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, SchemaStep, Translation};
 use pyql_types::id::{ObjectId, TableId};
@@ -329,7 +329,25 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
     statements.push(format!(
         "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
     ));
+    statements.extend(view_defaults(heading, old.map(|(_, old)| &**old), context));
     Ok(statements)
+}
+
+/// Sets and drops the defaults of a view's columns that have changed.
+fn view_defaults(new: &Table, old: Option<&Table>, context: &Context) -> Vec<String> {
+    let changed = new.visible().filter(|(_, column)| {
+        let old = old.and_then(|old| old.column(column.id));
+        old.and_then(|old| old.default.as_ref()) != column.default.as_ref()
+    });
+    let statements = changed.map(|(_, column)| {
+        let change = definitions::default(context, column).map_or_else(
+            || "DROP DEFAULT".to_owned(),
+            |default| format!("SET DEFAULT {default}"),
+        );
+        let name = quote(&column.name);
+        format!("ALTER VIEW {} ALTER {name} {change}", new.qualified())
+    });
+    statements.collect()
 }
 
 /// Refreshes a materialized view without blocking its readers, if it has a unique index for that.
