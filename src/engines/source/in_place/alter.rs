@@ -19,6 +19,7 @@ use pyql_types::id::{SchemaVersion, TableId};
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
 
+use super::drops::WaitingDrops;
 use super::tables::Tables;
 use crate::engine::{Alteration, Connection, SchemaStep};
 use crate::fingerprint::{ENCODING, stored_shapes};
@@ -156,6 +157,7 @@ pub(super) struct SchemaEntry {
     done: usize,
     interrupted: Option<Journal>,
     at_end: Vec<String>,
+    drops: WaitingDrops,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
     /// Whether DDL that cannot be rolled back may have been committed.
@@ -358,6 +360,14 @@ impl SchemaEntry {
         }
 
         let connection = &mut *tables.connection;
+        if statements.is_empty() {
+            return Ok(());
+        }
+        if WaitingDrops::takes(syntax.engine, step.change) {
+            return self.drops.attempt(connection, statements.join("; ")).await;
+        }
+        self.drops.make_room(connection, step).await?;
+
         for statement in statements {
             if syntax.has_transactional_ddl {
                 connection.anticipate(statement).await?;
@@ -396,8 +406,9 @@ impl SchemaEntry {
     }
 
     /// Runs what has waited for the entry's rows, and fences the new tables.
-    pub(super) async fn end(self, tables: &mut Tables, after: &Schema) -> Result<()> {
+    pub(super) async fn end(mut self, tables: &mut Tables, after: &Schema) -> Result<()> {
         let connection = &mut *tables.connection;
+        self.drops.finish(connection).await?;
         let syntax = connection.syntax();
         let mut statements = self.at_end;
         if syntax.has_transactional_ddl {

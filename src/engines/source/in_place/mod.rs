@@ -13,6 +13,7 @@
 
 mod alter;
 mod batch;
+mod drops;
 mod locate;
 mod managed;
 mod read_back;
