@@ -7,6 +7,7 @@ mod backups;
 mod bank;
 mod catalog;
 mod collations;
+mod copies;
 mod dialect;
 pub(crate) mod direct;
 mod endings;

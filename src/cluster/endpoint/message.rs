@@ -441,6 +441,21 @@ pub struct DatabaseDescription {
     /// a release. An agent of 0.5.0 does not tell.
     #[serde(default)]
     pub forbids_replace: bool,
+    /// See [`pyql_catalog::DatabasePlace::lineage`].
+    #[serde(default)]
+    pub lineage: Option<u64>,
+    /// See [`pyql_catalog::DatabasePlace::run`].
+    #[serde(default)]
+    pub run: Option<u64>,
+    /// Whether `location` would mean another database on another host.
+    #[serde(default)]
+    pub is_local: bool,
+    /// Whether the server refuses writes, as a standby does.
+    #[serde(default)]
+    pub is_read_only: bool,
+    /// Whether the database has got another endpoint id since the agent started.
+    #[serde(default)]
+    pub is_overwritten: bool,
 }
 
 /// The disk space that a node needs for tables of these sizes: in its log and in its replica.

@@ -154,7 +154,7 @@ fn agent_transport(
     let log = group.log.clone();
     let has_joined = Box::new(move |agent: &Agent| {
         // Until a join is complete, the catalog may have an earlier token.
-        let has_it = |replica: &Replica| matches!(&replica.location, ReplicaLocation::Remote(known) if known == agent);
+        let has_it = |replica: &Replica| matches!(&replica.location, ReplicaLocation::Remote(known) if known.address == agent.address && known.token == agent.token);
         log.with_cluster(|cluster| cluster.replicas.values().any(has_it)) == Some(true)
     });
     let log = group.log.clone();

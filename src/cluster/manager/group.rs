@@ -77,6 +77,8 @@ pub struct NodeParts {
     pub led: Mutex<BTreeMap<ClusterId, Arc<DataCluster>>>,
     /// The semaphores that limit the concurrent joins of each user.
     pub join_turns: DashMap<UserId, Arc<Semaphore>>,
+    /// The copies of external replicas that have lately asked to join.
+    pub refused_copies: super::copies::RefusedCopies,
     /// Held while the storage of the data clusters is measured.
     pub measuring: tokio::sync::Mutex<()>,
 }

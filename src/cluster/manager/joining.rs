@@ -13,6 +13,7 @@ use pyql_remote_endpoint::{CONNECT_MAX, Remote, is_address};
 use pyql_types::id::{ClusterId, ReplicaId, UserId};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
+use super::copies::place_of;
 use super::endpoints::{NO_REPLICA, ask_agent, to_agent};
 use super::group::GroupHandle;
 use super::open_cluster::OpenCluster;
@@ -30,16 +31,40 @@ pub struct Applicant {
     pub replace: bool,
     /// Whether the request comes from an admin, who may learn why nothing answers at the address.
     pub by_admin: bool,
+    /// What the flags say about the database.
+    pub intent: Intent,
+}
+
+/// What the operator has given a database as.
+#[derive(Clone)]
+pub enum Intent {
+    /// An agent brings no tables.
+    Mirror,
+    /// An agent brings the database's tables, so it is meant to be a source.
+    Import,
+    /// It is one of a proxy's databases. These are their locations, with the source's first.
+    Proxy(Vec<String>),
+}
+
+impl Intent {
+    /// The intent of an agent that is to import these tables; `None` stands for all.
+    pub fn of_tables(tables: Option<&[String]>) -> Intent {
+        match tables {
+            Some([]) => Intent::Mirror,
+            _ => Intent::Import,
+        }
+    }
 }
 
 impl Applicant {
-    fn agent(&self) -> Agent {
+    pub(super) fn agent(&self) -> Agent {
         let address = self.address.trim_start_matches("http://");
         Agent {
             address: address.trim_end_matches('/').to_owned(),
             // The agent tells which it is.
             engine: EngineKind::Postgres,
             token: self.token.clone(),
+            place: None,
         }
     }
 }
@@ -60,7 +85,7 @@ const LIST_MAX: Duration = Duration::from_secs(10);
 /// Examines the databases that ask to join, and adds them as replicas.
 pub struct JoinManager {
     pub(super) group: Arc<GroupHandle>,
-    open: Arc<OpenCluster>,
+    pub(super) open: Arc<OpenCluster>,
     /// The replicas at the time when each source last stored its list of them.
     listed: Mutex<BTreeMap<uuid::Uuid, Vec<ReplicaId>>>,
 }
@@ -102,6 +127,7 @@ impl JoinManager {
     ) -> Result<()> {
         let mut agent = applicant.agent();
         agent.engine = found.engine;
+        agent.place = Some(place_of(cluster, applicant, found));
         let is_imported = cluster.schema.is_source(found.database);
         if !is_imported {
             if known_replica(cluster, found.database).is_none() && !applicant.replace {
@@ -246,16 +272,13 @@ impl JoinManager {
             .filter(|other| other.id != cluster.id);
         if let Some(other) = others.find(|other| other.joined.contains(&found.database)) {
             let message = format!(
-                "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with `pyql agent --tables`",
+                "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with `pyql agent --tables`. \
+                 If it is only a copy of that replica, such as a restored dump, run `pyql release --force --db URL` on the copy instead",
                 other.name
             );
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        let location = known_replica(cluster, found.database).map(|replica| &replica.location);
-        if let Some(ReplicaLocation::Remote(earlier)) = location {
-            self.refuse_second(cluster.id, earlier, &found).await?;
-        }
-        if location.is_none() && !applicant.by_admin {
+        if known_replica(cluster, found.database).is_none() && !applicant.by_admin {
             self.refuse_other_owner(cluster.id, &found)?;
         }
         Ok(found)
@@ -278,34 +301,6 @@ impl JoinManager {
             ));
         }
         Ok(())
-    }
-
-    /// Refuses an agent if another one serves its database. The nodes could call only
-    /// one of them, and only one can write to the database.
-    async fn refuse_second(
-        &self,
-        cluster: ClusterId,
-        earlier: &Agent,
-        found: &DatabaseDescription,
-    ) -> Result<()> {
-        let described = ask_agent(&self.group, cluster, earlier.clone(), Some(found.database));
-        match self.group.runtime.timeout(SECOND_MAX, described).await {
-            Ok(Ok(other)) if other.database == found.database && other.process != found.process => {
-                let message = format!(
-                    "the agent at {} serves this database already: stop it first",
-                    earlier.address
-                );
-                let error = Error::new(SqlState::OBJECT_IN_USE, message);
-                let identity = match found.engine {
-                    EngineKind::Sqlite | EngineKind::Mysql => "table _pyql_identity",
-                    EngineKind::Postgres => "schema pyql",
-                };
-                Err(error.hint(format!(
-                    "If this database is a copy of that one, drop its {identity} before it joins."
-                )))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Leaves a database's tables to its owner, if the data cluster that had them does not know it.

@@ -28,6 +28,7 @@ pub mod clones;
 mod cluster;
 mod compact;
 pub mod consent;
+pub mod copies;
 mod drain;
 mod endpoints;
 mod group;

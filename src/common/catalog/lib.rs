@@ -71,7 +71,7 @@ use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
 use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
-pub use replica::{Agent, EngineKind, Replica, ReplicaLocation, ReplicaState};
+pub use replica::{Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation, ReplicaState};
 use schema::Schema;
 use shared_map::SharedMap;
 

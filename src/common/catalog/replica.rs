@@ -41,6 +41,14 @@ impl Replica {
         self.reason.as_deref() == Some(Replica::UNCOMPARED)
     }
 
+    /// Where the database of an external replica is, if that is known.
+    pub fn place(&self) -> Option<&DatabasePlace> {
+        match &self.location {
+            ReplicaLocation::Embedded(_) => None,
+            ReplicaLocation::Remote(agent) => agent.place.as_ref(),
+        }
+    }
+
     /// The highest weight.
     pub const WEIGHT_MAX: u32 = 1000;
 
@@ -107,6 +115,25 @@ pub struct Agent {
     pub engine: EngineKind,
     /// The token that the agent accepts. `Debug` does not print it.
     pub token: String,
+    /// Where the agent's database was at its last join; `None` if a node of 0.5.0 has logged that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<DatabasePlace>,
+}
+
+/// What tells the database of an external replica from its copies, which have the same endpoint id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub struct DatabasePlace {
+    /// The location of the database without the password.
+    pub location: String,
+    /// A number that the database shares with its standbys, but not with its dumps, if its server
+    /// has any.
+    pub lineage: Option<u64>,
+    /// A number that only this database has had, until its server restarted.
+    pub run: Option<u64>,
+    /// Whether the agent's flags have asked for an import.
+    pub imports: bool,
+    /// How often the replica has moved to another database.
+    pub moves: u32,
 }
 
 impl std::fmt::Debug for Agent {

@@ -24,6 +24,7 @@ pub mod import;
 mod in_place;
 mod keyless;
 pub mod layout;
+pub mod lineage;
 mod ownership;
 pub mod refill;
 pub mod service;

@@ -67,6 +67,7 @@ mod tests {
             address: String::new(),
             engine: embedded.engine(),
             token: String::new(),
+            place: None,
         }));
         assert!(take(1).is_none() && take(2).is_some());
         drop(turn);

@@ -131,19 +131,29 @@ impl Identities {
         let uuid = shard_tables::identify(connection, shard, new)
             .await
             .map_err(unread)?;
-        if position == 0 && shard == Shard::FIRST {
-            keep(
-                runtime,
-                &self.data.join(DATABASE_FILE),
-                format!("{uuid} {location}").as_bytes(),
-            )?;
-        }
-        Ok(Identity {
+        let identity = Identity {
             location,
             cluster: wanted.cluster.clone(),
             shard,
             uuid,
-        })
+        };
+        // A copy has the id of its original, which must not return after the copy was emptied.
+        if position == 0 && uuid == new {
+            self.remember_first(&identity, runtime)?;
+        }
+        Ok(identity)
+    }
+
+    /// Remembers the id of the first database, which may join without the agent's knowledge.
+    pub(super) fn remember_first(&self, identity: &Identity, runtime: &Runtime) -> Result<()> {
+        let Identity { location, uuid, .. } = identity;
+        if identity.shard != Shard::FIRST
+            || first_uuid(&self.data, location, runtime) == Some(*uuid)
+        {
+            return Ok(());
+        }
+        let content = format!("{uuid} {location}");
+        keep(runtime, &self.data.join(DATABASE_FILE), content.as_bytes())
     }
 
     fn has_joined(&self, endpoint: Uuid) -> bool {

@@ -105,7 +105,7 @@ pub struct RunningAgent {
     /// The name of the user who can log in with a password.
     pub user: Option<String>,
     served: Vec<Arc<ServedDatabase>>,
-    identities: Identities,
+    identities: Arc<Identities>,
     tasks: TaskSet,
     /// Prevents other processes from using the same data directory.
     _lock: DirectoryLock,
@@ -133,7 +133,7 @@ impl RunningAgent {
             };
             let listener = TcpListener::bind(config.http).await.map_err(refused)?;
             let http = listener.local_addr().map_err(refused)?;
-            let identities = Identities::load(&config, runtime);
+            let identities = Arc::new(Identities::load(&config, runtime));
             let tasks = TaskSet::new(runtime);
             let served = open_all(&config, &identities, &access, &tasks, runtime).await?;
             let name = served[0].name.clone();
@@ -160,6 +160,12 @@ impl RunningAgent {
                     }
                 });
             }
+            let remembered =
+                remember_accepted(served[0].clone(), identities.clone(), runtime.clone());
+            let stop = tasks.token().clone();
+            tasks.spawn("remember the database", async move {
+                stop.run_until_cancelled(remembered).await;
+            });
             Ok(RunningAgent {
                 http,
                 tls,
@@ -235,6 +241,20 @@ impl RunningAgent {
             .map(|database| database.replica.close())
             .collect();
         let _ = tokio::time::timeout(DRAIN_MAX, join_all(closing)).await;
+    }
+}
+
+/// Remembers the id that the first database has brought, once the nodes have accepted it.
+async fn remember_accepted(
+    first: Arc<ServedDatabase>,
+    identities: Arc<Identities>,
+    runtime: Runtime,
+) {
+    while !first.replica.is_accepted() {
+        runtime.sleep(DATABASE_PAUSE).await;
+    }
+    if let Err(error) = identities.remember_first(&first.identity, &runtime) {
+        tracing::warn!(%error, "the endpoint id is stored only in the database");
     }
 }
 

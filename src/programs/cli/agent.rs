@@ -233,8 +233,8 @@ struct Cluster {
     /// Stores the tables only in external replicas, and not on the nodes
     #[arg(long, env = "PYQL_NO_EMBEDDED", help_heading = "Replication")]
     no_embedded: bool,
-    /// Lets a released database join again with the same flags. Give the code that the error message
-    /// names. A code works only once, so you can leave this flag in place
+    /// Lets a released database join again with the same flags, or a copy replace its original. Give the
+    /// code that the error message names. A code works only once, so you can leave this flag in place
     #[arg(
         long,
         env = "PYQL_REJOIN",

@@ -467,6 +467,7 @@ fn parts(
         is_proxy: config.is_proxy,
         led: Default::default(),
         join_turns: Default::default(),
+        refused_copies: Default::default(),
         archive: Default::default(),
         measuring: Default::default(),
         logs,

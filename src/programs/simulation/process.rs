@@ -125,6 +125,7 @@ impl Process {
             close_after: Duration::ZERO,
             led: Default::default(),
             join_turns: Default::default(),
+            refused_copies: Default::default(),
             archive: Default::default(),
             measuring: Default::default(),
             is_proxy: false,

@@ -457,6 +457,7 @@ impl World {
             address: "agent:1".to_owned(),
             engine: EngineKind::Sqlite,
             token: String::new(),
+            place: None,
         });
         let added = async move {
             services

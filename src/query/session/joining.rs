@@ -49,7 +49,7 @@ pub struct JoinOptions {
 pub struct StartFlags {
     /// The name of the data cluster as the process has given it.
     pub cluster: String,
-    /// The codes with which the owner lets released databases join again.
+    /// The codes with which the owner lets released databases join again, or copies replace their originals.
     pub rejoin: Vec<String>,
 }
 
@@ -94,6 +94,11 @@ pub fn join<'a>(
         let _turn = joins.begin_join(user.id)?;
         let _lead = services.group.pin_leadership();
         let found = examine(manager, cluster, applicant).await?;
+        let codes = joining
+            .start
+            .as_ref()
+            .map_or(&[][..], |start| &start.rejoin);
+        joins.refuse_copy(cluster, applicant, &found, codes).await?;
         let account = services.catalog().account_of(user.id);
         let consent = joining.consent(account, &found);
         if let Some(consent) = &consent {

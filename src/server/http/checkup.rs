@@ -220,7 +220,15 @@ async fn examine_agent(
     let asked =
         pyql_manager::ask_agent(&http.services.group, cluster, agent.clone(), Some(endpoint));
     let (machine, failure) = match runtime.timeout(ANSWER_MAX.get(), asked).await {
-        Ok(Ok(description)) => (Some(description.machine), None),
+        Ok(Ok(found)) if found.is_overwritten => {
+            let failure = "its database was overwritten with a copy of another replica";
+            (Some(found.machine), Some(failure.to_owned()))
+        }
+        Ok(Ok(found)) if found.is_read_only => {
+            let failure = "its database is read-only, as a standby is until its promotion";
+            (Some(found.machine), Some(failure.to_owned()))
+        }
+        Ok(Ok(found)) => (Some(found.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
         Err(_) => (None, Some("no answer in time".to_owned())),
     };

@@ -12,7 +12,7 @@ use pyql_catalog::group::Version;
 use pyql_catalog::{ReplicaState, SYSTEM_CLUSTER};
 use pyql_json::{Json, check_description};
 use pyql_manager::admission::NodeRecord;
-use pyql_manager::joining::{Applicant, known_replica};
+use pyql_manager::joining::{Applicant, Intent, known_replica};
 use pyql_session::joining::{self, JoinOptions, StartFlags};
 use pyql_types::id::{ClusterId, NodeId};
 use serde_json::json;
@@ -308,6 +308,10 @@ async fn join(
         database.and_then(|database| database.get("uuid")),
     )?;
     let wrong = |_| Failure::error(StatusCode::BAD_REQUEST, "database.uuid is not a uuid");
+    let tables = match body.get("tables") {
+        Some(Json::Text(all)) if all == "ALL" => None,
+        tables => Some(table_names(tables)?),
+    };
     let joining = JoinOptions {
         imports_empty: false,
         applicant: Applicant {
@@ -316,11 +320,9 @@ async fn join(
             database: Some(uuid::Uuid::parse_str(&uuid).map_err(wrong)?),
             by_admin: account::is_admin(&caller.user),
             replace: matches!(body.get("replace"), Some(Json::Bool(true))),
+            intent: Intent::of_tables(tables.as_deref()),
         },
-        tables: match body.get("tables") {
-            Some(Json::Text(all)) if all == "ALL" => None,
-            tables => Some(table_names(tables)?),
-        },
+        tables,
         embedded: embedded(&body)?,
         follow: matches!(body.get("follow"), Some(Json::Bool(true))),
         consent: consent(&body).map_err(|error| Failure::request(&error))?,

@@ -35,6 +35,9 @@ pub struct Vitals {
     pub kept_files: Vec<(String, String)>,
     /// A node of another cluster that expects one of its members at this node's address.
     pub foreign_caller: Option<IpAddr>,
+    /// Why copies of external replicas have lately not been allowed to join.
+    #[serde(default)]
+    pub refused_copies: Vec<String>,
     /// The checks of invariants that have failed since the node started.
     pub violations: Option<Violations>,
     /// When the certificate for clients expires; `None` if it was generated.
@@ -109,6 +112,11 @@ pub(super) async fn vitals(http: &Http) -> Vitals {
         damaged: damaged(services).take(DAMAGED_MAX).collect(),
         kept_files: kept_files(services),
         foreign_caller: services.group.parts.foreign_caller(),
+        refused_copies: services
+            .group
+            .parts
+            .refused_copies
+            .recent(services.runtime().now()),
         refuses_writes: services.group.log.node.check_disk_space().is_err(),
         certificate_ends: *services.metrics().certificate_ends.lock(),
         time: services.runtime().unix_micros(),

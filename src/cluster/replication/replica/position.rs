@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Fault, ReplicaPosition};
-use pyql_types::id::Index;
+use pyql_types::id::{Index, ReplicaId};
 
 use super::{ReplicaHandle, Replicas, RowCheck};
 
@@ -14,6 +14,31 @@ use super::{ReplicaHandle, Replicas, RowCheck};
 pub(super) struct PositionCheck<'a> {
     pub(super) replicas: &'a Arc<Replicas>,
     pub(super) handle: &'a Arc<ReplicaHandle>,
+}
+
+impl Replicas {
+    /// Whether the log can continue from the position of a database that asks to take a replica's
+    /// place. An old checksum may be unknown by now, and is then compared after the replay.
+    pub async fn can_continue(
+        self: &Arc<Self>,
+        replica: ReplicaId,
+        position: &ReplicaPosition,
+    ) -> Result<bool, Fault> {
+        let handle = self.handle(replica);
+        let handle = handle.ok_or_else(|| Fault::Unreachable("it is not served".to_owned()))?;
+        let check = PositionCheck {
+            replicas: self,
+            handle: &handle,
+        };
+        check.search_adoption(position).await?;
+        let is_ahead = position.applied > *self.log.applied().borrow();
+        let settled = self
+            .acks
+            .with_results(|results| results.settled_at(position.applied));
+        let differs = settled.is_some_and(|checksum| checksum != position.checksum)
+            || check.checksum_agrees(position) == Some(false);
+        Ok(position.applied > Index(0) && !is_ahead && !differs && check.can_replay(position))
+    }
 }
 
 impl PositionCheck<'_> {

@@ -169,6 +169,7 @@ mod tests {
             address: "db:8081".to_owned(),
             engine: EngineKind::Postgres,
             token: String::new(),
+            place: None,
         })
     }
 

@@ -35,6 +35,7 @@ use pyql_raft::command::ChunkList;
 use pyql_remote_endpoint::RowFetcher;
 use pyql_source::refill::SavedSchema;
 use pyql_source::service::SourceService;
+use pyql_source::{lineage, shard_tables};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{ClusterId, Index};
@@ -75,6 +76,8 @@ pub struct AgentReplica {
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
+    /// Whether a leader has called the database as its replica, and so has accepted its join.
+    is_accepted: AtomicBool,
     /// Whether the replica was released since [`AgentReplica::take_release`] was last called.
     was_released: AtomicBool,
     /// Whether the database was given back without its identity, which is not to be stored again.
@@ -150,6 +153,7 @@ impl AgentReplica {
             look_ups: Semaphore::new(LOOK_UPS_MAX),
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
+            is_accepted: AtomicBool::new(false),
             was_released: AtomicBool::new(false),
             has_left: AtomicBool::new(false),
             source: Arc::new(source),
@@ -163,6 +167,11 @@ impl AgentReplica {
     /// only be changed through a node.
     pub fn is_replica(&self) -> bool {
         self.serves.load(Ordering::Relaxed)
+    }
+
+    /// Whether a leader has called the database as its replica since the agent started.
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.is_accepted.load(Ordering::Relaxed)
     }
 
     /// Whether the replica was released since the last call.
@@ -229,6 +238,9 @@ impl AgentReplica {
 
     async fn serve(&self, call: EndpointCall) -> CallResult {
         self.check_database(&call)?;
+        if call.term.is_some() {
+            self.is_accepted.store(true, Ordering::Relaxed);
+        }
         if let EndpointRequest::Progress(call) = call.request {
             return Ok(self.running.progress(call));
         }
@@ -389,7 +401,21 @@ impl AgentReplica {
                 .can_fence_writes(&self.runtime)
                 .await
                 .map_err(failed)?;
+        let engine = self.database.source();
+        let mut connection = engine.connect(&self.runtime).await.map_err(failed)?;
+        let shard = connection.syntax().shard;
+        let stored = shard_tables::identity(&mut *connection, shard).await;
+        let is_overwritten = stored.map_err(failed)?.is_some_and(|id| id != self.uuid);
+        let is_read_only = lineage::is_read_only(&mut *connection).await;
+        let run = lineage::run(&mut *connection).await;
+        let lineage = lineage::lineage(&mut *connection).await;
+        drop(connection);
         Ok(EndpointAnswer::Described(DatabaseDescription {
+            lineage,
+            run,
+            is_local: lineage::is_local(&*engine),
+            is_read_only: is_read_only.map_err(failed)?,
+            is_overwritten,
             sizes: sizes.map_err(failed)?,
             is_unguarded,
             source_of: self

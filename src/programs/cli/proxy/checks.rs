@@ -99,7 +99,8 @@ async fn looks_released(setup: &Setup<'_>) -> bool {
 
 pub(super) fn of_another_cluster(database: &Database) -> Error {
     refused(format!("{} belongs to another pyql cluster", database.name)).hint(
-        "Start the proxy with its earlier --data directory. If that is lost, run `pyql release` first.",
+        "Start the proxy with its earlier --data directory. If that is lost, run `pyql release` first. \
+         If this database is only a copy, such as a restored dump, run `pyql release --force --db URL` on the copy.",
     )
 }
 

@@ -9,7 +9,7 @@ use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
-use pyql_manager::joining::Applicant;
+use pyql_manager::joining::{Applicant, Intent};
 use pyql_source::shard::Shard;
 use pyql_source::shard_tables;
 use pyql_source::standing::Standing;
@@ -164,6 +164,7 @@ impl Database {
             database: Some(agent.uuid()),
             replace: false,
             by_admin: true,
+            intent: Intent::Proxy(Vec::new()),
         };
         self.agent.get_or_init(|| (agent, applicant));
         Ok(())

@@ -68,7 +68,8 @@ pub(super) struct Proxy {
     release: bool,
     #[command(flatten)]
     consent: Consent,
-    /// Lets a mirror that you have removed join again. Give the code that the error message names
+    /// Lets a mirror that you have removed join again, or a copy replace its original. Give the code
+    /// that the error message names
     #[arg(long, env = "PYQL_REJOIN", value_name = "CODE", value_delimiter = ',')]
     rejoin: Vec<String>,
     #[command(flatten)]

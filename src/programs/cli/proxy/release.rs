@@ -8,7 +8,7 @@ use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::{SequenceValues, User};
+use pyql_catalog::{ClusterState, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_node::recover::{StoppedState, stopped_state};
 use pyql_source::shard_tables::identity;
@@ -140,7 +140,9 @@ impl OfflineRelease<'_> {
             let state = log.as_ref().and_then(|log| log.cluster.as_ref());
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
-            if let Some((data, cluster)) = data.zip(role.cluster()) {
+            // The proxy goes on after the release of a copy, or of a mirror.
+            let is_original = state.is_none_or(|state| is_source_of(state, source));
+            if is_original && let Some((data, cluster)) = data.zip(role.cluster()) {
                 Progress::note_release(data, cluster, runtime)?;
             }
         }
@@ -210,6 +212,15 @@ async fn read_log(
         ));
         None
     })
+}
+
+/// Whether a database is at the URL that the log has for a source, or the log has none.
+fn is_source_of(state: &ClusterState, database: &Database) -> bool {
+    let replicas = state.replicas.values();
+    let sources = replicas.filter(|replica| state.schema.is_source(replica.endpoint));
+    let places: Vec<_> = sources.filter_map(Replica::place).collect();
+    let location = database.engine.source().location();
+    places.is_empty() || places.iter().any(|place| place.location == location)
 }
 
 /// Returns a risk if the log in the proxy's directory may have writes that the source lacks.

@@ -14,7 +14,7 @@ use pyql_catalog::source::Phase;
 use pyql_catalog::{Cluster, ReplicaLocation, ScramVerifier, UserKind};
 use pyql_endpoint::directory::{failed, keep};
 use pyql_manager::GroupServices;
-use pyql_manager::joining::{Applicant, known_replica};
+use pyql_manager::joining::{Applicant, Intent, known_replica};
 use pyql_manager::source::Order;
 use pyql_node::{Node, NodeConfig};
 use pyql_session::joining::{self, JoinOptions, StartFlags};
@@ -311,6 +311,7 @@ impl Setup<'_> {
         if let Some(ReplicaLocation::Remote(agent)) = known.map(|replica| &replica.location)
             && agent.address == applicant.address
             && agent.token == applicant.token
+            && agent.place.is_some()
         {
             return Ok(());
         }
@@ -346,7 +347,13 @@ impl Setup<'_> {
     async fn applicant(&self, database: &Database) -> Applicant {
         loop {
             match database.applicant() {
-                Some(applicant) => return applicant.clone(),
+                Some(applicant) => {
+                    let all = [self.source].into_iter().chain(self.mirrors);
+                    return Applicant {
+                        intent: Intent::Proxy(all.map(|given| given.name.clone()).collect()),
+                        ..applicant.clone()
+                    };
+                }
                 None => self.runtime.sleep(AGENT_POLL).await,
             }
         }

@@ -13,7 +13,7 @@ use pyql_catalog::{Catalog, ClusterState, SYSTEM_CLUSTER, User};
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::procedure::Procedure;
 use pyql_manager::budget;
-use pyql_manager::joining::Applicant;
+use pyql_manager::joining::{Applicant, Intent};
 use pyql_manager::source::Order;
 use pyql_plan::statement::ProcedureCall;
 use pyql_raft::command::CatalogCommand;
@@ -133,6 +133,8 @@ impl Administration<'_> {
                         database: None,
                         by_admin: self.need_admin().is_ok(),
                         replace: *replace == Value::Bool(true),
+                        // Without a list of tables, the call is also meant for mirrors.
+                        intent: Intent::of_tables(Some(&names(tables)?.unwrap_or_default())),
                     },
                     tables: names(tables)?,
                     embedded: boolean(embedded),

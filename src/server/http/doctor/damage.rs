@@ -1,5 +1,5 @@
-//! The checks for damaged logs, violated invariants, and a node that has founded a second cluster
-//! after the loss of its disk. They find nothing in a healthy cluster.
+//! The checks for damaged logs, violated invariants, copies of replicas, and a node that has founded
+//! a second cluster after the loss of its disk. They find nothing in a healthy cluster.
 
 use pyql_rpc::SECOND_CLUSTER_ADVICE;
 
@@ -56,6 +56,18 @@ pub(super) fn second_cluster(checkup: &Checkup) -> Vec<Finding> {
         let caller = vitals.foreign_caller?;
         let text = format!("node {id} may have created a second cluster: a node at {caller} expects a member of another cluster at its address");
         Some(Finding::problem(text, "Clients may write to two separate clusters.", SECOND_CLUSTER_ADVICE))
+    });
+    findings.collect()
+}
+
+pub(super) fn refused_copies(checkup: &Checkup) -> Vec<Finding> {
+    let refusals = reporting_nodes(checkup).flat_map(|(_, vitals)| &vitals.refused_copies);
+    let findings = refusals.map(|refusal| {
+        Finding::warning(
+            refusal.clone(),
+            "The copy is not a replica, and gets no writes.",
+            "Take one of these steps, or leave the copy out. The finding ends a few minutes after the copy has last asked to join.",
+        )
     });
     findings.collect()
 }

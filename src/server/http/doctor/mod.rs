@@ -108,6 +108,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
     let checks = [
         ("nodes", nodes::nodes(checkup)),
         ("agents", replicas::agents(checkup)),
+        ("copies", damage::refused_copies(checkup)),
         ("tolerance", tolerance::tolerance(checkup)),
         ("cluster", damage::second_cluster(checkup)),
         ("damage", damage::damage(checkup)),
