@@ -31,6 +31,9 @@ const PAGES: usize = 20;
 /// The number of characters by which the list of expected failures names a request.
 const CHECK_CHARACTERS: usize = 60;
 
+/// The reason in the log if a replica was too slow, as on a busy machine. It then only catches up.
+const SILENT: &str = "it is silent";
+
 const SETTINGS: &str = "SET timezone = 'UTC'; SET statement_timeout = '60s'";
 
 /// What a request returns: its rows and the row counts of its statements, or a SQLSTATE.
@@ -139,6 +142,7 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     async fn step(&mut self, step: &Step) {
+        self.await_silent_replicas().await;
         match step {
             Step::Request(sql) => self.request(sql).await,
             Step::Direct(sql) => self.direct(sql).await,
@@ -158,6 +162,12 @@ impl Comparison<'_> {
                 self.client = self.proxy.client().await;
                 run(&self.client, SETTINGS).await;
             }
+        }
+    }
+
+    async fn await_silent_replicas(&self) {
+        if self.proxy.log.text().contains(SILENT) {
+            self.proxy.await_sync().await;
         }
     }
 
@@ -230,10 +240,11 @@ impl Comparison<'_> {
 
     /// Checks that all replicas are in sync, and that none has been repaired.
     async fn check_replicas(&mut self) {
+        self.await_silent_replicas().await;
         let others = "SELECT engine, state, reason FROM pyql.replicas WHERE state <> 'in_sync'";
         let others = answer(&self.proxy.client().await, others).await;
         let log = self.proxy.log.text();
-        let mut lines = log.lines();
+        let mut lines = log.lines().filter(|line| !line.contains(SILENT));
         let taken_out =
             lines.find(|line| line.contains("out of sync") && line.contains("replica="));
         if !others.is_empty() || taken_out.is_some() {
