@@ -3,6 +3,8 @@
 //!
 //! The objects are created by ordinary SQL and survive a dump, so their names are their only mark.
 
+use pyql_catalog::schema::{Index, Table};
+
 /// The beginning of the name of a check that limits a number.
 pub const RANGE_LIMIT: &str = "pyql_range_";
 
@@ -36,6 +38,12 @@ pub fn is_generated(name: &str) -> bool {
         UNIQUE_LIMIT,
     ];
     name == ASSIGNING_TRIGGER || limits.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether an import has added an index only to enforce the collation of the primary key.
+pub fn repeats_primary_key(index: &Index, table: &Table) -> bool {
+    let key = table.primary_key();
+    is_generated(&index.name) && key.is_some() && index.plain_columns() == key
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use pyql_catalog::collation::Definition;
 use pyql_catalog::named::ObjectKind::{
     self, Collation, SearchConfiguration, SearchDictionary, Statistics,
 };
-use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use pyql_catalog::schema::{CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::Inventory;
@@ -20,6 +20,7 @@ use pyql_executor::layout::has_side_table;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
+use pyql_introspection::generated::repeats_primary_key;
 use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
 
@@ -239,7 +240,7 @@ fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<Strin
     for table in schema.tables.values() {
         for key in &table.foreign_keys {
             if !key.to_partitions {
-                add_constraint(table, (key.id, &key.name), context, statements);
+                add_foreign_key(table, key, context, statements);
             } else if schema.declared_key(table, key).1.id == key.id {
                 add_constraint(table, (key.id, &key.name), context, &mut to_partitions);
             }
@@ -249,6 +250,28 @@ fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<Strin
     statements.extend(tables.filter_map(|table| release_partitions::attachment(table, context)));
     // The referenced rows are found only after that.
     statements.append(&mut to_partitions);
+}
+
+/// PostgreSQL lacks the collations of MySQL, under which a row may spell its parent in another way.
+/// Such a key then stays NOT VALID, and still holds for new rows.
+fn add_foreign_key(
+    table: &Table,
+    key: &ForeignKey,
+    context: &Context,
+    statements: &mut Vec<String>,
+) {
+    let mut added = Vec::new();
+    add_constraint(table, (key.id, &key.name), context, &mut added);
+    for add in added {
+        if key.is_collated && !key.not_valid {
+            let of = table.qualified();
+            let name = quote(&key.name);
+            statements.push(format!("{add} NOT VALID"));
+            statements.push(format!("ALTER TABLE {of} VALIDATE CONSTRAINT {name}"));
+        } else {
+            statements.push(add);
+        }
+    }
 }
 
 /// Creates the views, each after those that it uses.
@@ -347,7 +370,9 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
         let of = table.qualified();
         let qualified = table.namespace.qualify(&index.name);
         let drop = format!("{required}DROP INDEX IF EXISTS {qualified}");
-        if index.constraint && index.unique && !index.options.deferrable && is_complete {
+        if repeats_primary_key(index, table) {
+            statements.push(format!("DROP INDEX IF EXISTS {qualified}"));
+        } else if index.constraint && index.unique && !index.options.deferrable && is_complete {
             let kind = if index.options.primary {
                 "PRIMARY KEY"
             } else {

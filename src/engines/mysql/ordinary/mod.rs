@@ -12,6 +12,7 @@ use pyql_catalog::schema::{
 };
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::stored;
+use pyql_introspection::generated::repeats_primary_key;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
@@ -189,7 +190,7 @@ impl Ordinary {
             .table
             .indexes
             .iter()
-            .filter(|index| !index.options.primary)
+            .filter(|index| !index.options.primary && !repeats_primary_key(index, &self.table))
         {
             let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
             match self.index_parts(index) {
