@@ -5,6 +5,7 @@
 //! In `expected-failures.txt`, a case has its mode in its name, and a request is named by its start.
 
 use std::panic::AssertUnwindSafe;
+use std::time::Instant;
 
 use futures::{FutureExt, StreamExt};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -355,14 +356,21 @@ fn chosen(engine: Engine) -> Vec<Case> {
 async fn run_cases(engine: Engine) -> Vec<String> {
     let servers = &Servers::default();
     let runs = chosen(engine).into_iter().map(|case| async move {
+        let began = Instant::now();
         // One case that cannot go on must not hide the results of the others.
         let outcome = AssertUnwindSafe(Box::pin(differences(servers, &case)))
             .catch_unwind()
             .await;
-        match outcome {
+        let wrong = match outcome {
             Ok(failures) => unexpected(&case.title(), &failures),
             Err(_) => vec![format!("{} has panicked, see above", case.title())],
+        };
+        // The output of a run that times out still shows how far it has come.
+        println!("{} in {:.0?}", case.title(), began.elapsed());
+        for text in &wrong {
+            println!("{text}");
         }
+        wrong
     });
     futures::stream::iter(runs)
         .buffer_unordered(CONCURRENT)

@@ -12,7 +12,9 @@ use pyql_catalog::collation::Definition;
 use pyql_catalog::named::ObjectKind::{
     self, Collation, SearchConfiguration, SearchDictionary, Statistics,
 };
-use pyql_catalog::schema::{CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use pyql_catalog::schema::{
+    CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table,
+};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::Inventory;
