@@ -30,3 +30,18 @@ insert into seen select id from hidden limit 20;
 insert into seen select id from hidden limit 20 offset 20;
 insert into seen select id from hidden offset 40;
 select count(*) from seen;
+
+-- pages-with-ties [pg maria+pg lite+pg] keys that are no integers, orders with ties, joins, and pages in transactions
+-- before: create table t (id varchar(9) primary key, n int, day int); create index t_day on t (day); insert into t with recursive s (g) as (select 1 union all select g + 1 from s where g < 400) select g * 173 % 401, g, g % 4 from s;
+-- before: create table bare (n int); insert into bare select n from t;
+create function hide(int) returns int language plpgsql as $$ begin return $1; end $$;
+-- pages: select n from bare
+-- pages: select hide(n) from bare
+-- pages: select hide(n) from t
+-- pages: select n from t where random() < 2
+-- pages: select n from t where hide(day) < 9
+-- pages: select n from t where day in (0, 1, 2, 3)
+-- pages: select n from t where n <= 200 union all select n from bare where n > 200
+-- pages: select n from t group by n
+-- pages: begin isolation level repeatable read; select n from t limit 20 offset {offset}; commit
+-- pages: begin; select n from t limit 20 offset {offset} for share; commit
