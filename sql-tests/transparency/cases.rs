@@ -73,7 +73,7 @@ async fn ask(client: &Client, sql: &str) -> (Answer, String) {
             });
             let counts = counts.collect();
             let mut rows = values(messages);
-            if !lowercase.contains("order by") {
+            if !is_ordered(&lowercase) {
                 rows.sort_unstable();
             }
             (Answer::Rows(rows, counts), String::new())
@@ -92,6 +92,14 @@ async fn ask(client: &Client, sql: &str) -> (Answer, String) {
             }
         }
     }
+}
+
+/// Whether a request has ORDER BY outside of all parentheses.
+fn is_ordered(lowercase: &str) -> bool {
+    lowercase.match_indices("order by").any(|(position, _)| {
+        let before = &lowercase[..position];
+        before.matches('(').count() == before.matches(')').count()
+    })
 }
 
 /// Whether a request only reads, so that each replica can answer it. Use VALUES to call a function
