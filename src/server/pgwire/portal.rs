@@ -61,7 +61,9 @@ impl Connection {
             described.columns.len(),
             FormatSubject::Columns,
         )?;
-        formats.check_columns(&described.columns)?;
+        if returns_rows(&described) {
+            formats.check_columns(&described.columns)?;
+        }
         let portal = Portal {
             sql: prepared.sql.clone(),
             reservation: self.session.control().reserve(row_bytes(&parameters))?,
