@@ -13,7 +13,7 @@ import re
 
 from psycopg.pq import TransactionStatus
 
-from regression import CONTROL, Client, Step, agree, settings, statement_id, treatment
+from regression import CONTROL, Client, Step, agree, statement_id, treatment
 from scripts import Script, outside_parentheses, substituted
 from server import Answer, Session
 
@@ -54,7 +54,7 @@ def load(name, path):
     needed, kept = set(re.findall(r"\w+", script.text.lower())), []
     for sql, command in reversed(list(Script(path.with_stem(SETUP)))):
         subject = re.match(r"(?i)(?:create \w+|insert into|copy) (\w+)", sql)
-        if command or sql.startswith("GRANT") or subject and subject[1].lower() in needed:
+        if command or subject and subject[1].lower() in needed:
             needed.update(re.findall(r"\w+", sql.lower()))
             kept.append(f"\\{command}" if command else sql)
     script.text = "\n".join([*reversed(kept), script.text])
@@ -157,10 +157,7 @@ class Comparison:
         return Answer() if answer.state == "0A000" else client.run(step)
 
     def is_refusal(self, expected, answer):
-        """pyql lacks many functions and notations that the regression files use, and has other errors for them."""
-        if not answer.state or answer.state == expected.state:
-            return False
-        return answer.state == "0A000" or is_regression_file(self.name) and not answer.state.startswith(("08", "57", "58", "XX"))
+        return answer.state == "0A000" != expected.state
 
     def check(self, step, key):
         """Runs a statement. Returns the direct answer, and a description of a wrong one."""
@@ -189,8 +186,6 @@ class Comparison:
     def failures(self, direct, twin, proxy):
         """Runs the rest of the script."""
         self.begin(direct, twin, proxy)
-        # The regression suite itself accounts for what pyql answers wrongly without a proxy.
-        known = {key for file, key in settings("wrong_answers.txt") if self.name == f"regress/{file}"}
         occurrences, functions_in_c = collections.Counter(), set()
         for step in steps(self.script, self.clients):
             waiting = [step]
@@ -200,7 +195,7 @@ class Comparison:
                 key = statement_id(step.sql, occurrences[step.sql])
                 if is_regression_file(self.name):
                     step.treatment = treatment(substituted(step.sql, self.direct.variables), functions_in_c)
-                if step.treatment == "skip" or key in known:
+                if step.treatment == "skip":
                     continue
                 expected, wrong = self.check(step, key)
                 waiting += generated(step, expected)
@@ -222,8 +217,6 @@ def changes_of_refusals(name, refused):
             yield f"refusal {key}", text
         return
     found = {key: f"{name} {key} {text}" for key, text in refused.items()}
-    if refused and is_regression_file(name):
-        found = {str(len(refused)): f"{name} {len(refused)} statements"}
     with REFUSALS.open("r+", errors="replace") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         lines = file.read().splitlines()
@@ -236,5 +229,4 @@ def changes_of_refusals(name, refused):
     changes = [f"new: {line}" for key, line in found.items() if key not in listed]
     changes += [f"gone: {line}" for key, line in listed.items() if key not in found]
     if changes:
-        details = list(refused.values()) if is_regression_file(name) else []
-        yield "refusals", "\n".join([*changes, *details, "If that is intended, PYQL_TEST_UPDATE=1 rewrites refusals.txt."])
+        yield "refusals", "\n".join([*changes, "If that is intended, PYQL_TEST_UPDATE=1 rewrites refusals.txt."])

@@ -17,6 +17,7 @@ import traceback
 
 import answers
 import databases
+from embedded import ComparisonWithEmbedded
 from proxy import Proxy
 from regression import scheduled
 
@@ -32,7 +33,7 @@ def failures(program, ports, name, path):
     direct, = databases.create_anew(ports[0], "shop")
     twin, = databases.create_anew(ports[1], "shop")
     source, mirror = databases.create_anew(ports[2], "shop", "mirror")
-    comparison = answers.Comparison(name, path)
+    comparison = (ComparisonWithEmbedded if answers.is_regression_file(name) else answers.Comparison)(name, path)
     comparison.run_before(direct, twin, source)
     with contextlib.closing(Proxy(program, source, mirror)) as proxy:
         if problem := proxy.start():
