@@ -50,10 +50,14 @@ impl WriteExecutor<'_> {
         if self.transaction.user().is_none() || statement.is_temporary() {
             return Ok(());
         }
+        // The statement may also change temporary objects, which no replica has.
+        let mut changes = statement.changes.clone();
+        changes.retain(|change| !change.is_temporary());
+        let is_refresh = statement.emptied.is_some();
         let mut followed = Ok(());
-        for source in self.sources_concerned(statement) {
+        for source in self.sources_concerned(&changes) {
             if followed.is_ok() {
-                followed = self.check_source_follows(statement, &source).await;
+                followed = self.check_source_follows(&changes, is_refresh, &source).await;
             }
         }
         // The source refuses a taken name too, but the check below has the better error for it.
@@ -68,13 +72,13 @@ impl WriteExecutor<'_> {
         let names = transaction.cluster.replicas.names().check_names(
             stored,
             transaction.draft().changes(),
-            &statement.changes,
+            &changes,
         );
         names.await.and(followed)
     }
 
     /// The sources that have to make a part of a statement in place.
-    fn sources_concerned(&self, statement: &SchemaStatement) -> Vec<Arc<ReplicaHandle>> {
+    fn sources_concerned(&self, changes: &[SchemaChange]) -> Vec<Arc<ReplicaHandle>> {
         let schema = &self.schema;
         let replicas = &self.transaction.cluster.replicas;
         let concerned = schema.sources().filter_map(|source| {
@@ -84,11 +88,9 @@ impl WriteExecutor<'_> {
             let stays = |change: &SchemaChange| {
                 matches!(change, SchemaChange::Privileges(_)) || schema.is_of_own_definition(change)
             };
-            let mut changes = statement
-                .changes
-                .iter()
-                .filter(|change| !(has_only_tables && stays(change)));
             changes
+                .iter()
+                .filter(|change| !(has_only_tables && stays(change)))
                 .any(|change| schema.concerns(source.database, change))
                 .then_some(handle)
         });
@@ -166,7 +168,8 @@ impl WriteExecutor<'_> {
     /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
     async fn check_source_follows(
         &mut self,
-        statement: &SchemaStatement,
+        changes: &[SchemaChange],
+        is_refresh: bool,
         source: &ReplicaHandle,
     ) -> Result<()> {
         let transaction = &*self.transaction;
@@ -175,8 +178,7 @@ impl WriteExecutor<'_> {
         let entry = transaction.cluster.entry()?;
         let user = transaction.user().and_then(|id| catalog.users.get(&id));
         // A refresh defines nothing.
-        let defines = !statement.changes.is_empty() && statement.emptied.is_none();
-        if defines && !user.is_some_and(|user| entry.is_administered_by(user)) {
+        if !is_refresh && !user.is_some_and(|user| entry.is_administered_by(user)) {
             self.schema.check_open()?;
             let message =
                 "only the owner of the database can change its schema while it has a source";
@@ -197,7 +199,7 @@ impl WriteExecutor<'_> {
         }
         let request = SourceRequest::Accept {
             schema: transaction.stored_schema(&self.schema).clone(),
-            changes: [transaction.draft().changes(), &statement.changes].concat(),
+            changes: [transaction.draft().changes(), changes].concat(),
             has_written: transaction.has_written_rows(),
         };
         let asked = self.wait_limits.wait(&transaction.cluster, async {
