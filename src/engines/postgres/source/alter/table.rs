@@ -28,6 +28,15 @@ pub(super) fn is_inherited(step: SchemaStep<'_>, table: TableId, object: ObjectI
     })
 }
 
+/// Whether a constraint is a check that a partition has from its parent. They correspond by name.
+fn is_inherited_check(schema: &Schema, table: &Table, id: ObjectId) -> bool {
+    let own = table.checks.iter().find(|check| check.id == id);
+    let parent = schema.partition_parent(table.id);
+    let parent = parent.and_then(|(parent, _)| schema.table(parent));
+    own.zip(parent)
+        .is_some_and(|(own, parent)| parent.checks.iter().any(|check| check.name == own.name))
+}
+
 pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
     let owner = sequence.owner.and_then(|(table, column)| {
         let table = schema.table(table)?;
@@ -267,6 +276,9 @@ impl TableChange<'_> {
         match step.change {
             SchemaChange::AddIndex { index, .. } => self.add_index(index),
             _ if is_inherited(step, old.id, id) => {}
+            // The server has made these changes with those of the parent.
+            SchemaChange::AddCheck { .. } | SchemaChange::RenameConstraint { .. }
+                if is_inherited_check(step.after, new, id) => {}
             SchemaChange::AddPrimaryKey { name, .. } => {
                 self.out.now.push(add_constraint(new, id, name, context))
             }
@@ -435,11 +447,11 @@ impl TableChange<'_> {
             SchemaChange::SetIdentity {
                 column, identity, ..
             } => self.set_identity(*column, identity.as_ref()),
-            // The server makes these changes of a partition with those of its parent.
-            _ if has_parent => {}
             SchemaChange::SetNotNull { column, .. } => {
                 self.alter(&format!("ALTER {} DROP NOT NULL", name(column)))
             }
+            // The server makes these changes of a partition with those of its parent.
+            _ if has_parent => {}
             SchemaChange::AddColumn { column, fill, .. } => self.add_column(column, fill),
             SchemaChange::DropColumn { column, .. } => {
                 self.alter(&format!("DROP COLUMN {}", name(column)))
