@@ -69,6 +69,13 @@ impl NamesInUse<'_> {
         self.numbered((first, second, label), NamesInUse::take_relation)
     }
 
+    /// Like `new_relation`, for the index of a constraint, whose name no other constraint may have.
+    pub(crate) fn new_key(&mut self, first: &str, second: &str, label: &str) -> String {
+        self.numbered((first, second, label), |names, name| {
+            !names.schema.has_constraint_named(names.namespace, name) && names.take_relation(name)
+        })
+    }
+
     /// Like `new_relation`, but for the names of constraints.
     pub(crate) fn new_constraint(&mut self, first: &str, second: &str, label: &str) -> String {
         self.numbered((first, second, label), NamesInUse::take_constraint)

@@ -171,8 +171,14 @@ impl DdlPlanner<'_> {
         columns: &str,
         label: &str,
     ) -> Result<String> {
+        // All labels but that of CREATE INDEX belong to constraints.
+        let is_constraint = label != "idx";
         let Some(name) = given else {
-            return Ok(self.names().new_relation(&table.name, columns, label));
+            return Ok(if is_constraint {
+                self.names().new_key(&table.name, columns, label)
+            } else {
+                self.names().new_relation(&table.name, columns, label)
+            });
         };
         self.not_reserved(name)?;
         if !self.names().take_relation(&name.text) {
@@ -181,8 +187,7 @@ impl DdlPlanner<'_> {
                 format!("relation \"{}\" already exists", name.text),
             ));
         }
-        // All labels but that of CREATE INDEX belong to constraints.
-        if label != "idx" {
+        if is_constraint {
             let checks = table.checks.iter().map(|check| &check.name);
             let mut others = checks.chain(table.foreign_keys.iter().map(|key| &key.name));
             if others.any(|other| *other == name.text) {
