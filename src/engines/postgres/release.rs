@@ -323,6 +323,10 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
         if let Some(default) = definitions::default(context, column) {
             statements.push(format!("{change} SET DEFAULT {default}"));
         }
+        // A column that was added to a table with rows has been nullable, so that they could fill it.
+        if column.not_null && (column.identity.is_some() || schema.default_of(column).is_some()) {
+            statements.push(format!("{change} SET NOT NULL"));
+        }
         let identity = column.identity.as_ref();
         let numbered = identity
             .and_then(|identity| Some((identity, schema.sequences.get(&identity.sequence)?)));
