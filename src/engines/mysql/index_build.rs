@@ -182,6 +182,7 @@ impl OnlineBuilder {
             before: schema,
             after,
             last: after,
+            end: after,
         };
         let clause = source::alter::clause(session, step, &planned.table).await?;
         Ok((planned.table.name.clone(), clause))

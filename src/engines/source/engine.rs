@@ -331,6 +331,8 @@ pub struct SchemaStep<'a> {
     pub after: &'a Arc<Schema>,
     /// The schema after the changes that belong to the same statements.
     pub last: &'a Arc<Schema>,
+    /// The schema at the end of the transaction, as far as that is known.
+    pub end: &'a Arc<Schema>,
 }
 
 /// The statements that make a schema change.

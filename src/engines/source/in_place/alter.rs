@@ -78,6 +78,7 @@ pub(crate) async fn accept(
             before: &before,
             after: &after,
             last,
+            end: last,
         };
         let alteration = connection
             .alteration(step)
@@ -266,12 +267,14 @@ impl SchemaEntry {
             .lasts
             .pop_front()
             .unwrap_or_else(|| schemas.after.clone());
+        let end = &self.lasts.back().unwrap_or(last).clone();
         let step = SchemaStep {
             change,
             first: schemas.first,
             before: schemas.before,
             after: schemas.after,
             last,
+            end,
         };
 
         // After a reimport the user's tables have the change already, and only pyql's copies of

@@ -57,7 +57,9 @@ impl WriteExecutor<'_> {
         let mut followed = Ok(());
         for source in self.sources_concerned(&changes) {
             if followed.is_ok() {
-                followed = self.check_source_follows(&changes, is_refresh, &source).await;
+                followed = self
+                    .check_source_follows(&changes, is_refresh, &source)
+                    .await;
             }
         }
         // The source refuses a taken name too, but the check below has the better error for it.

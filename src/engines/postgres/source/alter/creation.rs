@@ -23,6 +23,7 @@ pub(in crate::source) fn creation(schema: &Schema) -> Creation {
         before: empty,
         after: schema,
         last: schema,
+        end: schema,
     };
     let mut creation = Creation::from([(NO_TABLE, other_objects(step, context))]);
     for stored_view in schema.views.values() {

@@ -238,6 +238,12 @@ fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
     let name = new.qualified();
     let options = release::options(new);
     let is_of_identity = release::is_of_identity(new, step.last);
+    // The sequence of a new identity is created at the end of the transaction, in its final form.
+    let kind = if release::is_of_identity(new, step.before) {
+        "SEQUENCE IF EXISTS"
+    } else {
+        "SEQUENCE"
+    };
     match step.before.sequences.get(&new.id) {
         _ if new.hidden => Vec::new(),
         // Its column creates it.
@@ -246,7 +252,7 @@ fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
         // It has moved with its table.
         Some(old) if old.namespace != new.namespace && new.owner.is_some() => Vec::new(),
         Some(old) if old.qualified() != name => moved(
-            &format!("SEQUENCE {}", old.qualified()),
+            &format!("{kind} {}", old.qualified()),
             old.namespace,
             new.namespace,
             &new.name,
@@ -256,7 +262,7 @@ fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
             let owner = (old.owner != new.owner && !is_of_identity)
                 .then(|| table::ownership(new, step.after));
             [format!(
-                "ALTER SEQUENCE {name} AS {} {options}{cycle}",
+                "ALTER {kind} {name} AS {} {options}{cycle}",
                 new.ty
             )]
             .into_iter()

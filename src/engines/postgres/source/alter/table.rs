@@ -236,15 +236,25 @@ impl TableChange<'_> {
             .push(format!("ALTER TABLE {} {change}", self.old.qualified()));
     }
 
-    fn alter_at_end(&mut self, column: ColumnId, change: &str) {
-        let last = self.step.last.table(self.old.id);
-        if let Some((table, column)) = last.and_then(|table| Some((table, table.column(column)?))) {
+    /// Changes a column after the rows of the transaction. `change` gets the column as it is then,
+    /// since later statements may have renamed it or undone the change.
+    fn alter_at_end(&mut self, column: ColumnId, change: impl FnOnce(&Column) -> Option<String>) {
+        if let Some(table) = self.step.end.table(self.old.id)
+            && let Some(column) = table.column(column)
+            && let Some(change) = change(column)
+        {
             self.out.at_end.push(format!(
                 "ALTER TABLE {} ALTER {} {change}",
                 table.qualified(),
                 quote(&column.name)
             ));
         }
+    }
+
+    fn set_not_null(&mut self, column: ColumnId) {
+        self.alter_at_end(column, |column| {
+            column.not_null.then(|| "SET NOT NULL".to_owned())
+        });
     }
 
     fn translate(&mut self) -> Translation<()> {
@@ -443,7 +453,7 @@ impl TableChange<'_> {
                 column,
                 not_null: true,
                 ..
-            } => self.alter_at_end(*column, "SET NOT NULL"),
+            } => self.set_not_null(*column),
             SchemaChange::SetIdentity {
                 column, identity, ..
             } => self.set_identity(*column, identity.as_ref()),
@@ -500,8 +510,11 @@ impl TableChange<'_> {
                 "ADD {}",
                 definition(&plain, self.new, self.context)
             ));
-            let domain = self.collated(column.id, column.declared());
-            self.alter_at_end(column.id, &format!("TYPE {domain}"));
+            let end = self.step.end;
+            self.alter_at_end(column.id, |column| {
+                let collate = collate_clause(column.collation, end);
+                Some(format!("TYPE {}{collate}", column.declared()))
+            });
         } else {
             self.add_filled(column, fill);
         }
@@ -512,14 +525,10 @@ impl TableChange<'_> {
             .now
             .extend(owned_sequences(self.new, self.step, |id| id == column.id));
         if column.not_null {
-            self.alter_at_end(column.id, "SET NOT NULL");
+            self.set_not_null(column.id);
         }
-        if let Some(numbering) = column
-            .identity
-            .as_ref()
-            .and_then(|identity| numbering(identity, self.step.last))
-        {
-            self.alter_at_end(column.id, &format!("ADD{numbering}"));
+        if let Some(identity) = &column.identity {
+            self.put_identity(column.id, identity.sequence, true);
         }
     }
 
@@ -550,16 +559,24 @@ impl TableChange<'_> {
             return;
         };
         let name = quote(&column.name);
-        match (identity, &column.identity) {
-            (None, _) => self.alter(&format!("ALTER {name} DROP IDENTITY IF EXISTS")),
-            (Some(new), Some(_)) => {
-                self.alter(&format!("ALTER {name} SET GENERATED {}", when(new)))
-            }
-            (Some(new), None) => self.alter_at_end(
-                id,
-                &format!("ADD{}", numbering(new, self.step.last).unwrap_or_default()),
-            ),
+        match identity {
+            None => self.alter(&format!("ALTER {name} DROP IDENTITY IF EXISTS")),
+            Some(new) => self.put_identity(id, new.sequence, column.identity.is_none()),
         }
+    }
+
+    /// Adds or changes an identity. It needs NOT NULL, which waits for the end of the transaction.
+    fn put_identity(&mut self, column: ColumnId, sequence: ObjectId, is_new: bool) {
+        let end = self.step.end;
+        self.alter_at_end(column, |column| {
+            let identity = column.identity.as_ref();
+            let identity = identity.filter(|identity| identity.sequence == sequence)?;
+            Some(if is_new {
+                format!("ADD{}", numbering(identity, end)?)
+            } else {
+                format!("SET GENERATED {}", when(identity))
+            })
+        });
     }
 
     fn attach(&mut self) {
@@ -567,10 +584,16 @@ impl TableChange<'_> {
         let id = self.old.id;
         let parent = |schema: &Schema| schema.partition_parent(id).map(|(parent, _)| parent);
         match (parent(step.before), parent(step.after)) {
-            (None, Some(_)) => self
-                .out
-                .now
-                .extend(release_partitions::attachment(self.new, self.context)),
+            (None, Some(_)) => {
+                // A partition must have its parent's NOT NULL, which may still wait for the end.
+                let table = self.new;
+                for (_, column) in table.visible().filter(|(_, column)| column.not_null) {
+                    self.alter(&format!("ALTER {} SET NOT NULL", quote(&column.name)));
+                }
+                self.out
+                    .now
+                    .extend(release_partitions::attachment(table, self.context));
+            }
             (Some(parent), None) => {
                 let detach = |parent: &std::sync::Arc<Table>| {
                     format!(
