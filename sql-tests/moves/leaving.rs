@@ -234,6 +234,18 @@ async fn dropped_database(kind: Kind) {
         refused(try_directly(&url, &insert("fenced")).await, "pyql");
         flags = vec![rejoin];
     }
+
+    // An agent that has missed the release says how to complete it.
+    run(&moved.client().await, BURN).await;
+    moved.agent = None;
+    run(
+        &moved.bed.client("pyql").await,
+        "DROP DATABASE shop WITH (FORCE)",
+    )
+    .await;
+    refused(moved.try_join(INIT).await, "pyql release --force");
+    release_command(&["--force", "--db", &url]).expect("it is released");
+    assert!(next_id(&url).await > 93);
 }
 
 async fn handed_over_mirror(kind: Kind) {
@@ -262,6 +274,28 @@ async fn handed_over_mirror(kind: Kind) {
         directly(&moved.url(), "SELECT count(*) FROM items").await,
         "3"
     );
+}
+
+/// The nodes still count on the mirror, and would fill it again.
+async fn mirror_released_without_the_nodes(kind: Kind) {
+    let mut moved = Move::new(kind, "shop", "CREATE TABLE own (id int)").await;
+    moved
+        .bed
+        .create_cluster("shop", &Kind::Postgres.items())
+        .await;
+    moved.join(&["--replace"]).await;
+    run(&moved.client().await, BURN).await;
+    moved.bed.is_in_sync("shop").await.expect("it is filled");
+    moved.agent = None;
+    let url = moved.url();
+    eventually("it is released", async || {
+        release_command(&["--force", "--db", &url])
+    })
+    .await;
+    let id = next_id(&url).await;
+    assert!(id > 31, "{id}");
+    rejoin_code(moved.try_join(&["--replace"]).await);
+    assert_eq!(next_id(&url).await, id + 1);
 }
 
 /// Releases a source and a mirror through the nodes, first with copies there, and then without.
@@ -321,4 +355,5 @@ tests! {
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),
     release_by_hand_over_is_final: rotate(Kind::ALL, handed_over_mirror),
+    release_without_the_nodes_is_final: rotate(Kind::ALL, mirror_released_without_the_nodes),
 }

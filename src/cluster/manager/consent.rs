@@ -38,6 +38,11 @@ fn code(used: &UsedConsent) -> String {
     format!("r{:08x}", used.code)
 }
 
+/// Whether the database still is a source or a mirror, as far as it knows.
+fn is_marked(found: &DatabaseDescription) -> bool {
+    found.cluster.is_some() || found.source_of.is_some()
+}
+
 impl JoinManager {
     /// The earlier uses of the same flags, the newest first.
     fn uses_of(&self, consent: &Consent) -> Vec<UsedConsent> {
@@ -66,9 +71,14 @@ impl JoinManager {
         }
         for used in &uses {
             if self.has_left(cluster, found, consent, used).await {
+                let next_step = if is_marked(found) {
+                    "Its agent has missed the release, so it still refuses direct writes: run `pyql release --force --db URL`"
+                } else {
+                    "Take the database out of the flags, or stop its agent"
+                };
                 let message = format!(
                     "{} was released, and a restart with the same flags does not take it back. \
-                     Take the database out of the flags, or stop its agent. To let it join again, add --rejoin {}",
+                     {next_step}. To let it join again, add --rejoin {}",
                     found.location,
                     code(used)
                 );
@@ -94,8 +104,7 @@ impl JoinManager {
                 && found.forbids_replace
                 && would_replace;
         }
-        let is_marked = found.cluster.is_some() || found.source_of.is_some();
-        let is_empty = !is_marked && found.tables.is_empty();
+        let is_empty = !is_marked(found) && found.tables.is_empty();
         // The nodes remove a mirror that stays away, without releasing it.
         let phase = cluster.schema.source.as_ref().map(|source| source.phase);
         let returns = found.cluster == Some(cluster.id)
