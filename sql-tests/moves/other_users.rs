@@ -185,7 +185,8 @@ async fn publication_after_the_start() {
     directly(&admin, slot).await;
     let kinds = "SELECT chr(get_byte(data, 0)) FROM pg_logical_slot_get_binary_changes('events', NULL, NULL, \
         'proto_version', '1', 'publication_names', 'events') WHERE get_byte(data, 0) IN (ascii('I'), ascii('D'))";
-    let outbox = "BEGIN; INSERT INTO outbox VALUES ('a', 1); DELETE FROM outbox; COMMIT";
+    run(&client, "INSERT INTO counter VALUES (1, 0)").await;
+    let outbox = "BEGIN; INSERT INTO outbox VALUES ('a', 1); UPDATE counter SET n = n + 1; DELETE FROM outbox; COMMIT";
     eventually("the consumer gets an outbox row", async || {
         run(&client, outbox).await;
         directly(&admin, kinds).await == "I D"
@@ -193,11 +194,13 @@ async fn publication_after_the_start() {
     .await;
 
     // A refused transaction reaches nobody, and the source stays in sync.
+    run(&client, "UPDATE counter SET n = 0").await;
     directly(&source, "ALTER TABLE outbox ADD CHECK (n > 0)").await;
     let refusal = answer(&client, &outbox.replace(", 1)", ", 0)")).await;
     assert_eq!(refusal, "23514");
     run(&client, outbox).await;
     assert_eq!(directly(&admin, kinds).await, "I D");
+    assert_eq!(directly(&source, "SELECT n FROM counter").await, "1");
 }
 
 /// Starts a proxy and stops it. Returns what it has printed, as an error if it has ended by itself.

@@ -475,7 +475,7 @@ impl Writer {
         // The server gets only the resulting rows, so it cannot decide differently.
         let is_published = tables.iter().any(|table| run.schema.is_published(*table));
         if is_published && self.session.may_refuse() && self.write_in_order(entries, run).await? {
-            return Ok(());
+            tables.retain(|table| !run.schema.is_published(*table));
         }
         self.write_changes(tables, run).await
     }

@@ -80,8 +80,8 @@ fn table_changes(table: &Arc<Table>, rows: &[RowChange]) -> TableChanges {
 }
 
 impl Writer {
-    /// Writes a decided group change by change, if it is one successful transaction that needs that.
-    /// Returns whether it was.
+    /// Writes the published tables of a decided group change by change, if the group is one
+    /// successful transaction that has its rows. Returns whether it is.
     pub(super) async fn write_in_order(
         &mut self,
         entries: &[ApplyEntry<'_>],
@@ -114,7 +114,6 @@ impl Writer {
         for write in &only.writes {
             self.write_one(write, run).await?;
         }
-        self.partial.clear()?;
         Ok(true)
     }
 
@@ -124,7 +123,7 @@ impl Writer {
         run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
         let schema = run.schema.clone();
-        for id in write.tables() {
+        for id in write.tables().iter().filter(|id| schema.is_published(**id)) {
             let table = table_of(&schema, *id)?;
             match write {
                 Write::Insert { rows, .. } => {

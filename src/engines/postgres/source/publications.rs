@@ -28,10 +28,10 @@ pub(crate) const OF_ALL_TABLES: &str =
 /// The name that the publication `s` has while it is set aside. A hash fits whatever the length.
 const KEPT_NAME: &str = "'pyql_kept_' || pg_catalog.left(pg_catalog.encode(pg_catalog.sha256(pg_catalog.convert_to(s.pubname::text, 'UTF8')), 'hex'), 32)";
 
-/// Each stand-in `s` with its original `k`.
+/// Each stand-in `s` with its original `k`. Only a superuser could forge a publication of all tables.
 fn stand_ins() -> String {
     format!(
-        "pg_catalog.pg_publication s JOIN pg_catalog.pg_publication k ON k.pubname = {KEPT_NAME}"
+        "pg_catalog.pg_publication s JOIN pg_catalog.pg_publication k ON k.puballtables AND k.pubname = {KEPT_NAME}"
     )
 }
 
