@@ -395,7 +395,8 @@ impl SequencerTask {
 
             // The entry that logs this transaction must also carry the sequences that it has
             // created or restarted.
-            self.allocator.adopt(&order.sequence_values);
+            self.allocator
+                .adopt_undecided(order.id, &order.sequence_values);
             let id = order.id;
             let idempotency_record = order.idempotency_record;
             match order.content {

@@ -7,7 +7,7 @@ use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::HeldLocks;
-use pyql_types::id::Index;
+use pyql_types::id::{Index, TransactionId};
 use pyql_types::write::{Failure, Outcome, REFUSED_BY_SOURCE};
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +28,7 @@ pub async fn submit(
     let cancel = cancel.clone();
     let submitted = async move {
         let id = order.id;
+        let restarts = !order.sequence_values.is_empty();
         // The transaction can only be in a later entry, which bounds the search after a failover.
         let since = own.log.with_state(|state| state.applied);
         let mut decided = own.sequencer.submit(order, &cancel).await;
@@ -49,7 +50,12 @@ pub async fn submit(
             .as_ref()
             .ok()
             .filter(|(_, outcome)| outcome.result.is_ok());
+        // The locks keep writers from drawing numbers before a failed restart is taken back.
+        let has_taken_back = restarts && settle_restarts(&own, id, &decided);
         own.locks.release(&held, applied.map(|(index, _)| *index));
+        if has_taken_back {
+            Box::pin(own.log_moved_sequences()).await;
+        }
         decided
     };
 
@@ -67,6 +73,25 @@ pub async fn submit(
         Ok(_) => Ok(decided),
         Err(failure) => Err(error_of(failure).into()),
     }
+}
+
+/// Takes back the restarts of sequences if their transaction has failed. Returns whether it has.
+fn settle_restarts(
+    cluster: &DataCluster,
+    id: TransactionId,
+    decided: &Result<Decided, StatementError>,
+) -> bool {
+    let has_failed = match decided {
+        Ok((_, outcome)) => outcome.result.is_err(),
+        Err(StatementError::Error(error)) => error.state() != SqlState::OUTCOME_UNKNOWN,
+        Err(StatementError::Replan) => true,
+    };
+    // Without a definition, the allocator is not used any more.
+    let Ok(definition) = cluster.definition() else {
+        return false;
+    };
+    cluster.allocator.settle(id, has_failed, &definition.schema);
+    has_failed
 }
 
 /// Counts the written rows for the statistics, except those in chunks, which were counted when

@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Sequence};
+use pyql_engine::sequences::later;
 use pyql_expression::sequences::Sequences;
-use pyql_types::id::ObjectId;
+use pyql_types::id::{ObjectId, TransactionId};
 
 /// Allocates the values of a data cluster's sequences on the leader.
 #[derive(Default)]
@@ -27,6 +28,15 @@ pub struct SequenceAllocator {
 struct AllocatorState {
     values: BTreeMap<ObjectId, SequenceValue>,
     dirty: BTreeSet<ObjectId>,
+    /// The restarts of the transactions that are being logged, which a source may still refuse.
+    undecided: BTreeMap<TransactionId, Vec<Restart>>,
+}
+
+struct Restart {
+    sequence: ObjectId,
+    /// `None` if the sequence had no position yet.
+    from: Option<SequenceValue>,
+    to: SequenceValue,
 }
 
 impl SequenceAllocator {
@@ -35,7 +45,7 @@ impl SequenceAllocator {
         SequenceAllocator {
             state: Mutex::new(AllocatorState {
                 values: values.iter().map(|(id, value)| (*id, *value)).collect(),
-                dirty: BTreeSet::new(),
+                ..AllocatorState::default()
             }),
         }
     }
@@ -120,6 +130,49 @@ impl SequenceAllocator {
         state
             .dirty
             .extend(sequence_values.iter().map(|(id, _)| *id));
+    }
+
+    /// Like [`SequenceAllocator::adopt`], for a transaction that may still fail. Its outcome must be
+    /// passed to [`SequenceAllocator::settle`].
+    pub fn adopt_undecided(
+        &self,
+        transaction: TransactionId,
+        sequence_values: &[(ObjectId, SequenceValue)],
+    ) {
+        if sequence_values.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        let mut restarts = Vec::new();
+        for &(sequence, to) in sequence_values {
+            let from = state.values.insert(sequence, to);
+            state.dirty.insert(sequence);
+            restarts.push(Restart { sequence, from, to });
+        }
+        state.undecided.insert(transaction, restarts);
+    }
+
+    /// Keeps the restarts of a transaction, or takes them back if it `has_failed`. `schema` has the
+    /// sequences without the transaction's changes.
+    pub fn settle(&self, transaction: TransactionId, has_failed: bool, schema: &Schema) {
+        let mut state = self.state.lock();
+        let restarts = state.undecided.remove(&transaction).unwrap_or_default();
+        if !has_failed {
+            return;
+        }
+        for Restart { sequence, from, to } in restarts {
+            let Some(sequence) = schema.sequences.get(&sequence) else {
+                continue;
+            };
+            let from = from.unwrap_or_else(|| SequenceValue::before_first(sequence));
+            // The numbers that others have drawn since the restart stay used.
+            let position = match state.values.get(&sequence.id) {
+                Some(now) if *now != to => later(sequence, from, *now),
+                _ => from,
+            };
+            state.values.insert(sequence.id, position);
+            state.dirty.insert(sequence.id);
+        }
     }
 
     /// Forgets the sequences that a schema does not have.
