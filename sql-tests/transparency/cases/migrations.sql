@@ -35,3 +35,25 @@ drop table scratch, kept;
 create table t (a int, constraint t_a_key check (a > 0));
 alter table t add unique (a);
 -- direct: select conname from pg_constraint where conrelid = 't'::regclass order by 1;
+
+-- sequence-limits [pg] the source's own position of a sequence is outside the new limits
+-- before: create sequence s;
+values (setval('s', 500));
+alter sequence s minvalue 100 start 100;
+values (nextval('s'));
+alter sequence s increment -1 minvalue -9 maxvalue -1 start -1 restart;
+values (nextval('s'));
+
+-- refused-restart [pg] a transaction that the source refuses restarts no sequence
+-- before: create table t (id serial primary key, name text); create index on t (name); insert into t (name) values ('a'), ('b');
+begin; truncate t restart identity; insert into t (name) select string_agg(md5(n::text), '') from generate_series(1, 1000) n; commit;
+insert into t (name) values ('c') returning id;
+begin; alter sequence t_id_seq restart; insert into t select 9, string_agg(md5(n::text), '') from generate_series(1, 1000) n; commit;
+-- restart:
+insert into t (name) values ('d') returning id;
+
+-- invalid-domain-values [pg] rows without a key can be corrected, although they violate a NOT VALID check
+create domain small as int; create table t (a small); insert into t values (55), (66), (1);
+alter domain small add constraint below check (value < 11) not valid;
+update t set a = 10 where a = 55;
+delete from t where a = 66;

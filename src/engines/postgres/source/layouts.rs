@@ -14,9 +14,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::connection::SourceConnection;
 
 /// The columns of all tables: with the type, the category of its base type, and whether texts sort by
-/// their bytes.
+/// their bytes. A domain's base type stands for it, since old rows may violate a NOT VALID check.
 const COLUMNS: &str = "
-    SELECT nspname, relname, attname, format_type(atttypid, atttypmod), typcategory, attgenerated,
+    SELECT nspname, relname, attname,
+        CASE typtype WHEN 'd' THEN format_type(typbasetype, typtypmod) ELSE format_type(atttypid, atttypmod) END,
+        typcategory, attgenerated,
         attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated),
         attidentity
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace

@@ -261,13 +261,14 @@ fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
             let cycle = if new.cycle { "" } else { " NO CYCLE" };
             let owner = (old.owner != new.owner && !is_of_identity)
                 .then(|| table::ownership(new, step.after));
-            [format!(
-                "ALTER {kind} {name} AS {} {options}{cycle}",
-                new.ty
-            )]
-            .into_iter()
-            .chain(owner)
-            .collect()
+            let alter = format!("ALTER {kind} {name} AS {} {options}{cycle}", new.ty);
+            // The server's position is outdated until the release, and may be outside the new limits.
+            let block = format!(
+                "BEGIN {alter}; EXCEPTION WHEN invalid_parameter_value THEN {alter} RESTART; END"
+            );
+            std::iter::once(format!("DO {}", quote_literal(&block)))
+                .chain(owner)
+                .collect()
         }
     }
 }
