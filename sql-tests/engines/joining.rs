@@ -3,7 +3,7 @@
 
 use tokio_postgres::Client;
 
-use crate::harness::agent::Agent;
+use crate::harness::agent::{Agent, rejoin_code};
 use crate::harness::query::{answer, becomes, check, run};
 use crate::harness::testbed::Testbed;
 
@@ -218,7 +218,11 @@ async fn founds_again(testbed: &Testbed, database: &Client, agent: Agent) -> Vec
     drop(agent);
     let mut wrong = Vec::new();
     check(database, LEFT, &mut wrong).await;
-    match testbed.join("shop", &["--action", "init"]).await {
+    let code = rejoin_code(testbed.join("shop", &["--action", "init"]).await);
+    match testbed
+        .join("shop", &["--action", "init", "--rejoin", &code])
+        .await
+    {
         Ok(_agent) => wrong.extend(testbed.differences("shop", &SHOP_TABLES).await),
         Err(report) => wrong.push(report),
     }

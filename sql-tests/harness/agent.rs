@@ -64,3 +64,14 @@ impl Drop for Agent {
         let _ = self.child.wait();
     }
 }
+
+/// The code for `--rejoin` that the agent of a released database names when it ends.
+pub(crate) fn rejoin_code<T>(joined: Result<T, String>) -> String {
+    let said = joined.err().expect("a released database does not join");
+    let after = said.split_once("--rejoin ").map(|(_, after)| after);
+    let after = after.unwrap_or_else(|| panic!("it names no code: {said}"));
+    after
+        .chars()
+        .take_while(char::is_ascii_alphanumeric)
+        .collect()
+}

@@ -3,6 +3,7 @@
 
 use super::proxy::{Server, directly, insert, traces, try_directly};
 use super::{Kind, Move, failure, refused};
+use crate::harness::agent::rejoin_code;
 use crate::harness::proxied::{Proxied, release_command};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
@@ -49,17 +50,6 @@ async fn next_id(url: &str) -> u64 {
     directly(url, &insert("direct")).await;
     let id = directly(url, "SELECT max(id) FROM items").await;
     id.parse().expect("it is a number")
-}
-
-/// The code that a refused agent names for `--rejoin`.
-fn rejoin_code(joined: Result<String, String>) -> String {
-    let said = joined.expect_err("a released database does not join");
-    let after = said.split_once("--rejoin ").map(|(_, after)| after);
-    let after = after.unwrap_or_else(|| panic!("it names no code: {said}"));
-    after
-        .chars()
-        .take_while(char::is_ascii_alphanumeric)
-        .collect()
 }
 
 #[track_caller]

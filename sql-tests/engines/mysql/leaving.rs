@@ -187,7 +187,8 @@ async fn interrupted(testbed: &Testbed) -> Result<Vec<String>, String> {
         .await?;
     let uses = [
         ("SHOW TABLES; SHOW TRIGGERS", "_pyql_identity t u"),
-        ("INSERT INTO t VALUES (); SELECT max(id) FROM t", "8"),
+        // A release without the log skips 1,000 numbers.
+        ("INSERT INTO t VALUES (); SELECT max(id) FROM t", "1001"),
         ("DELETE FROM t", "ERROR 1451"),
     ];
     wrong.extend(
