@@ -7,7 +7,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::trigger::Trigger;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
-use pyql_expression::function::{deparse_stored, routine_text};
+use pyql_expression::function::{deparse_stored, registry, routine_text};
 use pyql_expression::stored;
 use pyql_types::name::{joined, quote};
 
@@ -74,7 +74,9 @@ pub(crate) fn create_routine(
             .map_or_else(String::new, |routine| {
                 routine.namespace.qualify(&routine.name)
             }),
-        Callee::BuiltIn(name) => quote(name.split('(').next().unwrap_or_default()),
+        Callee::BuiltIn(id) => {
+            registry::by_sql_id(id).map_or_else(String::new, |function| quote(function.name))
+        }
     };
     let parts = [
         Some(format!("SFUNC = {}", name(&aggregate.step))),
