@@ -37,6 +37,27 @@ fn is_inherited_check(schema: &Schema, table: &Table, id: ObjectId) -> bool {
         .is_some_and(|(own, parent)| parent.checks.iter().any(|check| check.name == own.name))
 }
 
+/// Whether a partitioned table gets an index that some partitions lack, as with ON ONLY.
+fn is_only(step: SchemaStep<'_>, table: TableId, index: ObjectId) -> bool {
+    let partitions = step.last.partitions_of(table);
+    step.last.relation_with(index.0).is_some()
+        && partitions
+            .iter()
+            .any(|(partition, _)| step.last.heir(*partition, index).is_none())
+}
+
+/// The parent's index to which ALTER INDEX attaches an index of a partition. `None` if the server
+/// creates or finds the partition's index itself, because the partition or the parent's index is new.
+fn attached_to(step: SchemaStep<'_>, table: TableId, index: ObjectId) -> Option<ObjectId> {
+    let (parent, _) = step.first.partition_parent(table)?;
+    if step.last.partition_parent(table)?.0 != parent {
+        return None;
+    }
+    let of = *step.last.partitioning.get(&table)?.inherited.get(&index)?;
+    let is_later = step.first.relation_with(of.0).is_some() || is_only(step, parent, of);
+    (is_later && step.first.heir(table, of).is_none()).then_some(of)
+}
+
 pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
     let owner = sequence.owner.and_then(|(table, column)| {
         let table = schema.table(table)?;
@@ -285,14 +306,14 @@ impl TableChange<'_> {
         let index = format!("{}.{name}", quote(old.namespace.name()));
         match step.change {
             SchemaChange::AddIndex { index, .. } => self.add_index(index),
+            SchemaChange::AddPrimaryKey { name, .. } if self.creates_index(id) => {
+                let add = self.restricted(id, add_constraint(new, id, name, context));
+                self.out.now.push(add);
+            }
             _ if is_inherited(step, old.id, id) => {}
             // The server has made these changes with those of the parent.
             SchemaChange::AddCheck { .. } | SchemaChange::RenameConstraint { .. }
                 if is_inherited_check(step.after, new, id) => {}
-            SchemaChange::AddPrimaryKey { name, .. } => {
-                self.out.now.push(add_constraint(new, id, name, context))
-            }
-
             SchemaChange::AddCheck { check, .. } => {
                 self.out
                     .now
@@ -323,12 +344,30 @@ impl TableChange<'_> {
         Ok(())
     }
 
+    /// Whether a new index needs a statement, since it does not come with that of the parent.
+    fn creates_index(&self, id: ObjectId) -> bool {
+        let table = self.new.id;
+        !is_inherited(self.step, table, id) || attached_to(self.step, table, id).is_some()
+    }
+
+    /// Adds ONLY to the statement for an index or its constraint, if the partitions are to lack it.
+    fn restricted(&self, id: ObjectId, statement: String) -> String {
+        if !is_only(self.step, self.new.id, id) {
+            return statement;
+        }
+        match statement.strip_prefix("ALTER TABLE ") {
+            Some(rest) => format!("ALTER TABLE ONLY {rest}"),
+            // A partitioned index is printed with ONLY.
+            None => definitions::index(self.context, id).unwrap_or(statement),
+        }
+    }
+
     /// Adds an index or its constraint, with the index that was built in advance if there is one.
     fn add_index(&mut self, index: &Index) {
         let table = self.new;
         let name = &index.name;
-        let add = add_index(table, index, self.context);
-        let is_own = !is_inherited(self.step, table.id, index.id);
+        let add = self.restricted(index.id, add_index(table, index, self.context));
+        let is_own = self.creates_index(index.id);
         if !index.constraint {
             self.out.now.push(adopting(
                 table,
@@ -604,7 +643,26 @@ impl TableChange<'_> {
                 };
                 self.out.now.extend(step.before.table(parent).map(detach));
             }
-            _ => {}
+            (Some(_), Some(_)) => self.attach_indexes(),
+            (None, None) => {}
+        }
+    }
+
+    fn attach_indexes(&mut self) {
+        let step = self.step;
+        let table = self.old.id;
+        let name = |id: ObjectId| {
+            let index = step.after.relation_with(id.0)?;
+            Some(index.namespace.qualify(index.name))
+        };
+        for (own, of) in step.after.partitioning_of(table).inherited {
+            if step.before.heir(table, of).is_none()
+                && attached_to(step, table, own).is_some()
+                && let Some((of, own)) = name(of).zip(name(own))
+            {
+                let attach = format!("ALTER INDEX {of} ATTACH PARTITION {own}");
+                self.out.now.push(attach);
+            }
         }
     }
 }
