@@ -20,6 +20,14 @@ LEFTOVERS = """
 
 HEADER = re.compile(r"(?m)^-- Name: (.*); Type: (.*); Schema: (.*); Owner: .*\n")
 
+# The parts of a dump that pyql is known to leave out in any script. Each is a check of its own, so that the
+# list of expected failures needs one line for it, and any other difference in the same object still fails.
+OMISSIONS = {
+    "generated columns": r" GENERATED ALWAYS AS \(.*\) STORED|CREATE TRIGGER zz_generate_columns .*|(?s:CREATE FUNCTION \S+\.generate_columns_\d+\(.*)",
+    "storage options": r"(?<=CREATE )UNLOGGED |(?<=\))\sWITH \([\w.]+=[^()]*\)|\nALTER TABLE ONLY .* (?:SET (?:STORAGE|COMPRESSION|STATISTICS)|REPLICA IDENTITY) .*",
+    "comments on routines": r"(?s)^COMMENT ON (?:FUNCTION|PROCEDURE|AGGREGATE) .*",
+}
+
 RELATIONS = """
     SELECT format('%I.%I', nspname, relname), relkind FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'm', 'S') AND relispopulated AND nspname !~ '^(pg_|information_schema$)' ORDER BY 1"""
@@ -60,8 +68,6 @@ def schema(url):
         objects["dump"].append(dumped.stderr)
     _, *parts = HEADER.split(dumped.stdout)
     for name, kind, namespace, text in zip(*[iter(parts)] * 4):
-        # Names that pyql makes up have an oid.
-        name = re.sub(r"_\d{5,}", "_N", name)
         key = "privileges" if kind.endswith("ACL") else f"{kind} {name}" if namespace in ("-", "public") else f"{kind} {namespace}.{name}"
         for line in text.splitlines():
             if re.fullmatch(r"ALTER .* OWNER TO .*;", line):
@@ -69,6 +75,30 @@ def schema(url):
             elif line and not re.match(r"--|\\unrestrict |SET default_table", line):
                 objects[key].append(line)
     return objects
+
+
+def without(omissions, lines):
+    text = "\n".join(lines)
+    for pattern in omissions:
+        text = re.sub(pattern, "", text)
+    return text.strip()
+
+
+def schema_differences(direct, twin, replicas):
+    """Names each object that differs. If it differs only by the `OMISSIONS`, it names those instead."""
+    for key in sorted(set(direct).union(*replicas.values())):
+        wrong = []
+        for replica, dumped in replicas.items():
+            if direct[key] == twin[key] != dumped[key]:
+                difference = "\n".join(list(difflib.unified_diff(direct[key], dumped[key], "direct", replica, n=1, lineterm=""))[1:40])
+                omissions = {name: pattern for name, pattern in OMISSIONS.items() if re.search(pattern, "\n".join(direct[key] + dumped[key]))}
+                if omissions and without(omissions.values(), direct[key]) == without(omissions.values(), dumped[key]):
+                    alone = [name for name, pattern in omissions.items() if re.findall(pattern, "\n".join(direct[key])) != re.findall(pattern, "\n".join(dumped[key]))]
+                    yield from ((f"{replica} lacks {name}", difference) for name in alone or omissions)
+                else:
+                    wrong.append((replica, difference))
+        if wrong:
+            yield f"{'both' if wrong[1:] else wrong[0][0]} {key}", "\n".join(difference for _, difference in wrong)
 
 
 def rows(answer, columns):
@@ -109,12 +139,7 @@ def sequence_differences(sessions, name):
 def failures(*urls):
     direct, twin, source, mirror = (schema(url) for url in urls)
     assert "dump" not in direct, direct["dump"]
-    for key in sorted(direct.keys() | source.keys() | mirror.keys()):
-        found = {"source": source[key], "mirror": mirror[key]}
-        wrong = [replica for replica, lines in found.items() if direct[key] == twin[key] != lines]
-        if wrong:
-            differences = (difflib.unified_diff(direct[key], found[replica], "direct", replica, n=1, lineterm="") for replica in wrong)
-            yield f"{'both' if wrong[1:] else wrong[0]} {key}", "\n".join(line for lines in differences for line in list(lines)[1:40])
+    yield from schema_differences(direct, twin, {"source": source, "mirror": mirror})
 
     sessions = [Session(url, None) for url in urls]
     for session in sessions:

@@ -23,13 +23,17 @@ pub(super) fn unexpected(name: &str, failures: &[Failure]) -> Vec<String> {
 }
 
 fn compare(list: &str, name: &str, failures: &[Failure]) -> Vec<String> {
-    let listed: BTreeSet<&str> = entries(list)
-        .filter(|(listed_name, _)| *listed_name == name)
-        .map(|(_, check)| check)
-        .collect();
+    let listed_for = |name: &str| -> BTreeSet<&str> {
+        entries(list)
+            .filter(|(names, _)| names.split(',').any(|listed| listed == name))
+            .map(|(_, check)| check)
+            .collect()
+    };
+    let listed = listed_for(name);
+    let allowed = &listed | &listed_for("*");
     let new = failures
         .iter()
-        .filter(|failure| !listed.contains(failure.check.as_str()))
+        .filter(|failure| !allowed.contains(failure.check.as_str()))
         .map(|Failure { check, detail }| format!("{name} {check}\n{detail}"));
     let gone = listed
         .iter()
@@ -38,7 +42,7 @@ fn compare(list: &str, name: &str, failures: &[Failure]) -> Vec<String> {
     new.chain(gone).collect()
 }
 
-/// Returns the name and the check of each line `NAME CHECK  # remark`.
+/// Returns the names and the check of each line `NAME,NAME CHECK  # remark`.
 fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = list.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
@@ -50,8 +54,9 @@ fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
 
 #[test]
 fn new_and_fixed_failures_are_reported() {
-    let list = "# a cause\nviews source VIEW v  # a remark\nviews sync\n\nenums answer 1\n";
-    let failures = ["source VIEW v", "answer 1"].map(|check| Failure {
+    let list = "# a cause\ndo,views source VIEW v  # a remark\nviews sync\n\nenums answer 1\n\
+                * release\n* join\n";
+    let failures = ["source VIEW v", "answer 1", "join"].map(|check| Failure {
         check: check.to_owned(),
         detail: "differs".to_owned(),
     });

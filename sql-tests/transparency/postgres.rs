@@ -11,12 +11,18 @@ use pyql_fixtures::Postgres;
 
 use super::expected::{Failure, unexpected};
 use crate::clients::drivers::{SUITES, postgresql_source, python};
-use crate::harness::sampling::sample;
+use crate::harness::sampling::{sample, tries_all};
 use crate::harness::scripts::find;
 use crate::harness::tests;
 
-/// Without `PYQL_TEST_ALL`, one in this many scripts runs.
-const STRIDE: usize = 12;
+/// The most scripts that a test runs without `PYQL_TEST_ALL`. Each takes about five seconds.
+const SAMPLE_MAX: usize = 6;
+
+/// The file that names the object scripts from which the sample is taken.
+const ROTATION: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/sql-tests/transparency/rotation.txt"
+);
 
 const COMPARE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -63,13 +69,23 @@ fn script(prefix: &str, path: PathBuf) -> Script {
     }
 }
 
-fn choose(scripts: Vec<Script>) -> Vec<Script> {
+fn choose(mut scripts: Vec<Script>) -> Vec<Script> {
     match std::env::var("TRANSPARENCY") {
         Ok(names) => scripts
             .into_iter()
             .filter(|script| names.split_whitespace().any(|name| name == script.name))
             .collect(),
-        Err(_) => sample(scripts, STRIDE).collect(),
+        Err(_) if tries_all() => scripts,
+        Err(_) => {
+            let names = std::fs::read_to_string(ROTATION).expect("the list can be read");
+            let is_listed = |script: &Script| names.lines().any(|name| name == script.name);
+            // The list has no regression files.
+            if scripts.iter().any(is_listed) {
+                scripts.retain(is_listed);
+            }
+            let stride = scripts.len().div_ceil(SAMPLE_MAX);
+            sample(scripts, stride).collect()
+        }
     }
 }
 
