@@ -103,7 +103,8 @@ pub(crate) fn create_routine(
 }
 
 pub(crate) fn create_trigger(trigger: &Trigger, table: &Table, context: &Context) -> String {
-    let create = routine_text::trigger_text(trigger, table, context, false);
+    let mut create = routine_text::trigger_text(trigger, table, context, false);
+    create += &comment("TRIGGER", &trigger.name, table, trigger.comment.as_deref());
     let state = match trigger.enabled {
         'D' => "DISABLE",
         'A' => "ENABLE ALWAYS",
@@ -115,6 +116,18 @@ pub(crate) fn create_trigger(trigger: &Trigger, table: &Table, context: &Context
         table.qualified(),
         quote(&trigger.name)
     )
+}
+
+/// The statement that follows the creation of a trigger or policy with a comment.
+fn comment(kind: &str, name: &str, table: &Table, text: Option<&str>) -> String {
+    text.map_or_else(String::new, |text| {
+        format!(
+            "; COMMENT ON {kind} {} ON {} IS {}",
+            quote(name),
+            table.qualified(),
+            quote_literal(text)
+        )
+    })
 }
 
 pub(crate) fn row_security(table: &Table, privileges: &ObjectPrivileges) -> String {
@@ -165,6 +178,7 @@ pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -
             );
         }
     }
+    sql += &comment("POLICY", &policy.name, table, policy.comment.as_deref());
     (policy.roles == [Role::Public]).then_some(sql)
 }
 
