@@ -324,7 +324,8 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
             statements.push(format!("{change} SET DEFAULT {default}"));
         }
         // A column that was added to a table with rows has been nullable, so that they could fill it.
-        if column.not_null && (column.identity.is_some() || schema.default_of(column).is_some()) {
+        let is_computed = column.identity.is_some() || column.generated.is_some();
+        if column.not_null && (is_computed || schema.default_of(column).is_some()) {
             statements.push(format!("{change} SET NOT NULL"));
         }
         let identity = column.identity.as_ref();
