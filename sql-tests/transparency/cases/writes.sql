@@ -256,3 +256,11 @@ update t set u = 'y' where k = 'AB';
 update t set k = 'rené' where k = 'René';
 delete from t where k = 'Renée';
 select * from t;
+
+-- generated-not-null [mysql+pg] generated columns with NOT NULL, of which pyql can compute only one
+-- before: create table g (id int primary key, n int, twice int as (n * 2) stored not null, digest char(32) as (md5(n)) virtual not null);
+-- reference: create table g (id int primary key, n int, twice int generated always as (n * 2) stored not null);
+-- flags: --set-aside
+insert into g (id, n) values (1, 1), (2, 2);
+update g set n = 3;
+select * from g;

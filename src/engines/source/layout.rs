@@ -73,6 +73,8 @@ pub struct Layout {
     pub unknown_column: Option<String>,
     /// Whether a rollback undoes writes to the table, which it does not with MyISAM.
     pub has_transactions: bool,
+    /// See [`Target::defaulted`](crate::statement::Target::defaulted).
+    pub defaulted: Vec<String>,
 }
 
 /// A column of the source. In its templates, `{}` stands for its name or for a literal.

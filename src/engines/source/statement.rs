@@ -28,6 +28,8 @@ pub struct Target {
     pub columns: Arc<[StoredColumn]>,
     /// The positions of the primary key.
     pub key: Vec<usize>,
+    /// The quoted names of the generated columns to which an INSERT must assign DEFAULT.
+    pub defaulted: Vec<String>,
     /// Whether the table must have the write fence, which proves that it is still pyql's.
     pub is_fenced: bool,
 }
@@ -198,7 +200,8 @@ impl Target {
             let sql = format!("INSERT INTO {} DEFAULT VALUES", self.name);
             return combined("", "; ", rows.iter().map(|_| Ok(sql.clone())));
         }
-        let names = joined(columns.iter().map(|(_, column)| column.name.clone()));
+        let names = columns.iter().map(|(_, column)| &column.name);
+        let names = joined(names.chain(&self.defaulted).cloned());
         let start = format!(
             "INSERT INTO {} ({names}) {} VALUES ",
             self.name, syntax.before_values
@@ -206,7 +209,8 @@ impl Target {
         let each = rows.iter().map(|row| {
             let values = columns
                 .iter()
-                .map(|(at, column)| syntax.assigned(&self.name, column, row, *at));
+                .map(|(at, column)| syntax.assigned(&self.name, column, row, *at))
+                .chain(self.defaulted.iter().map(|_| Ok("DEFAULT".to_owned())));
             Ok(format!("({})", joined(values.collect::<Result<Vec<_>>>()?)))
         });
         combined(&start, ", ", each)

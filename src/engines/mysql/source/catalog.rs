@@ -108,6 +108,9 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
             let unknown = listed.fields.iter().find(|field| {
                 !field.extra.contains(" generated") && table.column_named(&field.name).is_none()
             });
+            // With a trigger such as the write fence, MySQL takes these for NULL unless they are named.
+            let fields = listed.fields.iter();
+            let defaulted = fields.filter(|field| field.generated.is_some() && !field.is_nullable);
             let layout = Layout {
                 unknown_column: unknown.map(|field| field.name.clone()),
                 table: table.clone(),
@@ -115,6 +118,7 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
                 columns: columns.collect::<Option<_>>()?,
                 shape: fingerprint::shape(&listed.fields),
                 has_transactions: listed.is_transactional(),
+                defaulted: defaulted.map(|field| quote(&field.name)).collect(),
             };
             Some((table.id, Arc::new(layout)))
         });

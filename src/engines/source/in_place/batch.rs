@@ -38,6 +38,7 @@ impl OwnTables {
             name: syntax.own(name),
             columns: columns.into(),
             key,
+            defaulted: Vec::new(),
             is_fenced: false,
         };
         let number = |name: &str| StoredColumn::plain(name, Type::Int8);

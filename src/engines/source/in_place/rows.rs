@@ -36,6 +36,7 @@ pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
         name: layout.name.clone(),
         columns: layout.columns.clone(),
         key: layout.table.key_positions(),
+        defaulted: layout.defaulted.clone(),
         is_fenced,
     }
 }
@@ -49,6 +50,7 @@ pub(super) fn first_columns(layout: &Layout, count: usize) -> Layout {
         shape: layout.shape,
         unknown_column: layout.unknown_column.clone(),
         has_transactions: layout.has_transactions,
+        defaulted: layout.defaulted.clone(),
     }
 }
 

@@ -153,6 +153,7 @@ impl Readable {
                 name,
                 columns: stored.into(),
                 key,
+                defaulted: Vec::new(),
                 is_fenced: true,
             },
             table: table.clone(),

@@ -111,6 +111,7 @@ impl Store {
             name: syntax.own(name),
             columns: columns.into(),
             key: (0..key).collect(),
+            defaulted: Vec::new(),
             is_fenced: false,
         };
         let [rows, entries] = state::MANAGED;
