@@ -205,10 +205,11 @@ insert into j values (2, '{"p": 19.9, "q": [1.0, 0.0000001, 9007199254740993], "
 select * from j, k;
 
 -- large-packet [maria+pg] a statement would exceed max_allowed_packet, so that the server would close the connection
--- before: create table t (id int primary key, v longtext);
--- reference: create table t (id int primary key, v text);
--- fails 54000: insert into t values (1, repeat('x', 17000000));
-insert into t values (1, 'x');
+-- before: create table t (v longtext);
+-- reference: create table t (v text);
+insert into t values (repeat(chr(39), 4300000));
+-- fails 54000: update t set v = v || 'x';
+delete from t;
 
 -- no-rollback [maria maria+pg mysql+pg] a refused transaction has written to tables without transactions
 -- before: create table a (id int primary key, n int) engine = MyISAM; insert into a values (1, 1), (2, 2); create table k (n int) engine = MyISAM; insert into k values (1), (1), (2);
