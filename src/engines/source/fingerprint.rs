@@ -130,7 +130,7 @@ mod tests {
                 columns: Arc::default(),
                 shape: 2,
                 has_transactions: true,
-defaulted: Vec::new(),
+                defaulted: Vec::new(),
                 unknown_column: unknown_column.map(str::to_owned),
             })
         };

@@ -131,7 +131,7 @@ impl LayoutReader<'_> {
             columns: columns.into(),
             shape: shape(&listed),
             has_transactions: true,
-defaulted: Vec::new(),
+            defaulted: Vec::new(),
         }))
     }
 

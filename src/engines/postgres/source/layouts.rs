@@ -57,7 +57,7 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
                 table: table.clone(),
                 name: table.qualified(),
                 has_transactions: true,
-defaulted: Vec::new(),
+                defaulted: Vec::new(),
                 columns: columns.collect::<Option<_>>()?,
                 shape: xxh3_64(
                     own.iter()
