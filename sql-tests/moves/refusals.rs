@@ -138,7 +138,7 @@ const RAISING: &str = "CREATE SEQUENCE tries;
         IF name = 'flaky' AND nextval('public.tries') <= 2 THEN RAISE USING ERRCODE = '40001'; END IF;
         IF name ~ '^[0-9A-Z]{5}$' THEN RAISE 'secret %', name USING ERRCODE = name; END IF;
         RETURN true; END $$;
-    ALTER TABLE items ADD CONSTRAINT raising CHECK (raising(name))";
+    ALTER TABLE items ADD CONSTRAINT raising CHECK (raising(name)) NOT VALID";
 
 const AT_COMMIT: &str = "CREATE FUNCTION late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE USING ERRCODE = '42501'; END $$;
     CREATE CONSTRAINT TRIGGER late AFTER INSERT ON items INITIALLY DEFERRED
