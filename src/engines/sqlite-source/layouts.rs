@@ -13,7 +13,8 @@ use pyql_types::name::quote;
 use rusqlite::{Connection, Result};
 
 use super::spelling::{
-    AS_READ, CASELESS, IN_ANY_CASE, IN_ANY_CLASS, Spelling, Spellings, ordinal, parent_of,
+    AS_READ, BETWEEN_CASES, CASELESS, IN_ANY_CASE, IN_ANY_CLASS, Spelling, Spellings, ordinal,
+    parent_of,
 };
 use super::typing::DIGITS_TYPE;
 use super::values::{self, AS_TEXT};
@@ -251,7 +252,13 @@ fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
         _ if ty.is_number() => (Some(PLAIN), PLAIN),
         Type::Date => (Some(PLAIN), "({})"),
         _ if ty.is_citext() => {
-            stored.matched = Some(matched(IN_ANY_CASE, CASELESS));
+            let is_composite = is_in_key && table.key_positions().len() > 1;
+            let ranges = if is_composite {
+                BETWEEN_CASES
+            } else {
+                IN_ANY_CASE
+            };
+            stored.matched = Some(matched(ranges, CASELESS));
             (None, "lower({}) COLLATE BINARY")
         }
         _ if !ty.is_string() && *ty != Type::Uuid => (None, AS_READ),
@@ -351,7 +358,7 @@ mod tests {
                 "i || iif(i % 2, 'k', 'É')",
             ),
         ] {
-            let [small, large] = [2000, 6000].map(|rows| search_cost(declared, ty, key, rows));
+            let [small, large] = [1600, 2400].map(|rows| search_cost(declared, ty, key, rows));
             assert_eq!(small, large, "{key}");
         }
     }

@@ -38,6 +38,10 @@ pub(super) const IN_ANY_CLASS: &str =
 pub(super) const IN_ANY_CASE: &str = "({} BETWEEN pyql_case({searched}, 0, 0) AND pyql_case({searched}, 0, 1) \
     OR {} BETWEEN pyql_case({searched}, 1, 0) AND pyql_case({searched}, 1, 1))";
 
+/// Like [`IN_ANY_CASE`], as one wider range. After other columns of an index, SQLite searches only one.
+pub(super) const BETWEEN_CASES: &str = "{} BETWEEN min(pyql_case({searched}, 0, 0), pyql_case({searched}, 1, 0)) \
+    AND max(pyql_case({searched}, 0, 1), pyql_case({searched}, 1, 1))";
+
 /// The template whose results are equal if texts are equal as `citext`.
 pub(super) const CASELESS: &str = "pyql_caseless({})";
 
