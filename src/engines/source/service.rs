@@ -11,7 +11,7 @@ use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{
-    SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
+    Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
@@ -265,22 +265,7 @@ impl SourceService {
         request: SourceRequest,
     ) -> Result<SourceAnswer, SourceError> {
         Ok(match request {
-            SourceRequest::Examine(scope) => {
-                // An interrupted import may have left it open, and its lock would block a refresh.
-                *self.view_snapshot.lock().await = None;
-                let mut examined = connection.examine(&scope, self.planner).await?;
-                if let Some(review) = self.review {
-                    review(&mut examined);
-                }
-                let conflict = shard_tables::conflict(connection, &scope.chosen).await?;
-                examined.definitions.report.refusals.extend(conflict);
-                // The agent has outlived a release, and only its start asks for this consent.
-                for finding in connection.first_table_findings().await? {
-                    let refusal = format!("{finding}. Restart the agent to accept that.");
-                    examined.definitions.report.refusals.push(refusal);
-                }
-                SourceAnswer::Examined(Box::new(examined.definitions))
-            }
+            SourceRequest::Examine(scope) => self.examine(connection, &scope).await?,
             SourceRequest::Claim { write_to } => {
                 self.take_claim(connection, cluster, &write_to).await?;
                 SourceAnswer::Done
@@ -340,6 +325,27 @@ impl SourceService {
                 ));
             }
         })
+    }
+
+    async fn examine(
+        &self,
+        connection: &mut dyn Connection,
+        scope: &Scope,
+    ) -> Result<SourceAnswer, SourceError> {
+        // An interrupted import may have left it open, and its lock would block a refresh.
+        *self.view_snapshot.lock().await = None;
+        let mut examined = connection.examine(scope, self.planner).await?;
+        if let Some(review) = self.review {
+            review(&mut examined);
+        }
+        let conflict = shard_tables::conflict(connection, &scope.chosen).await?;
+        examined.definitions.report.refusals.extend(conflict);
+        // The agent has outlived a release, and only its start asks for this consent.
+        for finding in connection.first_table_findings().await? {
+            let refusal = format!("{finding}. Restart the agent to accept that.");
+            examined.definitions.report.refusals.push(refusal);
+        }
+        Ok(SourceAnswer::Examined(Box::new(examined.definitions)))
     }
 
     async fn take_claim(

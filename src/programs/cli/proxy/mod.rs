@@ -8,6 +8,7 @@ mod database;
 mod release;
 mod setup;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -183,31 +184,41 @@ impl Proxy {
             runtime: &runtime,
         };
         checks::before_start(&mut setup).await?;
-        let starts = all
-            .iter()
-            .map(|database| database.start_agent(&setup, peer.ip()));
-        let mut starting = Box::pin(try_join_all(starts));
-        let started = runtime
-            .timeout(AGENTS_WAIT, &mut starting)
-            .await
-            .ok()
-            .transpose()?;
-        let node = Node::start(&config, &runtime).await?;
-        let late_agents = async {
-            match started {
-                Some(_) => Ok(()),
-                None => starting.await.map(drop),
-            }
-        };
-        let served = async {
-            tokio::try_join!(late_agents, Box::pin(setup.run(&node, admin_password))).map(drop)
-        };
-        let stopped = until_stopped(&node, hangups, served).await;
-        for database in &all {
-            database.stop_agent().await;
-        }
-        stopped
+        serve(&setup, &all, peer.ip(), hangups, admin_password).await
     }
+}
+
+/// Starts the agents of all databases on `host`, and runs the node until it is stopped.
+async fn serve(
+    setup: &Setup<'_>,
+    all: &[&Database],
+    host: IpAddr,
+    hangups: Hangups,
+    admin_password: Option<String>,
+) -> Result<()> {
+    let runtime = setup.runtime;
+    let starts = all.iter().map(|database| database.start_agent(setup, host));
+    let mut starting = Box::pin(try_join_all(starts));
+    let started = runtime
+        .timeout(AGENTS_WAIT, &mut starting)
+        .await
+        .ok()
+        .transpose()?;
+    let node = Node::start(setup.config, runtime).await?;
+    let late_agents = async {
+        match started {
+            Some(_) => Ok(()),
+            None => starting.await.map(drop),
+        }
+    };
+    let served = async {
+        tokio::try_join!(late_agents, Box::pin(setup.run(&node, admin_password))).map(drop)
+    };
+    let stopped = until_stopped(&node, hangups, served).await;
+    for database in all {
+        database.stop_agent().await;
+    }
+    stopped
 }
 
 fn refused(message: impl Into<String>) -> Error {

@@ -113,11 +113,7 @@ impl OfflineRelease<'_> {
         let mut checked = Vec::new();
         match &role {
             Role::Free => {
-                let outcome = self.remove_shield(source, &risks).await?;
-                print(&format!(
-                    "{} does not belong to a pyql cluster. {outcome}\n",
-                    source.name
-                ));
+                print(&self.remove_shield(source, &risks).await?);
                 print_other_databases(data.zip(log.as_ref()), None);
                 return refuse_fenced(mirrors, runtime).await;
             }
@@ -161,20 +157,26 @@ impl OfflineRelease<'_> {
 
     /// Undoes what an agent has done for the subscribers of a database that has not joined, and
     /// describes the outcome.
-    async fn remove_shield(&self, source: &Database, risks: &[String]) -> Result<&'static str> {
+    async fn remove_shield(&self, source: &Database, risks: &[String]) -> Result<String> {
+        let outcome = |text: &str| {
+            format!(
+                "{} does not belong to a pyql cluster. {text}\n",
+                source.name
+            )
+        };
         let unread = |error| source.unread(&error);
         let engine = source.engine.source();
         let mut connection = engine.connect(self.runtime).await.map_err(unread)?;
         if self.is_dry_run || !connection.has_shield().await.map_err(unread)? {
-            return Ok("Nothing was changed.");
+            return Ok(outcome("Nothing was changed."));
         }
         self.accept(source, risks)?;
         connection.forget_identity().await.map_err(unread)?;
-        Ok(if connection.has_shield().await.map_err(unread)? {
+        Ok(outcome(if connection.has_shield().await.map_err(unread)? {
             "Repeat this as a superuser, so that its publications are FOR ALL TABLES again."
         } else {
             "Its publications are FOR ALL TABLES again."
-        })
+        }))
     }
 
     /// Fails if there are risks, unless the owner accepts them.
