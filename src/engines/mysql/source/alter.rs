@@ -278,9 +278,14 @@ impl Translator<'_> {
             .ordinary_with(column)?
             .default_of(id)
             .ok_or("this default")?;
-        let is_literal =
-            !default.starts_with('(') && !default.to_uppercase().starts_with("CURRENT_");
-        Ok(if is_literal || self.is_mariadb {
+        let field = self
+            .listed(self.table)
+            .and_then(|listed| listed.field(&column.name));
+        let is_long = field.is_some_and(|field| {
+            field.base.ends_with("text") || field.base.ends_with("blob") || field.base == "json"
+        });
+        let is_clock = default.to_uppercase().starts_with("CURRENT_");
+        Ok(if self.is_mariadb || !(is_long || is_clock) {
             format!("ALTER {} SET DEFAULT {default}", self.name(id))
         } else {
             // MySQL takes a clock, or any default of a long column, only in a column's definition.
