@@ -241,8 +241,9 @@ impl Translator<'_> {
             (Name::Operator(_), [left, right]) if *ty == Type::Bool => {
                 let mut one = self.compared(left, right)?;
                 let other = self.compared(right, left)?;
-                // The server turns NOT (a <> b) into an equality.
-                if matches!(name, Name::Operator("=" | "<>")) {
+                // The server turns NOT (a <> b) into an equality. For a time of day, it also rounds
+                // the bound of a range.
+                if matches!(name, Name::Operator("=" | "<>")) || one.class == Class::Time {
                     self.check_precision(&one, &other)?;
                 }
                 self.meet(&mut one, &other);

@@ -299,7 +299,7 @@ impl<'a> Translator<'a> {
             _ => false,
         };
         if !self.is_mariadb && (is_rounded(left, right) || is_rounded(right, left)) {
-            return refuse("the equality of times with different precisions");
+            return refuse("a comparison of times with different precisions");
         }
         Ok(())
     }
