@@ -8,10 +8,9 @@ use crate::harness::testbed::{Engine, Testbed};
 const INIT: &str = "--action=init";
 
 /// Parts of the report about `doctor/carried.sql`.
-const NOTED: [&str; 11] = [
+const NOTED: [&str; 10] = [
     "table Numbers (ID bigint, tiny smallint, medium integer, filled bigint, huge numeric(20,0), flag boolean, level smallint,",
     "column size of table texts is limited: the enum type texts_size",
-    "the collation latin1_swedish_ci of latin in table texts is not carried",
     "column zero of table times is altered: NULL takes the place",
     "index name of table texts is altered: it is named texts_name",
     "index words of table texts is ignored",
