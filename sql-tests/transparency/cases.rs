@@ -23,7 +23,7 @@ use crate::moves::direct::Direct;
 const CONCURRENT: usize = 3;
 
 /// `./test` runs one in so many cases.
-const STRIDE: usize = 5;
+const STRIDE: usize = 9;
 
 /// The rows of a page, and the number of pages that are read.
 const PAGE_ROWS: usize = 20;

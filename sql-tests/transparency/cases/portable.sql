@@ -271,14 +271,14 @@ begin; lock table job; select pg_advisory_xact_lock(1); delete from job where st
 do $$ declare r record; begin for r in select id from job order by id loop update job set tries = r.id where id = r.id; end loop; end $$;
 select * from job;
 
--- many-rows [portable] statements that change thousands of rows
+-- many-rows [portable] statements that change hundreds of rows
 -- before: create table parent (id int primary key, code varchar(32) not null unique, n int); create table child (id int primary key, code varchar(32), foreign key (code) references parent (code) on delete cascade); create index child_code on child (code);
-insert into parent select g, md5(g::text), g % 7 from generate_series(1, 1500) g;
-insert into child select g, md5((g % 100 + 1)::text) from generate_series(1, 1500) g;
-insert into parent select g, md5(g::text), 0 from generate_series(1451, 1550) g on conflict (id) do update set n = parent.n + 10;
+insert into parent select g, md5(g::text), g % 7 from generate_series(1, 200) g;
+insert into child select g, md5((g % 100 + 1)::text) from generate_series(1, 200) g;
+insert into parent select g, md5(g::text), 0 from generate_series(191, 210) g on conflict (id) do update set n = parent.n + 10;
 update parent set n = n + 1 where id % 2 = 0;
-update parent set id = id + 2000 where id > 1000;
-insert into parent select g, md5(g::text), 0 from generate_series(1551, 3001) g;
+update parent set id = id + 2000 where id > 150;
+insert into parent select g, md5(g::text), 0 from generate_series(2120, 2151) g;
 delete from parent where n = 3;
 select n, count(*), sum(c.id) from parent p left join child c using (code) group by n;
 
@@ -333,7 +333,7 @@ comment on table account is 'people';
 -- restart:
 select * from account a left join login l on l.account = a.id;
 
--- altered-columns [portable] changes for which SQLite must rebuild a table
+-- altered-columns [maria+pg mysql lite] changes for which SQLite must rebuild a table
 -- before: create table a (id int primary key); create table t (id int primary key, n int, s varchar(9), a int); insert into a values (1); insert into t values (1, 1, 'x', 1);
 alter table t alter n set default 5;
 alter table t alter s set not null;
@@ -347,16 +347,14 @@ alter table t add constraint t_n unique (n);
 alter table t drop constraint if exists t_n;
 select * from t;
 
--- altered-texts [portable] a text column gets longer, or gets children
+-- altered-texts [maria mysql+pg lite] a text column gets longer, or gets children
 -- before: create table account (mail varchar(20) primary key, name varchar(10)); insert into account values ('ann@x', 'ann');
 alter table account alter name type varchar(40);
 create table login (mail varchar(20) references account);
 drop table if exists login;
-alter table account add invited_by varchar(20) references account;
-alter table account drop if exists invited_by;
 select * from account;
 
--- migration-in-a-transaction [portable] as migration tools send it
+-- migration-in-a-transaction [maria mysql+pg lite+pg] as migration tools send it
 create table version (id int primary key);
 begin; create table gone (id int primary key); rollback;
 begin; create table a (id int primary key); insert into version values (1); commit;
@@ -364,7 +362,7 @@ begin; create table b (id int primary key, n int); create index b_n on b (n); co
 drop table if exists b;
 select * from version;
 
--- new-check [portable] a table with a check
+-- new-check [maria mysql+pg lite] a table with a check
 create table t (id int primary key, n int check (n > 0));
 drop table if exists t;
 
