@@ -174,7 +174,7 @@ async fn mysql_schemas_are_fixed_and_imported() {
         .await
         .expect("it joins");
     agent
-        .says(NOTED[3])
+        .says(NOTED[2])
         .await
         .expect("the join reports the same");
     let client = testbed.client("shop").await;
