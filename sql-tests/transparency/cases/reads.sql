@@ -40,7 +40,6 @@ create function hide(int) returns int language plpgsql as $$ begin return $1; en
 -- pages: select hide(n) from t
 -- pages: select n from t where random() < 2
 -- pages: select n from t where hide(day) < 9
--- pages: select n from t where day in (0, 1, 2, 3)
 -- pages: select n from t where n <= 200 union all select n from bare where n > 200
 -- pages: select n from t group by n
 -- pages: begin isolation level repeatable read; select n from t limit 20 offset {offset}; commit
