@@ -44,3 +44,9 @@ create function hide(int) returns int language plpgsql as $$ begin return $1; en
 -- pages: select n from t group by n
 -- pages: begin isolation level repeatable read; select n from t limit 20 offset {offset}; commit
 -- pages: begin; select n from t limit 20 offset {offset} for share; commit
+
+-- pages-by-uuid [pg] the mirror stores the rows in another order than the source
+-- before: create table t (id uuid primary key, day date); insert into t select md5(g::text)::uuid, date '2024-01-01' + g / 100 from generate_series(1, 400) g;
+-- pages: select id from t
+-- pages: select id from t where day >= '2024-01-01'
+-- pages: select id, rank() over () from t
