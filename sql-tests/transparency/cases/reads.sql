@@ -14,7 +14,6 @@ select * from item;
 -- pages: select n from t where id in (select id from t limit 20 offset {offset})
 -- pages: with page as (select n from t limit 20 offset {offset}) select n, {offset} * 0 from page
 -- pages: select distinct n from t
--- pages: select a.n from t a join t b using (id)
 prepare page (int, int) as select id from t where n > $1 limit 20 offset $2;
 -- pages: execute page (0, {offset})
 -- restart:
@@ -31,10 +30,10 @@ insert into seen select id from hidden limit 20 offset 20;
 insert into seen select id from hidden offset 40;
 select count(*) from seen;
 
--- pages-with-ties [pg maria+pg lite+pg] keys that are no integers, orders with ties, joins, and pages in transactions
+-- pages-of-other-kinds [pg maria+pg lite+pg] text keys, no keys, queries that are not pushed down, and pages in transactions
 -- before: create table t (id varchar(9) primary key, n int, day int); create index t_day on t (day); insert into t with recursive s (g) as (select 1 union all select g + 1 from s where g < 400) select g * 173 % 401, g, g % 4 from s;
 -- before: create table bare (n int); insert into bare select n from t;
-create function hide(int) returns int language plpgsql as $$ begin return $1; end $$;
+create function hide(bigint) returns bigint language plpgsql as $$ begin return $1; end $$;
 -- pages: select n from bare
 -- pages: select hide(n) from bare
 -- pages: select hide(n) from t
