@@ -35,6 +35,9 @@ impl Servers {
                     _ => "",
                 };
                 let client = connect(&format!("{server}/postgres")).await;
+                // New statistics could change a plan, and so the order of rows, between two pages.
+                run(&client, "ALTER SYSTEM SET autovacuum = off").await;
+                run(&client, "SELECT pg_reload_conf()").await;
                 run(&client, &format!("CREATE DATABASE {name} {options}")).await;
                 return format!("{server}/{name}");
             }
