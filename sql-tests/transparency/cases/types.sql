@@ -187,3 +187,11 @@ select id, m from w, regexp_matches(s, '\w', 'g') m;
 select id, regexp_like(s, '\mÖ'), regexp_instr(s, '\w'), regexp_substr(s, '\w') from w;
 select regexp_replace('é a' collate "C", '\w', '_', 'g') from w;
 update w set s = regexp_replace(s, '\s', '-') where s ~ '\s' returning s;
+
+-- catalog-equal [pg] the comparison of catalogs accepts unusual names, types and defaults
+-- before: create schema "A b"; create type "A b"."E" as enum ('a'); create type public.text as (x int); create domain nn as int not null default 3;
+-- before: create table "A b"."T.x" ("C d" "A b"."E"[], gone int, t public.text, n nn, i interval second(2), b bpchar, bits "bit", x numeric(5,-2), m int[][], s information_schema.sql_identifier, v varchar(3) default null, id int primary key deferrable); alter table "A b"."T.x" drop gone;
+-- before: create view v (a, b) as select 1, 'x'::varchar(3) union select id, 'y' from "A b"."T.x"; create table nothing ();
+insert into "A b"."T.x" (id) values (1);
+select * from "A b"."T.x";
+select * from v;
