@@ -30,6 +30,23 @@ pub(crate) fn is_fenced(source: &Source) -> bool {
             .is_some_and(|options| options.copies_nothing)
 }
 
+/// Refuses a first import that differs from the source. In a later phase clients read the tables
+/// already, so the stream goes on, and only the cutover is refused.
+fn compare(
+    work: &ImportTransaction,
+    phase: Phase,
+    definitions: &Definitions,
+    report: &mut Report,
+) -> Result<()> {
+    match define::expect_outlines(work, definitions, report) {
+        Err(failure) if phase != Phase::Importing => {
+            report.cutover_obstacles.push(failure.reason());
+            Ok(())
+        }
+        compared => compared,
+    }
+}
+
 impl Migration {
     pub(crate) async fn import(&mut self) -> Result<()> {
         let imported = Box::pin(self.import_all()).await;
@@ -92,13 +109,7 @@ impl Migration {
             &mut report,
         ))
         .await?;
-        match define::expect_outlines(&work, &definitions, &report) {
-            // Clients read the tables already, so the stream goes on.
-            Err(failure) if source.phase != Phase::Importing => {
-                report.cutover_obstacles.push(failure.reason());
-            }
-            compared => compared?,
-        }
+        compare(&work, source.phase, &definitions, &mut report)?;
         counters::take_from_source(&mut work, &agent).await?;
         self.show_report(report);
         if !is_fenced(&source) {
