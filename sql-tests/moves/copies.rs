@@ -30,12 +30,13 @@ async fn dump(server: &Server, from: &str, to: &str) -> String {
             output(shell.args([&original, &url])).expect("it is restored");
         }
         Server::Mysql(mysql) => {
-            let script = output(mysql.client("mariadb-dump").arg(from));
+            let script = output(mysql.client("mariadb-dump").args(["--hex-blob", from]));
             mysql.run(to, &script.expect("it is dumped"));
         }
         Server::Files(_) => {
             let vacuum = format!("VACUUM INTO '{}'", &url["sqlite:".len()..]);
             directly(&format!("{original}.db"), &vacuum).await;
+            directly(&url, "PRAGMA journal_mode = WAL").await;
         }
     }
     url

@@ -200,7 +200,7 @@ impl JoinManager {
         let Some(reason) = self.obstacle(cluster, &candidate, codes).await? else {
             return self.refuse_second(cluster, &candidate).await;
         };
-        let message = candidate.refusal(reason);
+        let message = candidate.refusal(&reason);
         let now = self.group.runtime.now();
         refusals.add(&candidate.place.location, &message, now);
         Err(Error::new(SqlState::OBJECT_IN_USE, message))
@@ -212,17 +212,17 @@ impl JoinManager {
         cluster: &ClusterState,
         candidate: &Candidate<'_>,
         codes: &[String],
-    ) -> Result<Option<&'static str>> {
+    ) -> Result<Option<String>> {
         let has_same_url = candidate.has_same_url();
         if candidate.found.is_read_only && !(has_same_url && candidate.is_same_agent()) {
-            return Ok(Some("it is read-only"));
+            return Ok(Some("it is read-only".to_owned()));
         }
         // If such a database has gone back in time, it is repaired or quarantined.
         if has_same_url || codes.contains(&candidate.code()) {
             return Ok(None);
         }
         if !candidate.is_reconfigured() {
-            return Ok(Some("it has pyql's marks, but another URL"));
+            return Ok(Some("it has pyql's marks, but another URL".to_owned()));
         }
         // A followed source has no position in the log.
         let replica = candidate.replica;
@@ -235,21 +235,21 @@ impl JoinManager {
         let remote = self.connect(candidate.applicant, candidate.found)?;
         let continues = match remote.position().await {
             Ok(position) => replicas.can_continue(replica.id, &position).await,
-            Err(Fault::Tampered(_)) => {
+            Err(Fault::Tampered(change)) => {
                 // A mirror reports that only once.
                 if !candidate.is_source
                     && let Some(handle) = replicas.handle(replica.id)
                 {
                     handle.update(|status| status.must_copy = true);
                 }
-                return Ok(Some("it was changed directly"));
+                return Ok(Some(format!("it was changed directly ({change})")));
             }
             Err(fault) => Err(fault),
         };
         match continues {
             Ok(true) => Ok(None),
             Ok(false) => Ok(Some(
-                "pyql's log cannot continue from its position, so it may lack writes",
+                "pyql's log cannot continue from its position, so it may lack writes".to_owned(),
             )),
             Err(fault) => Err(Error::unavailable(format!(
                 "the position of {} cannot be read: {fault}",
