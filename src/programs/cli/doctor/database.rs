@@ -15,6 +15,11 @@ use pyql_introspection::definitions::Report;
 use pyql_introspection::generated::is_generated;
 use pyql_source::import::Examination;
 use pyql_source::sizes::refuse_large_rows;
+use pyql_source::standing::Standing;
+
+/// Only the nodes can tell a replica from its copies.
+const IF_COPY: &str = "If it is only a copy, such as a restored dump, it cannot join until you run \
+    `pyql release --force --db URL` on the copy.\n";
 
 /// Prints the report, and fails if the database cannot be imported or cut over. `free` is the disk
 /// space of the nodes in bytes, if it is known.
@@ -41,7 +46,8 @@ pub(super) async fn examine(
             .collect();
         print(
             &(section("In its data cluster already", &names)
-                + "The database is a replica that pyql fills.\n"),
+                + "The database is a replica that pyql fills.\n"
+                + IF_COPY),
         );
         return Ok(());
     }
@@ -68,7 +74,15 @@ pub(super) async fn examine(
         return Ok(());
     }
     print(&findings(database.engine(), &examined.schema, &report));
-    print(next_step(&report));
+    let mut connection = database.source().connect(runtime).await.map_err(unread)?;
+    let standing = Standing::read(&mut *connection).await.map_err(unread)?;
+    // A source can still give other tables to another data cluster.
+    if standing.is_some() && tables.is_empty() {
+        print("The database is the source of a data cluster already.\n");
+        print(IF_COPY);
+    } else {
+        print(next_step(&report));
+    }
     match report.refusals.len() + report.cutover_obstacles.len() {
         0 => Ok(()),
         count => Err(Error::new(
