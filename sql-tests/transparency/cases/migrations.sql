@@ -45,10 +45,11 @@ alter sequence s increment -1 minvalue -9 maxvalue -1 start -1 restart;
 values (nextval('s'));
 
 -- refused-restart [pg] a transaction that the source refuses restarts no sequence
--- before: create table t (id serial primary key, name text); create index on t (name); insert into t (name) values ('a'), ('b');
-begin; truncate t restart identity; insert into t (name) select string_agg(md5(n::text), '') from generate_series(1, 1000) n; commit;
+-- before: create table t (id serial primary key, name text); insert into t (name) values ('a'), ('b');
+-- direct: alter table t add check (name <> 'refused');
+begin; truncate t restart identity; insert into t (name) values ('refused'); commit;
 insert into t (name) values ('c') returning id;
-begin; alter sequence t_id_seq restart; insert into t select 9, string_agg(md5(n::text), '') from generate_series(1, 1000) n; commit;
+begin; alter sequence t_id_seq restart; insert into t values (9, 'refused'); commit;
 -- restart:
 insert into t (name) values ('d') returning id;
 
@@ -57,3 +58,14 @@ create domain small as int; create table t (a small); insert into t values (55),
 alter domain small add constraint below check (value < 11) not valid;
 update t set a = 10 where a = 55;
 delete from t where a = 66;
+
+-- integer-references-numeric [pg] the two sides of a foreign key have different types
+create table parent (k numeric primary key); insert into parent values (42), (1.5), (7.0), (9), (0), ('NaN');
+create table child (id int primary key, k int references parent on delete cascade);
+insert into child values (1, 42);
+begin; insert into child values (2, 7), (3, 9), (4, 0); commit;
+begin; insert into child values (5, 8); commit;
+delete from parent where k = 1.5;
+delete from parent where k = 42;
+begin; delete from parent where k in (7, 'NaN'); commit;
+select * from child;

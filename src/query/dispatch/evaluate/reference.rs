@@ -393,7 +393,7 @@ impl WriteExecutor<'_> {
             return Ok(true);
         }
         let primary = (reference.unique == PRIMARY_KEY).then_some(&*key);
-        let parameters = reference.parameters(values);
+        let parameters = reference.parent_parameters(values);
         let found = self
             .get(table, lock, primary, (&reference.parents, &parameters[..]))
             .await?;
@@ -414,7 +414,7 @@ impl WriteExecutor<'_> {
         reference: &Reference,
         values: &[Value],
     ) -> EvaluationResult<(Index, Vec<Row>)> {
-        let parameters = reference.parameters(values);
+        let parameters = reference.child_parameters(values);
         let (index, mut rows) = self
             .committed(&reference.child, &reference.children, &parameters)
             .await?;

@@ -122,11 +122,28 @@ impl Reference {
         ))
     }
 
-    /// The parameters of [`Reference::children`] and [`Reference::parents`] for these values.
-    pub fn parameters(&self, values: &[Value]) -> Row {
-        let parameter = |(at, value): (usize, &Value)| match self.collators.get(at) {
-            Some(Some(_)) => texts_in(value.clone()),
-            _ => vec![value.clone()],
+    /// The parameters of [`Reference::parents`] for these values.
+    pub fn parent_parameters(&self, values: &[Value]) -> Row {
+        self.parameters(values, &self.parent, &self.parent_positions)
+    }
+
+    /// The parameters of [`Reference::children`] for these values.
+    pub fn child_parameters(&self, values: &[Value]) -> Row {
+        self.parameters(values, &self.child, &self.child_positions)
+    }
+
+    /// Gives the values the types of the searched columns, which an external replica relies on.
+    fn parameters(&self, values: &[Value], table: &Table, positions: &[usize]) -> Row {
+        let parameter = |(at, value): (usize, &Value)| {
+            if let Some(Some(_)) = self.collators.get(at) {
+                return texts_in(value.clone());
+            }
+            let ty = &table.columns[positions[at]].ty;
+            match as_key_of(ty, value) {
+                // No integer equals this number, and nothing equals NULL.
+                Value::Numeric(_) if ty.is_integer() => vec![Value::Null],
+                value => vec![value],
+            }
         };
         values.iter().enumerate().flat_map(parameter).collect()
     }
