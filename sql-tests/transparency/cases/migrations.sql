@@ -69,3 +69,8 @@ delete from parent where k = 1.5;
 delete from parent where k = 42;
 begin; delete from parent where k in (7, 'NaN'); commit;
 select * from child;
+
+-- materialized-dependents [pg] materialized views are dropped with the view that they read
+create view v as select 1 as a; create materialized view m as select a from v; create materialized view n as select a from m;
+drop view v cascade;
+-- direct: select count(*) from pg_matviews;

@@ -76,7 +76,7 @@ pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
 
 pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translation<()> {
     let id = step.change.table().unwrap_or(TableId(0));
-    let is_view = [step.before, step.last]
+    let is_view = [step.first, step.before, step.last]
         .iter()
         .any(|schema| schema.views.contains_key(&id));
     let old = step.before.table(id);
