@@ -86,6 +86,9 @@ class Proxy:
 
     def release(self):
         """Describes a failure."""
+        # A client learns of a refusal before the replicas have passed its log entry.
+        with contextlib.closing(Session(self.url, None)) as session:
+            wait_until(lambda: not session.run("SELECT FROM pyql.replicas WHERE behind > 0").rows)
         self.kill()
         released = subprocess.run([self.program, "release", *self.flags], capture_output=True, text=True, errors="replace", timeout=WAIT_MAX)
         return released.returncode and f"exit status {released.returncode}\n{released.stdout}{released.stderr}"
