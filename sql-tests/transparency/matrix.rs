@@ -9,6 +9,7 @@ use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, run};
 use crate::harness::sampling::rotate;
 use crate::harness::tests;
+use crate::moves::direct::Direct;
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -91,9 +92,11 @@ fn every_cell_names_an_existing_test_or_is_marked_untested() {
 async fn refused_clone(engine: Engine) {
     let servers = Servers::default();
     let source = servers.create(engine, engine).await;
+    let mut direct = Direct::open(&source).await.expect("the source serves");
+    direct.run("CREATE TABLE items (id int PRIMARY KEY)").await;
+    drop(direct);
     let proxy = Proxied::start(&source, &[]).await;
     let client = proxy.client().await;
-    run(&client, "CREATE TABLE items (id int PRIMARY KEY)").await;
     let name = answer(&client, "SELECT current_database()").await;
     let databases = "SELECT datname FROM pg_database ORDER BY 1";
     let before = answer(&client, databases).await;
