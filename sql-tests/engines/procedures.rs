@@ -42,7 +42,7 @@ const RELEASE_MAX: Duration = Duration::from_secs(20);
 
 /// The local user of the agents.
 const USER: (&str, &str) = ("demo", "demo1234");
-const LOGIN: [&str; 4] = ["--user", USER.0, "--password", USER.1];
+const LOGIN: [&str; 4] = ["--local-user", USER.0, "--local-password", USER.1];
 
 /// An agent that serves a database without having been told of a data cluster.
 pub(super) struct Served {
