@@ -60,7 +60,7 @@ pub(crate) async fn types_are_imported() -> Result<Vec<String>, String> {
         ],
     );
     // Only an agent that joins nothing says this.
-    tried.says("No user can log in yet").await?;
+    tried.says("No user can log in").await?;
     drop(tried);
     let agent = testbed.join("typed", &["--action=init"]).await?;
     let client = testbed.client("typed").await;
