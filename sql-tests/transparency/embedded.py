@@ -45,7 +45,8 @@ def open_to_all(url):
 class ComparisonWithEmbedded(Comparison):
     def run_before(self, *urls):
         super().run_before(*urls)
-        for url in urls:
+        # A mirror gets no grants from its source, which the object scripts show.
+        for url in [*urls, urls[-1].replace("/shop", "/mirror")]:
             open_to_all(url)
 
     def failures(self, direct, twin, proxy):
