@@ -101,7 +101,11 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         SchemaChange::PutView(changed) => view(changed, step, context)?,
         SchemaChange::DropView(id) => drop_view(*id, before),
         SchemaChange::PutTypes(types) => {
-            let each = types.iter().map(|ty| user_type(ty, before, context));
+            let each = types.iter().map(|ty| match ty.defined.shape {
+                // The server needs the name of the multirange type, which a later change creates.
+                Shape::Range(_) => user_type(ty, before, &constant_context(step.last)),
+                _ => user_type(ty, before, context),
+            });
             each.collect::<Translation<Vec<_>>>()?.concat()
         }
         SchemaChange::DropType(id) => drop_type(*id, before),
