@@ -62,16 +62,7 @@ pub(crate) async fn accept(
             continue;
         }
 
-        // The copies of the rows would keep their old values, and no longer match the table.
-        if let SchemaChange::SetType { table, .. } = change
-            && is_keyless(table_of(&before, *table)?)
-            && !change.only_widens(&before)
-        {
-            return Err(SourceError::Refused(
-                "another type for a column of a table without a primary key".to_owned(),
-            ));
-        }
-
+        check_row_copies(&before, change)?;
         let step = SchemaStep {
             change,
             first: schema,
@@ -101,6 +92,45 @@ pub(crate) async fn accept(
         before = after;
     }
     Ok(())
+}
+
+/// Refuses a change that the copies of rows without a key cannot follow.
+fn check_row_copies(
+    before: &Schema,
+    change: &SchemaChange,
+) -> std::result::Result<(), SourceError> {
+    // The copies of the rows would keep their old values, and no longer match the table.
+    if let SchemaChange::SetType { table, .. } = change
+        && is_keyless(table_of(before, *table)?)
+        && !change.only_widens(before)
+    {
+        return Err(SourceError::Refused(
+            "another type for a column of a table without a primary key".to_owned(),
+        ));
+    }
+
+    // Its rows must be read to number them, but the server has changed it with its parent.
+    if let SchemaChange::DropPrimaryKey { table, .. } = change
+        && has_outdated_partitions(before, *table)
+    {
+        return Err(SourceError::Refused(
+            "dropping a partitioned table's primary key and a column in one statement".to_owned(),
+        ));
+    }
+
+    Ok(())
+}
+
+/// Whether a table is a partition in a tree in which a dropped column has not left all partitions yet.
+fn has_outdated_partitions(schema: &Schema, table: TableId) -> bool {
+    let root = schema.lineage(table).skip(1).last();
+    let Some(root) = root.and_then(|root| schema.table(root)) else {
+        return false;
+    };
+    let tree = schema.partition_tree(root.id).into_iter();
+    tree.filter_map(|id| schema.table(id))
+        .flat_map(|partition| partition.visible())
+        .any(|(_, column)| root.column_named(&column.name).is_none())
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
