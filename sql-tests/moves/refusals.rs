@@ -198,7 +198,7 @@ async fn failing_server(proxy: &Proxied, source: &str, mirror: &str) {
     run(&client, &insert("53100")).await;
     // It is too late to refuse this write, so the source waits for the privilege.
     directly(source, "REVOKE INSERT ON items FROM app").await;
-    let is_denied = "SELECT bool_or(reason LIKE '%42501%') FROM pyql.replicas";
+    let is_denied = "SELECT error LIKE '%42501%' FROM pyql.source";
     becomes(&client, is_denied, "t").await;
     directly(source, "GRANT INSERT ON items TO app").await;
     let only_others = "ALTER TABLE items DROP CONSTRAINT raising, ADD CONSTRAINT raising CHECK (name = '53100' OR raising(name))";
