@@ -204,7 +204,7 @@ insert into j values (2, '{"p": 19.9, "q": [1.0, 0.0000001, 9007199254740993], "
 -- fails 22000: update j set v = '0.12345678901234567890123';
 select * from j, k;
 
--- large-packet [maria+pg] a statement would exceed max_allowed_packet, so that the server would close the connection
+-- large-packet [maria] a statement would exceed max_allowed_packet, so that the server would close the connection
 -- before: create table t (v longtext);
 -- reference: create table t (v text);
 insert into t values (repeat(chr(39), 4300000));
