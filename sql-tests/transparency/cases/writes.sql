@@ -69,6 +69,7 @@ delete from slot;
 insert into slot values (2, '11:30', 0);
 -- direct: select count(*) from slot where at = '11:30:00.000000'
 select room from mixed where at = '10:00';
+select room from mixed where at in ('09:05', '11:00:00.5', null) or at = any ('{10:00}') and room = 5;
 select * from mixed order by at, room limit 3;
 insert into mixed values ('09:05', 1, 0);
 update mixed set n = 1 where at = '09:05' and room = 1;
@@ -254,6 +255,7 @@ delete from t where v = 1;
 -- fails 23505: insert into t values ('b', 'ÉTÉ');
 insert into t values ('Renée', 'étés'), ('abc', 'xy');
 update t set u = 'y' where k = 'AB';
+select u from t where k in ('RENÉ', 'aB');
 update t set k = 'rené' where k = 'René';
 delete from t where k = 'Renée';
 select * from t;

@@ -14,7 +14,11 @@ use pyql_types::{Type, Value};
 
 use super::FUNCTION;
 use super::select::{Term, Translated, Translator, refuse};
+use crate::connection::SYNTAX;
 use crate::values::{ENCODED, literal};
+
+/// The number of values up to which each gets its own search. SQLite limits the depth of an expression.
+const MATCHED_MAX: usize = 100;
 
 /// The relation whose columns are the arguments of a [`Computation`].
 pub(super) const ARGUMENTS: RelationId = RelationId(0);
@@ -283,6 +287,10 @@ impl Translator<'_> {
                 ..
             } => {
                 let column = self.column(operand)?;
+                if column.matched.is_some() {
+                    let values = list.iter().map(|element| self.constant_for(column, element));
+                    return matching(column, &values.collect::<Option<Vec<_>>>()?);
+                }
                 let list = list
                     .iter()
                     .map(|element| self.compared_with(column, element));
@@ -300,6 +308,9 @@ impl Translator<'_> {
                 let Value::Array(array) = self.fixed(array)? else {
                     return None;
                 };
+                if column.matched.is_some() {
+                    return matching(column, &array.values);
+                }
                 among(
                     column,
                     array
@@ -325,6 +336,9 @@ impl Translator<'_> {
         right: &Expression,
     ) -> Option<(String, bool)> {
         let column = self.column(left)?;
+        if comparison == Comparison::Equal && column.matched.is_some() {
+            return matching(column, &[self.constant_for(column, right)?]);
+        }
         let other = self.compared_with(column, right)?;
         let collation = match comparison {
             Comparison::Equal if is_searchable(column) => "",
@@ -338,6 +352,11 @@ impl Translator<'_> {
             comparison.operator()
         );
         Some((sql, is_integer(&column.ty)))
+    }
+
+    /// The value of a constant that is compared with `column`.
+    fn constant_for(&self, column: &Term, other: &Expression) -> Option<Value> {
+        is_alike(&column.ty, &other.ty).then(|| self.fixed(other))?
     }
 
     /// The SQL of a constant or another column, in the form in which `column` is stored.
@@ -360,6 +379,16 @@ fn is_alike(one: &Type, other: &Type) -> bool {
 /// Whether equal values are stored alike.
 fn is_searchable(column: &Term) -> bool {
     is_integer(&column.ty) || (column.compared == Some(PLAIN) && !column.ty.is_citext())
+}
+
+/// Searches a column for values that it may spell in several ways.
+fn matching(column: &Term, values: &[Value]) -> Option<(String, bool)> {
+    if values.is_empty() || values.len() > MATCHED_MAX {
+        return None;
+    }
+    let each = values.iter().map(|value| SYNTAX.equals(column, value));
+    let each = each.collect::<Option<Vec<_>>>()?;
+    Some((format!("({})", each.join(" OR ")), false))
 }
 
 fn among(column: &Term, list: Vec<String>) -> Option<(String, bool)> {
