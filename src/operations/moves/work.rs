@@ -81,7 +81,6 @@ impl MoveContext {
             .source
             .as_ref()
             .and_then(|source| source.automatic);
-        let format = self.cluster.log.node.catalog().common_format();
         let format = self
             .cluster
             .log

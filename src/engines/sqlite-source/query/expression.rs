@@ -288,7 +288,9 @@ impl Translator<'_> {
             } => {
                 let column = self.column(operand)?;
                 if column.matched.is_some() {
-                    let values = list.iter().map(|element| self.constant_for(column, element));
+                    let values = list
+                        .iter()
+                        .map(|element| self.constant_for(column, element));
                     return matching(column, &values.collect::<Option<Vec<_>>>()?);
                 }
                 let list = list
