@@ -305,10 +305,13 @@ impl Setup<'_> {
             .and_then(|log| log.cluster());
         let state =
             state.ok_or_else(|| Error::unavailable("the pyql database is not on this node"))?;
+        applicant.replace = self.consent.replace && database.name != self.source.name;
         let known = applicant
             .database
             .and_then(|endpoint| known_replica(&state, endpoint));
+        // Only a join records that --replace is used up, also for a mirror that is older than the flag.
         if let Some(ReplicaLocation::Remote(agent)) = known.map(|replica| &replica.location)
+            && !applicant.replace
             && agent.address == applicant.address
             && agent.token == applicant.token
             && agent.place.is_some()
@@ -324,7 +327,6 @@ impl Setup<'_> {
         {
             return Err(of_another_cluster(database));
         }
-        applicant.replace = self.consent.replace && database.name != self.source.name;
         let is_new = is_new(node, id, database)?;
         let options = JoinOptions {
             start: Some(StartFlags {
