@@ -137,7 +137,8 @@ impl OfflineRelease<'_> {
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
             // The proxy goes on after the release of a copy, or of a mirror.
-            let is_original = state.is_none_or(|state| is_source_of(state, source));
+            let is_original = matches!(role, Role::Source(_))
+                && state.is_none_or(|state| is_source_of(state, source));
             if is_original && let Some((data, cluster)) = data.zip(role.cluster()) {
                 Progress::note_release(data, cluster, runtime)?;
             }
