@@ -164,7 +164,8 @@ impl Candidate<'_> {
             "This copy has only pyql's identity, so you can also start its agent again."
         };
         format!(
-            "{refused} {mirror} {reuse} If the copy is to become the {role}, start with --rejoin {}",
+            "{refused} If this is the {role} itself under another URL, do not release it, but use the code below. \
+             {mirror} {reuse} If the copy is to become the {role}, start with --rejoin {}",
             self.code()
         )
     }
