@@ -18,9 +18,13 @@ const CRON_ACCESS: &str = "
     SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT'), NOT row_security_active(c.oid)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = 'cron' AND relname = 'job' AND relkind = 'r'";
 
-/// The other database in which pg_cron may keep its jobs.
+/// The other database in which pg_cron may keep its jobs. Any client can take that name, so the
+/// database may belong to an attacker.
 const CRON_DATABASE: &str = "
     SELECT DISTINCT datname FROM pg_stat_activity WHERE application_name = 'pg_cron scheduler' AND datname <> current_database()";
+
+/// Only a superuser can install the extension, so its table has no code of other roles.
+const CRON_EXTENSION: &str = "SELECT 1 FROM pg_catalog.pg_extension WHERE extname = 'pg_cron'";
 
 /// The rules for this database that check more than a password.
 const HOST_RULES: &str = "
@@ -84,10 +88,16 @@ async fn name_jobs(connection: &mut SourceConnection, report: &mut Report) -> Re
     for other in connection.list(CRON_DATABASE).await? {
         let mut config = connection.config.clone();
         config.driver.dbname(&other);
+        // The database's owner must not choose the functions that the first statements call.
+        let own = config.driver.get_options().unwrap_or_default();
+        let options = format!("{own} -c search_path=pg_catalog");
+        config.driver.options(options);
         let runtime = connection.runtime.clone();
         let read = async {
             let mut elsewhere = SourceConnection::open(&config, &runtime).await?;
-            elsewhere.idle_session().run("SET search_path = ''").await?;
+            if elsewhere.list(CRON_EXTENSION).await?.is_empty() {
+                return Ok(());
+            }
             ask_for_jobs(&mut elsewhere, &database, report).await
         };
         if read.await.is_err() {
