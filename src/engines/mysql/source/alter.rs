@@ -171,8 +171,10 @@ impl Translator<'_> {
     fn own_collation(&self, collation: Collation) -> Option<&str> {
         let object = self.step.last.user_collation(collation)?;
         let collator = object.collation()?.collator.as_ref()?;
+        // A user can choose the name of a collation, and statements have it without quotes.
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         let is_own = locale(&object.name)? == collator.locale.tag();
-        is_own.then_some(object.name.as_str())
+        (is_own && object.name.bytes().all(is_plain)).then_some(object.name.as_str())
     }
 
     fn after(&self) -> &Arc<Table> {
