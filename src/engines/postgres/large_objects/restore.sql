@@ -48,6 +48,12 @@ BEGIN
                     IF object.digest IS NOT NULL THEN
                         notices := notices || format('large object %s was unlinked directly, but changed through pyql, so it exists again', target);
                     END IF;
+                ELSIF object.old_owner IS NULL THEN
+                    -- pyql has never had this object, so it has checked nobody's privileges on it.
+                    target := lo_create(0);
+                    EXECUTE format('COMMENT ON LARGE OBJECT %s IS %L', target, format('large object %s as it was written through pyql', object.oid));
+                    notices := notices || format('the database has another large object %s, so the one that was created through pyql is large object %s',
+                        object.oid, target);
                 ELSIF NOT (rights.may_read AND rights.may_write) THEN
                     target := lo_create(0);
                     EXECUTE format('COMMENT ON LARGE OBJECT %s IS %L', target, format('large object %s as it was written through pyql', object.oid));
