@@ -37,6 +37,13 @@ pub(crate) const DROP: &str = "DO $$ BEGIN
     DROP SCHEMA pyql_large_objects;
     EXCEPTION WHEN dependent_objects_still_exist THEN END $$";
 
+/// Closes the new schema, since default privileges would give away all large objects.
+const REVOKE: &str = "DO $$ DECLARE holder text; BEGIN
+    FOR holder IN SELECT DISTINCT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
+        FROM pg_catalog.pg_namespace, aclexplode(nullif(nspacl, '{}'))
+        WHERE nspname = 'pyql_large_objects' AND grantee <> nspowner AND pg_has_role(nspowner, 'USAGE')
+    LOOP EXECUTE 'REVOKE ALL ON SCHEMA pyql_large_objects FROM ' || holder || ' CASCADE'; END LOOP; END $$;";
+
 /// The settings of a batch. The generic plans of its statements look rows up by their keys.
 const SETTINGS: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; \
     SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan";
@@ -70,6 +77,7 @@ pub(crate) async fn stage(
 ) -> Result<()> {
     let mut creation = format!("CREATE SCHEMA IF NOT EXISTS {STORAGE};");
     if !is_staged(session).await? {
+        creation += REVOKE;
         // Otherwise the server would move each full page to a TOAST table.
         creation += &format!(
             "{}; {}; ALTER TABLE {STORAGE}.{} ALTER data SET STORAGE MAIN;",
