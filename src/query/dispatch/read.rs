@@ -610,7 +610,7 @@ async fn ask(
     let read = match route.review(cluster, handle, read, took) {
         // The error may be due to the database's limits, or to the order in which it evaluates.
         Err(ReadError::Statement(_)) if route.has_own() && !request.cancel.is_cancelled() => {
-            Err(ReadError::CannotServe("the query has failed there"))
+            Err(ReadError::NotSent("its error there".to_owned()))
         }
         read => read,
     };
