@@ -453,6 +453,7 @@ mod tests {
     fn write(array: &Array, element: &Type, io: Io<'_>, out: &mut String) {
         super::write(
             array,
+            b',',
             &|value, out| text::output(value, element, io, out),
             out,
         );
