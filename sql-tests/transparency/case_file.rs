@@ -117,10 +117,8 @@ impl Case {
         match directive.split_whitespace().collect::<Vec<_>>()[..] {
             ["before"] => self.before.push(text),
             ["before", ref engines @ ..] => {
-                if engines
-                    .iter()
-                    .any(|word| Engine::parse(word) == self.source)
-                {
+                let mut engines = engines.iter().map(|word| Engine::parse(word));
+                if engines.any(|engine| engine == self.source) {
                     self.before.push(text);
                 }
             }

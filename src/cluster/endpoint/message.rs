@@ -506,7 +506,7 @@ pub enum EndpointAnswer {
         added: u64,
     },
     /// Answers [`EndpointRequest::Describe`].
-    Described(DatabaseDescription),
+    Described(Box<DatabaseDescription>),
     /// The result of [`EndpointRequest::Source`]. An error here is no fault of the replica.
     Source(Result<SourceAnswer, SourceError>),
     /// Answers [`EndpointRequest::CopyOut`] once the copy can be read.

@@ -3,7 +3,7 @@
 //! SQLite compares what is stored, so `10:00` is not `10:00:00` for it. A column is *uniform* if all
 //! its values are spelled as pyql would write them in the column's form. Then SQLite's own comparisons
 //! and indexes find the right rows. Any other column is compared by [`ORDINAL`], which reads a value
-//! as pyql does, within the [bounds](super::bounds) that an index can search.
+//! as pyql does, within the [bounds] that an index can search.
 //!
 //! A survey stores each form among pyql's own entries, so that it outlasts the rows that have shown it.
 //! pyql's writes keep a column uniform. After the writes of other programs, the survey is repeated.

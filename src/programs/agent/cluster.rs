@@ -193,31 +193,7 @@ pub(super) async fn join(
     runtime: &Runtime,
 ) -> Result<Option<Vec<String>>> {
     served.replica.expect_leader();
-    let tables = match &joining.tables {
-        TablesToImport::None => json!([]),
-        TablesToImport::Some(names) => json!(names),
-        TablesToImport::All => json!("ALL"),
-    };
-    let mut body = json!({
-        "name": joining.address.replace(['.', ':'], "-"),
-        "path": joining.address,
-        "token": served.access.pairing.token(),
-        "database": {"name": served.name, "uuid": served.identity.uuid.to_string()},
-        "tables": tables,
-        "replace": joining.replace,
-        "embedded": joining.embedded,
-        "follow": joining.follow,
-        "set_aside": joining.consent.sets_aside(),
-    });
-    // Nodes of 0.5.0 refuse this member.
-    if !joining.rejoin.is_empty() {
-        body["rejoin"] = json!(joining.rejoin);
-    }
-    // A node of version 0.5.0 refuses the member, even if it is empty.
-    let accepted = joining.consent.other_names();
-    if !accepted.is_empty() {
-        body["accept"] = json!(accepted);
-    }
+    let body = join_body(served, joining);
     let request = joining::Request {
         url: &joining.service,
         roots: joining.roots.as_ref(),
@@ -265,6 +241,36 @@ pub(super) async fn join(
         }
         asked => Ok(Some(notes(&asked?))),
     }
+}
+
+/// The body of a request to join.
+fn join_body(served: &ServedDatabase, joining: &JoinConfig) -> serde_json::Value {
+    let tables = match &joining.tables {
+        TablesToImport::None => json!([]),
+        TablesToImport::Some(names) => json!(names),
+        TablesToImport::All => json!("ALL"),
+    };
+    let mut body = json!({
+        "name": joining.address.replace(['.', ':'], "-"),
+        "path": joining.address,
+        "token": served.access.pairing.token(),
+        "database": {"name": served.name, "uuid": served.identity.uuid.to_string()},
+        "tables": tables,
+        "replace": joining.replace,
+        "embedded": joining.embedded,
+        "follow": joining.follow,
+        "set_aside": joining.consent.sets_aside(),
+    });
+    // Nodes of 0.5.0 refuse this member.
+    if !joining.rejoin.is_empty() {
+        body["rejoin"] = json!(joining.rejoin);
+    }
+    // A node of version 0.5.0 refuses the member, even if it is empty.
+    let accepted = joining.consent.other_names();
+    if !accepted.is_empty() {
+        body["accept"] = json!(accepted);
+    }
+    body
 }
 
 /// The notes in a node's answer.

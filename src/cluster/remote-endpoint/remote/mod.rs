@@ -152,7 +152,7 @@ impl Remote {
             .ask_within(DESCRIBE_MAX, EndpointRequest::Describe)
             .await?
         {
-            EndpointAnswer::Described(description) => Ok(description),
+            EndpointAnswer::Described(description) => Ok(*description),
             _ => unexpected(),
         }
     }

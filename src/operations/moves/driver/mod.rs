@@ -450,6 +450,11 @@ impl Driver {
         (status.error, status.is_stopped) = (reason, failure.is_some_and(Failure::is_lasting));
     }
 
+    fn is_serving(&self) -> bool {
+        let source = self.migration.site.source();
+        source.is_ok_and(|source| source.phase == Phase::Serving)
+    }
+
     async fn take(&mut self, order: Order, reply: Reply) {
         self.awaiting.retain(|sender| !sender.is_closed());
         let done = match order {
@@ -478,15 +483,7 @@ impl Driver {
                     .await
                     .and(Ok(Vec::new()))
             }
-            Order::Reimport(tables)
-                if self
-                    .migration
-                    .site
-                    .source()
-                    .is_ok_and(|source| source.phase == Phase::Serving) =>
-            {
-                self.reimport_in_place(&tables).await
-            }
+            Order::Reimport(tables) if self.is_serving() => self.reimport_in_place(&tables).await,
             Order::Reimport(tables) => match self.reimport(&tables).await {
                 Ok(()) => return self.awaiting.push(reply),
                 Err(failure) => Err(failure),
@@ -509,13 +506,11 @@ impl Driver {
                     }
                 }
             }
-            Order::CatchUp => match self.migration.site.source().map(|source| source.phase) {
-                Ok(Phase::Serving) => Ok(Vec::new()),
-                _ => {
-                    self.while_following(|migration| Box::pin(migration.catch_up_fully()))
-                        .await
-                }
-            },
+            Order::CatchUp if self.is_serving() => Ok(Vec::new()),
+            Order::CatchUp => {
+                self.while_following(|migration| Box::pin(migration.catch_up_fully()))
+                    .await
+            }
             Order::Verify => return self.verify(reply).await,
         };
         self.migration.show_activity(None);

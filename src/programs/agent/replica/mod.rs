@@ -410,7 +410,7 @@ impl AgentReplica {
         let run = lineage::run(&mut *connection).await;
         let lineage = lineage::lineage(&mut *connection).await;
         drop(connection);
-        Ok(EndpointAnswer::Described(DatabaseDescription {
+        let description = DatabaseDescription {
             lineage,
             run,
             is_local: lineage::is_local(&*engine),
@@ -438,7 +438,8 @@ impl AgentReplica {
                 time: self.runtime.unix_micros(),
                 disk: self.runtime.disk().space(&self.directory),
             },
-        }))
+        };
+        Ok(EndpointAnswer::Described(Box::new(description)))
     }
 
     /// Closes the snapshots that are not read any more, and does the same for a source as
