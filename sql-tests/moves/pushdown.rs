@@ -11,6 +11,12 @@ use crate::harness::wait::eventually;
 
 pub(super) const INIT: &[&str] = &["--action=init"];
 
+/// The flags with which the tables below join.
+fn flags(kind: Kind) -> Vec<&'static str> {
+    let consent = (kind == Kind::Postgres).then_some("--accept=unknown-type:seg");
+    INIT.iter().copied().chain(consent).collect()
+}
+
 const POSTGRES: &str = "
     CREATE EXTENSION citext; CREATE EXTENSION seg;
     CREATE TYPE mood AS ENUM ('sad', 'happy'); CREATE DOMAIN amount AS numeric(8, 2);
@@ -95,7 +101,7 @@ pub(super) async fn on_source(moved: &Move) -> Client {
 
 async fn answers_are_those_of_the_node(kind: Kind, tables: &str) -> Vec<String> {
     let mut moved = Move::new(kind, "shop", &format!("{tables}{ROWS}")).await;
-    moved.join(INIT).await;
+    moved.join(&flags(kind)).await;
     let node = moved.client().await;
     let source = on_source(&moved).await;
     let mut wrong = Vec::new();
@@ -157,10 +163,8 @@ async fn indexes_are_used(moved: &Move, source: &Client) -> Vec<String> {
             wrong.push(format!("{from}: {lines:?} has the plan {plan:?}"));
         }
     }
-    let plan = answer(source, "EXPLAIN SELECT id FROM people WHERE odd = '2'").await;
-    if !plan.contains("Sent: no, because of a column whose type the import has converted") {
-        wrong.push(plan);
-    }
+    let unknown_type = ("SELECT id FROM people WHERE odd = '2'", "0A000");
+    check(source, &[unknown_type], &mut wrong).await;
     wrong
 }
 
@@ -169,7 +173,8 @@ async fn queries_are_prepared() {
     let moved = Move::new(Kind::Postgres, "shop", &format!("{POSTGRES}{ROWS}")).await;
     let network = Proxy::to(moved.bed.port()).await;
     let url = format!("postgres://app@127.0.0.1:{}/shop", network.port);
-    let joined = moved.bed.join_at(&url, "shop", "shop", INIT).await;
+    let flags = flags(Kind::Postgres);
+    let joined = moved.bed.join_at(&url, "shop", "shop", &flags).await;
     let _agent = joined.expect("it joins");
     let source = on_source(&moved).await;
     let sends_text = async |sql: &str, expected: &str| {
@@ -198,7 +203,10 @@ async fn queries_are_prepared() {
 /// Reads by key see the transaction's own rows, and no row is fetched for them.
 async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
     let mut moved = Move::new(kind, "shop", &format!("{tables}{ROWS}")).await;
-    moved.join(&["--action=init", "--no-embedded"]).await;
+    let flags = [flags(kind), vec!["--no-embedded"]].concat();
+    moved.join(&flags).await;
+    // MySQL's collation ignores trailing spaces, unlike citext.
+    let nicks = if kind == Kind::Mysql { "1 2 3" } else { "1 2" };
     let steps = [
         ("SET temp_file_limit = '1kB'; BEGIN", ""),
         (
@@ -224,7 +232,7 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
         ("SELECT id FROM people WHERE id = 4294967297", ""),
         (
             "SELECT id FROM people WHERE nick IN ('ANN', 'zoe ') OR nick = 'BOB' ORDER BY id",
-            "1 2",
+            nicks,
         ),
         ("SELECT count(*) FROM people WHERE nick <> 'aNN'", "2"),
         ("SELECT 1", "1"),
