@@ -5,7 +5,7 @@
 //! (Mitzenmacher, "The power of two choices in randomized load balancing", 2001). Once an owner has
 //! raised a weight, the weights alone decide.
 //!
-//! Engines return rows in different orders, so all [pages](pyql_plan::pages) of a result go to the
+//! Engines return rows in different orders, so all [pages] of a result go to the
 //! same replica. It is chosen by rendezvous hashing (Thaler and Ravishankar, 1998), which moves only
 //! the results of a replica that leaves.
 //!
