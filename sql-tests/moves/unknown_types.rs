@@ -204,7 +204,8 @@ async fn upgraded_proxy() {
     proxy.await_sync().await;
     let client = proxy.client().await;
     run(&client, COPY_ROW).await;
-    run(&client, "INSERT INTO p VALUES (2, 200); CALL pyql.verify()").await;
+    run(&client, "INSERT INTO p VALUES (2, 200)").await;
+    run(&client, "CALL pyql.verify()").await;
     let expected = directly(&source, ALL).await;
     for id in answer(&client, "SELECT id FROM pyql.replicas")
         .await
