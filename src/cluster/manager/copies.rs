@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_catalog::{Agent, ClusterState, DatabasePlace, Replica, ReplicaLocation, ReplicaState};
@@ -70,7 +71,7 @@ pub(super) fn place_of(
     found: &DatabaseDescription,
 ) -> DatabasePlace {
     let location = &found.location[..found.location.floor_char_boundary(LOCATION_BYTES_MAX)];
-    let location = location.replace(char::is_control, " ");
+    let location = printable(location);
     let earlier = known_replica(cluster, found.database).and_then(Replica::place);
     let moves = earlier.map_or(0, |earlier| {
         let has_moved = earlier.location != location || earlier.lineage != found.lineage;

@@ -15,4 +15,5 @@ pub mod msgpack;
 pub mod platform;
 pub mod runtime;
 pub mod shell;
+pub mod terminal;
 pub mod tls;

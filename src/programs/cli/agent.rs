@@ -18,7 +18,7 @@ use pyql_rpc::joining::JoinCredentials;
 use super::config::ConfigFlags;
 use super::listen::address;
 use super::original::{self, variable};
-use super::run::{print, wait_for_signal};
+use super::run::{print, print_notes, wait_for_signal};
 use super::secret::{Login as User, secret};
 use super::tls::{ClientFlags, Hangups, ServerFlags};
 
@@ -499,13 +499,8 @@ async fn join(
         never = point_to_progress(service, runtime) => match never {},
     };
     if let Some(notes) = notes {
-        let notes = notes
-            .iter()
-            .map(|note| format!("Note: {}\n", note.replace(char::is_control, " ")));
-        print(&format!(
-            "{}It joined data cluster {cluster} at {service}.\n",
-            notes.into_iter().collect::<String>()
-        ));
+        print_notes(&notes);
+        print(&format!("It joined data cluster {cluster} at {service}.\n"));
     }
     Ok(())
 }

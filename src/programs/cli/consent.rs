@@ -1,6 +1,7 @@
 //! The flags and the questions with which an owner accepts what will stop working.
 
 use clap::Args;
+use pyql_base::terminal::printable_lines;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::consent::{Consent, Finding, flags_for};
 
@@ -40,9 +41,7 @@ pub(crate) fn ask_for(consent: &mut Consent, findings: Vec<Finding>) -> Vec<Find
             .iter()
             .filter(|finding| finding.name == first.name)
             .map(|finding| format!("  {}\n", finding.text));
-        // The names of objects, which other users have chosen, must not control the terminal.
-        let is_control = |character: char| character.is_control() && character != '\n';
-        let texts = texts.collect::<String>().replace(is_control, " ");
+        let texts = printable_lines(&texts.collect::<String>());
         if !confirms(&format!("\n{texts}Accept {}?", first.name)) {
             break;
         }

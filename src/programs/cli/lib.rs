@@ -34,6 +34,7 @@ mod tls;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use pyql_base::terminal::printable_lines;
 use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
 
@@ -235,11 +236,7 @@ fn explained(error: &Error) -> String {
             text.push_str(&format!("\n{label}:  {more}"));
         }
     }
-    // Errors quote names that other users have chosen, which must not control the terminal.
-    text.replace(
-        |character: char| character.is_control() && character != '\n',
-        " ",
-    )
+    printable_lines(&text)
 }
 
 #[cfg(test)]

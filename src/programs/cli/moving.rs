@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::consent::Consent;
@@ -246,7 +247,7 @@ fn list(value: &Json) -> impl Iterator<Item = &Json> {
 fn lines(indent: &str, texts: &Json) -> String {
     let texts = list(texts).filter_map(Json::as_str);
     texts
-        .map(|text| format!("{indent}{}\n", text.replace(char::is_control, " ")))
+        .map(|text| format!("{indent}{}\n", printable(text)))
         .collect()
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::ask::{Nodes, URL};
 use super::proxy::OfflineRelease;
-use super::run::print;
+use super::run::{print, print_notes};
 use super::secret::Login;
 use super::tls::ClientFlags;
 
@@ -154,11 +154,4 @@ impl Release {
 pub(super) fn print_notes_without_log() {
     let unchecked = "without pyql's log, the release cannot look for later writes, and sequences may skip some numbers";
     print_notes(&[unchecked, NOT_CARRIED].map(str::to_owned));
-}
-
-/// Prints texts that may quote names which other users have chosen.
-pub(super) fn print_notes(notes: &[String]) {
-    for note in notes {
-        print(&format!("Note: {}\n", note.replace(char::is_control, " ")));
-    }
 }

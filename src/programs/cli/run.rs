@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result};
 use pyql_node::Node;
 
@@ -12,6 +13,13 @@ pub(super) fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes());
     let _ = out.flush();
+}
+
+/// Prints a line for each note.
+pub(super) fn print_notes(notes: &[String]) {
+    for note in notes {
+        print(&format!("Note: {}\n", printable(note)));
+    }
 }
 
 /// Runs a startup task, and runs a node until a signal ends it, or until its log or that task

@@ -6,6 +6,7 @@ use clap::Args;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_base::runtime::Runtime;
@@ -147,7 +148,7 @@ impl Client {
         let notes: Vec<_> = notes.filter_map(Json::as_str).collect();
         let lines = notes
             .iter()
-            .map(|note| format!("\nNote: {}", note.replace(char::is_control, " ")));
+            .map(|note| format!("\nNote: {}", printable(note)));
         let text = format!("{message}{}", lines.into_iter().collect::<String>());
         self.show(&json!({"message": message, "notes": notes}), &text);
         Ok(())
@@ -208,7 +209,7 @@ pub(super) fn route(database: &str, rest: &str) -> String {
 /// Formats the members `columns` of JSON objects as a table.
 pub(super) fn table(columns: &[impl AsRef<str>], rows: &[Json]) -> String {
     let names = || columns.iter().map(AsRef::<str>::as_ref);
-    let heading = |name: &str| name.replace(char::is_control, " ").to_uppercase();
+    let heading = |name: &str| printable(name).to_uppercase();
     let cells = |row: &Json| -> Vec<String> { names().map(|column| cell(row, column)).collect() };
     aligned(
         names().map(heading).collect(),

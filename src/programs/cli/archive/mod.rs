@@ -5,6 +5,7 @@ mod flags;
 mod restore;
 
 use clap::{Args, Subcommand};
+use pyql_base::terminal::printable;
 use pyql_archive::Coverage;
 use pyql_archive::{Archive, inspect};
 use pyql_backup::format::{DAMAGED, shown_time};
@@ -12,7 +13,7 @@ use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 
-use super::backup::meter::{plain, print_columns, say};
+use super::backup::meter::{print_columns, say};
 use super::quantities::moment;
 use super::run::print;
 
@@ -58,7 +59,7 @@ impl ArchiveCommand {
             Action::Verify(source) => verify(&source.archives(&runtime).await?).await,
             Action::Restore(restore) => restore.run(&runtime).await,
         };
-        ran.map_err(|error| error.map_texts(plain))
+        ran.map_err(|error| error.map_texts(printable))
     }
 }
 

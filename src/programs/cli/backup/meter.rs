@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use pyql_base::terminal::printable;
 use pyql_base::runtime::{Instant, Runtime};
 
 use crate::logging::{PROGRESS, logs_progress};
@@ -55,7 +56,7 @@ impl Meter {
             bar.reset_elapsed();
             bar.set_prefix(phase.to_owned());
         }
-        bar.set_message(plain(&line(bar, unit)));
+        bar.set_message(printable(&line(bar, unit)));
         let now = self.runtime.now();
         if BARS.is_hidden() && now.since(self.logged) >= LOG_EVERY {
             self.logged = now;
@@ -91,9 +92,9 @@ fn line(bar: &ProgressBar, unit: &str) -> String {
 /// Prints a line to standard error.
 pub(crate) fn say(text: &str) {
     if logs_progress() {
-        tracing::info!(target: PROGRESS, "{}", plain(text))
+        tracing::info!(target: PROGRESS, "{}", printable(text))
     } else {
-        BARS.suspend(|| drop(writeln!(std::io::stderr(), "{}", plain(text))))
+        BARS.suspend(|| drop(writeln!(std::io::stderr(), "{}", printable(text))))
     }
 }
 
@@ -108,15 +109,11 @@ pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
             .map(|(cell, width)| format!("{cell:width$}"));
         print(&format!(
             "{}\n",
-            plain(cells.into_iter().collect::<Vec<_>>().join("  ").trim_end())
+            printable(cells.into_iter().collect::<Vec<_>>().join("  ").trim_end())
         ));
     }
 }
 
-/// Neutralizes control characters, so that the texts of a backup cannot control the terminal.
-pub(crate) fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
 
 #[cfg(test)]
 mod tests {

@@ -14,6 +14,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use pyql_base::terminal::printable;
 use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
@@ -22,7 +23,7 @@ use super::quantities::duration;
 use super::run::print;
 
 use crate::s3::S3Flags;
-use meter::{plain, print_columns, say};
+use meter::{print_columns, say};
 use node::NodeFlags;
 use parts::PartSource;
 use pyql_store::invalid_argument;
@@ -184,7 +185,7 @@ async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime)
     let mut damaged = 0;
     for stored in &all {
         match PartSource::of(&store, &stored.folder).verify(runtime).await {
-            Ok(rows) => print(&format!("{}: intact, {rows} rows\n", plain(stored.name()))),
+            Ok(rows) => print(&format!("{}: intact, {rows} rows\n", printable(stored.name()))),
             Err(error) if error.state() == DAMAGED => {
                 say(&format!("{}: {}", stored.name(), error.message()));
                 damaged += 1;

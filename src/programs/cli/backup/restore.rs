@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use parking_lot::Mutex;
+use pyql_base::terminal::printable;
 use pyql_backup::export::Export;
 use pyql_backup::format::{BackupPart, Head, PartKind, shown_time};
 use pyql_backup::message;
@@ -18,7 +19,7 @@ use pyql_types::id::ClusterId;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::meter::{Meter, plain, say};
+use super::meter::{Meter, say};
 use super::node::{ATTEMPTS_MAX, BackupClient, NodeFlags, is_unanswered};
 use super::parts::PartSource;
 use super::shelf::{self, STANDARD};
@@ -113,7 +114,7 @@ impl Restore {
             )
             .await
         };
-        let time = restored.await.map_err(|error| error.map_texts(plain))?;
+        let time = restored.await.map_err(|error| error.map_texts(printable))?;
         if self.dry_run {
             say(DRY_RUN);
         } else {

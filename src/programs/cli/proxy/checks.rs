@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pyql_base::terminal::printable_lines;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
@@ -144,10 +145,7 @@ async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, 
         ));
     }
     let text = findings(source.engine.engine(), &examined.schema, &report);
-    print(&text.replace(
-        |character: char| character.is_control() && character != '\n',
-        " ",
-    ));
+    print(&printable_lines(&text));
     let count = report.refusals.len();
     if count > 0 {
         let message = format!(

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::terminal::printable;
 use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
@@ -21,8 +22,8 @@ use super::checks::refuse_repeated;
 use super::database::{Database, Role};
 use super::refused;
 use super::setup::Progress;
-use crate::release::{print_notes, print_notes_without_log};
-use crate::run::print;
+use crate::release::print_notes_without_log;
+use crate::run::{print, print_notes};
 
 /// How often, and at which interval, a release looks whether a writer has gone. A server needs a
 /// moment to notice that a process was killed.
@@ -291,7 +292,7 @@ fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Op
         print(&format!(
             "Warning: keep {data}. It has databases that are not released, and may be their only copy: {}.\n\
              `pyql node --data {data}` serves them, so that you can dump them or back them up.\n",
-            names.join(", ").replace(char::is_control, " "),
+            printable(&names.join(", ")),
             data = data.display()
         ));
     }

@@ -1,5 +1,6 @@
 //! The state of a cluster as tables for people.
 
+use pyql_base::terminal::printable;
 use clap::Args;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
@@ -312,7 +313,7 @@ fn text(value: &Json) -> String {
     match value {
         Json::Null => String::new(),
         // Names and reasons must not control the terminal.
-        Json::String(text) => text.replace(char::is_control, " "),
+        Json::String(text) => printable(text),
         Json::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }

@@ -1,5 +1,6 @@
 //! The results of checks, and the report about them.
 
+use pyql_base::terminal::printable;
 use pyql_base::shell::shell_word;
 use serde::{Deserialize, Serialize};
 
@@ -172,7 +173,7 @@ pub fn report(findings: &[Finding], url: &str, user: &str) -> String {
         let details = details.iter().map(|detail| format!("{:23}{detail}", ""));
         for line in std::iter::once(first).chain(details) {
             // Names and reasons must not control the terminal.
-            report.push_str(&line.replace(char::is_control, " "));
+            report.push_str(&printable(&line));
             report.push('\n');
         }
     }

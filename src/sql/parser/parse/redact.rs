@@ -1,5 +1,6 @@
 //! Removes the values from the text of a statement, for logs and traces.
 
+use pyql_base::terminal::printable;
 use super::lexer::{Lexer, Token};
 
 /// The marker at the end of a truncated text.
@@ -33,7 +34,7 @@ pub fn without_constants(text: &str, bytes_max: usize) -> String {
             _ => word,
         };
         // Quoted names may be long and have line breaks.
-        redacted += &part[..part.floor_char_boundary(bytes_max)].replace(char::is_control, " ");
+        redacted += &printable(&part[..part.floor_char_boundary(bytes_max)]);
     }
 }
 
