@@ -5,10 +5,11 @@
 //! as that replica, it is writable, and the log can continue from it. Otherwise the owner decides.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_types::Value;
+use pyql_types::encode::row_hash;
 use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
@@ -136,11 +137,16 @@ impl Candidate<'_> {
 
     /// The code with which the owner lets this database take the replica's place, once.
     fn code(&self) -> String {
-        let mut hasher = DefaultHasher::new();
-        let known = self.replica.place();
-        (self.replica.endpoint, known.map(|known| known.moves)).hash(&mut hasher);
-        (&self.place.location, self.place.lineage).hash(&mut hasher);
-        format!("c{:08x}", hasher.finish() as u32)
+        // Nodes of different builds must agree on it.
+        let moves = self.replica.place().map(|known| known.moves);
+        let lineage = self.place.lineage;
+        let hash = row_hash(&[
+            Value::Uuid(self.replica.endpoint.into_bytes()),
+            moves.map_or(Value::Null, |moves| Value::Int(moves.into())),
+            Value::text(self.place.location.as_str()),
+            lineage.map_or(Value::Null, |lineage| Value::Int(lineage.cast_signed())),
+        ]);
+        format!("c{:08x}", hash.0 as u32)
     }
 
     /// The text of the refusal, with the next steps. The REST API would leave a hint out.
