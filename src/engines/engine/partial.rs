@@ -115,6 +115,18 @@ pub struct EntryChanges {
 }
 
 impl TableChanges {
+    /// Changes that leave a table as it is.
+    pub fn none(table: &Arc<Table>) -> TableChanges {
+        TableChanges {
+            table: table.clone(),
+            emptied: false,
+            removed: Vec::new(),
+            updated: Vec::new(),
+            added: Vec::new(),
+            entries: Vec::new(),
+        }
+    }
+
     /// The keys of the existing rows that are removed or updated.
     pub fn old_keys(&self) -> impl Iterator<Item = Row> {
         let removed = self.removed.iter().cloned();

@@ -48,19 +48,8 @@ fn has_rows(write: &Write) -> bool {
     !matches!(write, Write::Update { .. } | Write::Delete { .. })
 }
 
-fn no_changes(table: &Arc<Table>) -> TableChanges {
-    TableChanges {
-        table: table.clone(),
-        emptied: false,
-        removed: Vec::new(),
-        updated: Vec::new(),
-        added: Vec::new(),
-        entries: Vec::new(),
-    }
-}
-
 fn table_changes(table: &Arc<Table>, rows: &[RowChange]) -> TableChanges {
-    let mut changes = no_changes(table);
+    let mut changes = TableChanges::none(table);
     let key = table.key_positions();
     for change in rows {
         let keeps_key = change.after.as_ref().is_some_and(|row| {
@@ -129,7 +118,7 @@ impl Writer {
                 Write::Insert { rows, .. } => {
                     let changes = TableChanges {
                         added: rows.clone(),
-                        ..no_changes(table)
+                        ..TableChanges::none(table)
                     };
                     self.write_table(&changes, false, run).await?;
                 }
@@ -147,7 +136,7 @@ impl Writer {
                 Write::Truncate { .. } => {
                     let changes = TableChanges {
                         emptied: true,
-                        ..no_changes(table)
+                        ..TableChanges::none(table)
                     };
                     self.write_table(&changes, false, run).await?;
                 }
