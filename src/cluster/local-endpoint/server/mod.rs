@@ -94,6 +94,9 @@ struct ServerWriterState {
     /// The highest term that delivered to this incarnation.
     term: Term,
     failures: FailureStreak,
+    /// Whether a caller has learned of another program's edit. Its marks stay until the database is
+    /// used again, so that a single look, as by a dry run, changes nothing.
+    has_reported_edits: bool,
     durable: Index,
     durable_asked: Option<Instant>,
     /// Snapshots that are to be taken when the replica reaches their index.
@@ -140,6 +143,7 @@ impl ServerEndpoint {
                 reached: None,
                 term: Term(0),
                 failures: FailureStreak::default(),
+                has_reported_edits: false,
                 durable: Index(0),
                 durable_asked: None,
                 pins: Vec::new(),
@@ -184,7 +188,7 @@ impl ServerEndpoint {
         if state.writer.as_ref().is_some_and(Writer::is_closed) {
             state.writer = None;
         }
-        let open = match state.writer.take() {
+        let mut open = match state.writer.take() {
             Some(open) => open,
             None => {
                 let opened =
@@ -192,6 +196,12 @@ impl ServerEndpoint {
                 opened.map_err(|error| Fault::Unreachable(error.to_string()))?
             }
         };
+        // The leader knows of the edits, and decides whether the rows are used.
+        if std::mem::take(&mut state.has_reported_edits)
+            && let Err(error) = open.forget_edits().await
+        {
+            tracing::debug!(%error, "an edit will be reported again");
+        }
         // An open connection, too, reads its position again after a failure.
         let found = open.log_position();
         let same = |reached: LogPosition| {
@@ -297,12 +307,8 @@ impl ServerEndpoint {
             },
             StorageError::Tampered(what) => {
                 self.begin_incarnation(state);
-                // The leader knows now, and decides whether the rows are used.
-                if let Some(mut writer) = state.writer.take()
-                    && let Err(error) = writer.forget_edits().await
-                {
-                    tracing::debug!(%error, "an edit will be reported again");
-                }
+                state.writer = None;
+                state.has_reported_edits = true;
                 Fault::Tampered(what.message)
             }
             StorageError::Transaction {
