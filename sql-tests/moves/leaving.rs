@@ -316,6 +316,11 @@ async fn running_cluster(kind: Kind) {
 
         let release =
             |flags: &[&str]| moved.command("release", &[&["--cluster", name], flags].concat());
+        refused(release(&["--data=proxy"]), "--data cannot be used");
+        refused(
+            release_command(&["--db", &moved.url(), "--user=ann"]),
+            "--user needs --cluster",
+        );
         let tried = release(&["--dry-run"]);
         says(&tried, &format!("{name}.db would be released"));
         says(&tried, "setting work_mem of the database is left out");

@@ -164,6 +164,8 @@ pub fn run() -> ExitCode {
     let (settings, program) = settings();
     let arguments =
         Arguments::from_arg_matches(&settings.matches).unwrap_or_else(|error| error.exit());
+    let flags = settings.matches.subcommand().map(|(_, flags)| flags.clone());
+    let flags = flags.unwrap_or_default();
     let serves = matches!(
         arguments.command,
         Command::Sandbox(_) | Command::Proxy(_) | Command::Node(_) | Command::Agent(_)
@@ -181,7 +183,7 @@ pub fn run() -> ExitCode {
             match arguments.command {
                 Command::Sandbox(sandbox) => sandbox.run(runtime).await,
                 Command::Proxy(proxy) => Box::pin(proxy.run(runtime)).await,
-                Command::Release(release) => Box::pin(release.run(runtime)).await,
+                Command::Release(release) => Box::pin(release.run(&flags, runtime)).await,
                 Command::Node(node) => node.run(runtime).await,
                 Command::Agent(agent) => agent.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -19,6 +20,18 @@ use super::tls::ClientFlags;
 
 /// The time limit for a release through the nodes. A mirror may have to rewrite all its rows.
 const RELEASE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The flags for a stopped proxy, and those for a running cluster.
+const OFFLINE_FLAGS: [&str; 3] = ["db", "mirror", "data"];
+const CLUSTER_FLAGS: [&str; 7] = [
+    "url",
+    "set_aside",
+    "drop_database",
+    "user",
+    "password",
+    "password_file",
+    "tls_ca",
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -67,7 +80,6 @@ pub(super) struct Release {
         long,
         alias = "database",
         value_name = "NAME",
-        conflicts_with_all = ["db", "mirror"],
         help_heading = "A running cluster"
     )]
     cluster: Option<String>,
@@ -76,10 +88,10 @@ pub(super) struct Release {
         help_heading = "A running cluster")]
     url: Vec<String>,
     /// Accepts that MySQL or SQLite mirrors lack the views, routines and triggers, if no source has them
-    #[arg(long, requires = "cluster", help_heading = "A running cluster")]
+    #[arg(long, help_heading = "A running cluster")]
     set_aside: bool,
     /// Accepts that the pyql database is dropped if the nodes have no copy of its rows. Otherwise it stays, read-only
-    #[arg(long, requires = "cluster", help_heading = "A running cluster")]
+    #[arg(long, help_heading = "A running cluster")]
     drop_database: bool,
     /// Makes all checks, lists what exists only in pyql, and changes nothing
     #[arg(long)]
@@ -100,10 +112,13 @@ struct Answer {
 }
 
 impl Release {
-    pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
+    /// `flags` has the flags of this command.
+    pub(super) async fn run(mut self, flags: &ArgMatches, runtime: Runtime) -> Result<()> {
         if let Some(cluster) = self.cluster.take() {
+            refuse_flags(flags, &OFFLINE_FLAGS, "cannot be used with --cluster")?;
             return self.through_nodes(&cluster, &runtime).await;
         }
+        refuse_flags(flags, &CLUSTER_FLAGS, "needs --cluster")?;
         let db = self.db.as_deref().ok_or_else(|| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, "the database is missing")
                 .hint("Set --db for a stopped proxy, or --cluster for a running cluster.")
@@ -148,6 +163,17 @@ impl Release {
         });
         Ok(())
     }
+}
+
+/// Fails if the command line has one of these flags. Variables may be meant for other commands.
+fn refuse_flags(flags: &ArgMatches, ids: &[&str], problem: &str) -> Result<()> {
+    let is_given = |id: &&&str| flags.value_source(id) == Some(ValueSource::CommandLine);
+    let Some(id) = ids.iter().find(is_given) else {
+        return Ok(());
+    };
+    let message = format!("--{} {problem}", id.replace('_', "-"));
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        .hint("Set --db for a stopped proxy, or --cluster for a running cluster."))
 }
 
 /// Prints what a release that cannot read the log has to say.
