@@ -74,3 +74,39 @@ select * from child;
 create view v as select 1 as a; create materialized view m as select a from v; create materialized view n as select a from m;
 drop view v cascade;
 -- direct: select count(*) from pg_matviews;
+
+-- altered-enums [pg] views, keys and tables without a key use an enum that changes
+-- before: create type mood as enum ('sad', 'glad'); create domain feeling as mood default 'glad'; create schema other;
+-- before: create table person (id int primary key, now mood default 'glad' check (now <> 'sad'), past feeling[]); create table diary (was feeling);
+-- before: create view happy as select id, now from person where now = 'glad'; create materialized view moods as select was from diary;
+-- before: insert into person values (1, 'glad', '{sad,glad}'); insert into diary values ('glad'), ('glad'), ('sad');
+alter type mood add value 'calm' before 'glad';
+alter type mood add value 'wild';
+insert into diary values ('calm'), ('wild');
+alter type mood rename value 'glad' to 'happy';
+alter type mood rename to temper;
+alter type temper set schema other;
+alter domain feeling rename to sense;
+insert into person (id) values (2);
+update diary set was = 'wild' where was = 'happy';
+select * from happy order by id;
+select * from diary order by was;
+-- direct: select id, now::text, past::text from person order by id;
+-- direct: select count(*) from moods;
+-- direct: select pg_get_viewdef('happy');
+
+-- altered-domains [pg] each part of a domain and a composite type changes while columns use it
+-- before: create domain amount as int constraint positive check (value > 0); create type pair as (a int, b amount);
+-- before: create table t (n amount, p pair); insert into t values (1, (1, 2)); create view v as select n from t;
+alter domain amount set default 7;
+alter domain amount rename constraint positive to above_zero;
+alter type pair add attribute c text;
+alter type pair rename attribute a to first;
+alter type pair drop attribute b;
+alter domain amount set not null;
+alter domain amount add constraint small check (value < 99) not valid;
+alter domain amount validate constraint small;
+insert into t (p) values ((3, 'x'));
+delete from t where n = 1;
+-- direct: select n, p::text from t;
+-- direct: select typnotnull, typdefault, conname, convalidated from pg_type t join pg_constraint on contypid = t.oid where typname = 'amount' and contype = 'c' order by 3;

@@ -60,7 +60,7 @@ impl Catalog for SourceConnection {
 
     /// A new label of an enum cannot be used before its commit.
     async fn anticipate(&mut self, statement: &str) -> Result<()> {
-        if statement.starts_with("ALTER TYPE ") && statement.contains(super::alter::ADD_LABEL) {
+        if statement.starts_with("ALTER TYPE ") && statement.contains(alter::types::ADD_LABEL) {
             // This fails if the type is not committed either. The transaction then adds the label.
             let _ = SourceConnection::open(&self.config, &self.runtime)
                 .await?

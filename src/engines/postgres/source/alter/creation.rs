@@ -10,7 +10,7 @@ use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, Creation, NO_TABLE, SchemaStep, Translation};
 use pyql_types::name::quote;
 
-use super::{create_extension, policies, sequence, table, user_type, view};
+use super::{create_extension, policies, sequence, table, types, view};
 use crate::{named_objects, objects, release_partitions};
 
 pub(in crate::source) fn creation(schema: &Schema) -> Creation {
@@ -105,7 +105,7 @@ fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
         schema
             .types
             .values()
-            .map(|ty| or_failure(user_type(ty, step.before, context)).join("; ")),
+            .map(|ty| types::put_type(ty, step.before, context).join("; ")),
     );
     statements.extend(
         schema

@@ -4,34 +4,34 @@
 
 pub(super) mod creation;
 mod table;
+pub(super) mod types;
 
 use std::sync::Arc;
 
 use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::extension::Extension;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::CommentTarget;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::trigger::Trigger;
-use pyql_catalog::user_type::UserType;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
 use pyql_source::engine::{Alteration, SchemaStep, Translation};
 use pyql_types::id::{ObjectId, TableId};
-use pyql_types::label;
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
 use crate::named_objects::{self, designation};
-use crate::{objects, release, release_types, release_views};
-
-/// The words of the statement that adds a label to an enum type.
-pub(super) const ADD_LABEL: &str = "ADD VALUE IF NOT EXISTS";
+use crate::{objects, release, release_views};
 
 pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
     let mut alteration = Alteration::default();
+    if types::follows_definition(step.change, step.before) {
+        return Ok(alteration);
+    }
     if step.change.table().is_some() && !matches!(step.change, SchemaChange::PutTriggers { .. }) {
         table::translate(step, &mut alteration)?;
     } else {
@@ -93,22 +93,22 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         SchemaChange::Extension {
             name,
             state: Some(extension),
-        } => vec![create_extension(name, extension.namespace.name())],
+        } => put_extension(name, extension, before),
         SchemaChange::CreateSequence(changed) | SchemaChange::AlterSequence(changed) => {
             sequence(changed, step)
         }
         SchemaChange::DropSequence(id) => drop_sequence(*id, before),
         SchemaChange::PutView(changed) => view(changed, step, context)?,
         SchemaChange::DropView(id) => drop_view(*id, before),
-        SchemaChange::PutTypes(types) => {
-            let each = types.iter().map(|ty| match ty.defined.shape {
+        SchemaChange::PutTypes(all) => {
+            let each = all.iter().flat_map(|ty| match ty.defined.shape {
                 // The server needs the name of the multirange type, which a later change creates.
-                Shape::Range(_) => user_type(ty, before, &constant_context(step.last)),
-                _ => user_type(ty, before, context),
+                Shape::Range(_) => types::put_type(ty, before, &constant_context(step.last)),
+                _ => types::put_type(ty, before, context),
             });
-            each.collect::<Translation<Vec<_>>>()?.concat()
+            each.collect()
         }
-        SchemaChange::DropType(id) => drop_type(*id, before),
+        SchemaChange::DropType(id) => types::drop_type(*id, before),
         // The server creates and drops the constructors of a range type with that type.
         SchemaChange::PutRoutine(routine) if routine.is_constructor() => Vec::new(),
         SchemaChange::PutRoutine(routine) => match before.routines.get(&routine.id) {
@@ -168,17 +168,6 @@ fn drop_view(id: TableId, before: &Schema) -> Vec<String> {
         .collect()
 }
 
-/// Drops a type, unless it is part of another.
-fn drop_type(id: ObjectId, before: &Schema) -> Vec<String> {
-    let own = before
-        .types
-        .get(&id)
-        .filter(|user_type| !is_part_of_other(user_type));
-    own.map(|user_type| format!("DROP TYPE IF EXISTS {}", user_type.ty()))
-        .into_iter()
-        .collect()
-}
-
 /// Drops a routine, unless it is the constructor of a range type.
 fn drop_routine(id: ObjectId, before: &Arc<Schema>) -> Vec<String> {
     before
@@ -214,18 +203,6 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
         // It is that of the source.
         ObjectChange::Locale(_) | ObjectChange::Native(_) => Vec::new(),
     }
-}
-
-/// Whether the server drops a type with an extension or with a range type.
-fn is_part_of_other(user: &UserType) -> bool {
-    matches!(
-        user.defined.shape,
-        Shape::Citext
-            | Shape::AsciiCitext
-            | Shape::Hstore
-            | Shape::Packed(_)
-            | Shape::Multirange(_)
-    )
 }
 
 /// Renames an object or gives it another schema. A statement never does both.
@@ -299,6 +276,10 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
         };
         let statement = match old {
             None => format!("CREATE MATERIALIZED VIEW {name} ({columns}) AS {query} {data}"),
+            // The server has adapted the query to the objects that it uses.
+            Some((old, _)) if (&old.query, &old.uses) != (&view.query, &view.uses) => {
+                return Ok(Vec::new());
+            }
             Some(_) if view.is_populated() => refresh(&name),
             Some(_) => format!("REFRESH MATERIALIZED VIEW {name} {data}"),
         };
@@ -327,21 +308,42 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
             )
         }));
     }
-    let options = joined(
-        view.options
-            .iter()
-            .map(|(option, value)| format!("{option} = {}", quote_literal(value))),
-    );
-    let options = if options.is_empty() {
-        options
-    } else {
-        format!("WITH ({options})")
-    };
-    statements.push(format!(
-        "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
-    ));
+    match old {
+        // The server keeps its own text of the query, and has adapted the types of the columns.
+        Some((old, _)) if old.query == view.query => {
+            statements.extend(change_options(&format!("VIEW {name}"), &old.options, &view.options));
+        }
+        _ => {
+            let options = match assignments(view.options.iter()) {
+                none if none.is_empty() => none,
+                options => format!("WITH ({options})"),
+            };
+            statements.push(format!(
+                "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
+            ));
+        }
+    }
     statements.extend(view_defaults(heading, old.map(|(_, old)| &**old), context));
     Ok(statements)
+}
+
+/// Lists options as WITH and SET take them. pyql has checked their names.
+fn assignments<'a>(options: impl Iterator<Item = &'a (String, String)>) -> String {
+    joined(options.map(|(option, value)| format!("{option} = {}", quote_literal(value))))
+}
+
+/// Sets and resets the options that differ. `object` has the words after ALTER.
+fn change_options(object: &str, old: &[(String, String)], new: &[(String, String)]) -> Vec<String> {
+    let gone = old
+        .iter()
+        .filter(|(name, _)| new.iter().all(|(kept, _)| kept != name));
+    let reset = joined(gone.map(|(name, _)| name.clone()));
+    let set = assignments(new.iter().filter(|option| !old.contains(option)));
+    [("RESET", reset), ("SET", set)]
+        .into_iter()
+        .filter(|(_, options)| !options.is_empty())
+        .map(|(verb, options)| format!("ALTER {object} {verb} ({options})"))
+        .collect()
 }
 
 /// Sets and drops the defaults of a view's columns that have changed.
@@ -373,77 +375,6 @@ fn refresh(name: &str) -> String {
         "SET LOCAL search_path TO DEFAULT; DO {}",
         quote_literal(&block)
     )
-}
-
-fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<Vec<String>> {
-    let ty = new.ty();
-    let Some(old) = before.types.get(&new.id()) else {
-        let checks = new
-            .checks
-            .iter()
-            .map(|check| release_types::add_check(new, check, context));
-        return Ok([release_types::create(new, context)]
-            .into_iter()
-            .chain(checks)
-            .collect());
-    };
-    if (old.namespace, &old.defined.name) != (new.namespace, &new.defined.name) {
-        return Ok(moved(
-            &format!("TYPE {}", old.ty()),
-            old.namespace,
-            new.namespace,
-            &new.defined.name,
-        ));
-    }
-    let fields = |user_type: &UserType| {
-        user_type
-            .defined
-            .attributes()
-            .map(|(_, name, ty)| (name.to_owned(), ty.oid()))
-            .collect::<Vec<_>>()
-    };
-    if fields(old) != fields(new) || (old.not_null, &old.default) != (new.not_null, &new.default) {
-        return Err(format!("this change of the type {ty}"));
-    }
-    let text = |value: &str| quote_literal(label::text(value));
-    let had = old.defined.labels();
-    let has = new.defined.labels();
-    let mut statements = Vec::new();
-    for (position, new_label) in has.iter().enumerate() {
-        match had
-            .iter()
-            .find(|old| label::rank(&old.value) == label::rank(&new_label.value))
-        {
-            Some(old) if old.value == new_label.value => {}
-            Some(old) => statements.push(format!(
-                "ALTER TYPE {ty} RENAME VALUE {} TO {}",
-                text(&old.value),
-                text(&new_label.value)
-            )),
-            None => {
-                let place = has
-                    .get(position + 1)
-                    .map_or_else(String::new, |next| format!("BEFORE {}", text(&next.value)));
-                statements.push(format!(
-                    "ALTER TYPE {ty} {ADD_LABEL} {} {place}",
-                    text(&new_label.value)
-                ));
-            }
-        }
-    }
-    let gone = old
-        .checks
-        .iter()
-        .filter(|check| !new.checks.contains(check));
-    statements.extend(
-        gone.map(|check| format!("ALTER DOMAIN {ty} DROP CONSTRAINT {}", quote(&check.name))),
-    );
-    let added = new
-        .checks
-        .iter()
-        .filter(|check| !old.checks.contains(check));
-    statements.extend(added.map(|check| release_types::add_check(new, check, context)));
-    Ok(statements)
 }
 
 fn triggers(
@@ -522,6 +453,18 @@ fn policies(
         statements.push(objects::row_security(table, new));
     }
     Ok(statements)
+}
+
+fn put_extension(name: &str, new: &Extension, before: &Schema) -> Vec<String> {
+    let schema = new.namespace.name();
+    match before.extensions.get(name) {
+        None => vec![create_extension(name, schema)],
+        Some(old) if old.namespace != new.namespace => {
+            let name = quote(name);
+            vec![format!("ALTER EXTENSION {name} SET SCHEMA {}", quote(schema))]
+        }
+        Some(_) => Vec::new(),
+    }
 }
 
 fn create_extension(name: &str, schema: &str) -> String {
