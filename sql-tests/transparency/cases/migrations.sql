@@ -110,3 +110,12 @@ insert into t (p) values ((3, 'x'));
 delete from t where n = 1;
 -- direct: select n, p::text from t;
 -- direct: select typnotnull, typdefault, conname, convalidated from pg_type t join pg_constraint on contypid = t.oid where typname = 'amount' and contype = 'c' order by 3;
+
+-- retyped-without-key [pg] columns of a table without a key get other types
+-- before: create table log (n text, at text); insert into log values ('1', '2020-01-02'), ('1', '2020-01-02'), ('20', null);
+alter table log alter n type int using n::int + 1;
+begin; insert into log values (5, '2021-01-01 10:00'); alter table log alter at type timestamptz using at::timestamptz; update log set n = 6 where n = 5; commit;
+delete from log where n = 21;
+update log set n = 3 where n = 2;
+select * from log order by n;
+-- direct: select n, at::date::text from log order by n;

@@ -178,7 +178,7 @@ pub(crate) async fn add(
 pub(crate) async fn rewrite(
     connection: &mut dyn Queries,
     table: TableId,
-    convert: impl Fn(&mut Row),
+    convert: impl Fn(&mut Row) -> Result<()>,
 ) -> Result<()> {
     let mut after = i64::MIN + 1;
     loop {
@@ -194,7 +194,7 @@ pub(crate) async fn rewrite(
         {
             for mut row in page {
                 after = split(&row).0;
-                convert(&mut row);
+                convert(&mut row)?;
                 changes.extend([
                     KeylessChange::Remove(table, after),
                     KeylessChange::Put(table, row),

@@ -13,6 +13,7 @@ use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
+use pyql_engine::expression::TypeConversion;
 use pyql_engine::ownership::Footprint;
 use pyql_engine::source::message::{KeylessChange, SourceError, is_reimport};
 use pyql_types::id::{SchemaVersion, TableId};
@@ -99,16 +100,6 @@ fn check_row_copies(
     before: &Schema,
     change: &SchemaChange,
 ) -> std::result::Result<(), SourceError> {
-    // The copies of the rows would keep their old values, and no longer match the table.
-    if let SchemaChange::SetType { table, .. } = change
-        && is_keyless(table_of(before, *table)?)
-        && !change.only_widens(before)
-    {
-        return Err(SourceError::Refused(
-            "another type for a column of a table without a primary key".to_owned(),
-        ));
-    }
-
     // Its rows must be read to number them, but the server has changed it with its parent.
     if let SchemaChange::DropPrimaryKey { table, .. } = change
         && has_outdated_partitions(before, *table)
@@ -523,6 +514,7 @@ fn changes_copies(step: SchemaStep<'_>) -> bool {
         SchemaChange::DropTable(_)
         | SchemaChange::AddPrimaryKey { .. }
         | SchemaChange::AddColumn { .. }
+        | SchemaChange::SetType { .. }
         | SchemaChange::DropColumn { .. } => table.is_some_and(|table| is_keyless(table)),
         _ => false,
     }
@@ -546,14 +538,28 @@ async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> 
         }
         SchemaChange::AddColumn { fill, .. } => {
             keyless::rewrite(connection, table.id, |row: &mut Row| {
-                row.insert(row.len() - 1, Value::clone(fill))
+                row.insert(row.len() - 1, Value::clone(fill));
+                Ok(())
+            })
+            .await
+        }
+        SchemaChange::SetType {
+            column, ty, using, ..
+        } if !step.change.only_widens(step.before) => {
+            let position = table.position(*column).unwrap_or_default();
+            let conversion =
+                TypeConversion::parse(using, table, step.before, ty).map_err(failed)?;
+            keyless::rewrite(connection, table.id, |row: &mut Row| {
+                row[position] = conversion.of(row).map_err(failed)?;
+                Ok(())
             })
             .await
         }
         SchemaChange::DropColumn { column, .. } => {
             let position = table.position(*column).unwrap_or_default();
             keyless::rewrite(connection, table.id, |row: &mut Row| {
-                drop(row.remove(position))
+                row.remove(position);
+                Ok(())
             })
             .await
         }
