@@ -119,3 +119,28 @@ delete from log where n = 21;
 update log set n = 3 where n = 2;
 select * from log order by n;
 -- direct: select n, at::date::text from log order by n;
+
+-- storage-options [pg] options are set, and those that the source had are reset
+-- before: create table t (id int primary key, a text, b int not null unique) with (fillfactor = 70, toast.autovacuum_enabled = false);
+-- before: alter table t cluster on t_pkey, alter a set statistics 5, alter a set (n_distinct = 3); create unlogged table u (id int primary key); create sequence s cache 9;
+alter table t reset (fillfactor, toast.autovacuum_enabled), set (autovacuum_enabled = false, toast.vacuum_truncate = false);
+alter table t set without cluster, replica identity using index t_b_key;
+alter table t alter a set storage external, alter a set statistics -1, alter a reset (n_distinct), alter a set compression pglz;
+alter table u set logged, replica identity full;
+alter sequence s cache 1;
+begin; create unlogged table v (id int generated always as identity (cache 5) primary key); create unlogged table w (id int references v); commit;
+create index t_a on t (a) with (fillfactor = 50);
+alter index t_pkey set (fillfactor = 60);
+-- direct: select relname, relpersistence, relreplident, reloptions::text, (select reloptions::text from pg_class where oid = c.reltoastrelid) from pg_class c where relname in ('t', 'u', 'v', 'w', 't_a', 't_pkey') order by 1;
+-- direct: select indexrelid::regclass::text, indisclustered, indisreplident from pg_index where indrelid = 't'::regclass order by 1;
+-- direct: select attstorage, attstattarget > 0, attoptions::text, attcompression from pg_attribute where attrelid = 't'::regclass and attname = 'a';
+-- direct: select sequencename, cache_size from pg_sequences where schemaname = 'public' order by 1;
+
+-- comments [pg] each kind of object gets a comment
+create schema s; create table s.t (id int primary key); create function s.f(int) returns int language sql return 1;
+create domain s.d as int constraint c check (value > 0); create type s.p as (a int); create collation s.l from "C";
+comment on schema s is 'schema'; comment on function s.f(int) is 'function'; comment on constraint t_pkey on s.t is 'key';
+comment on constraint c on domain s.d is 'check'; comment on column s.p.a is 'attribute'; comment on collation s.l is 'collation';
+-- direct: select description from pg_description, pg_identify_object(classoid, objoid, objsubid) o where 's' in (o.schema, o.identity) order by 1;
+comment on function s.f(int) is null;
+-- direct: select obj_description('s.f'::regproc);

@@ -1,5 +1,5 @@
 //! Properties of objects that affect no stored row. Like comments, they are kept for the system
-//! catalogs and for dumps. Replicas ignore them.
+//! catalogs and for dumps. Among the replicas, only a PostgreSQL source gets them.
 
 use pyql_macros::Msgpack;
 use pyql_types::id::ObjectId;
@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::collation::Collation;
 use super::index_method::Parameters;
+
+/// The prefix of the parameters of a table's TOAST table, which exists only in PostgreSQL.
+pub const TOAST: &str = "toast.";
 
 /// The properties of a relation, column or domain. `None` stands for the default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Msgpack)]
@@ -40,8 +43,8 @@ impl Properties {
     pub fn change_parameters(&mut self, parameters: &[(String, String)], is_set: bool) {
         for parameter in parameters {
             self.parameters.retain(|existing| existing.0 != parameter.0);
-            // There are no TOAST tables, and old dumps say `oids = false`.
-            if is_set && !parameter.0.contains('.') && parameter.0 != "oids" {
+            // Old dumps say `oids = false`.
+            if is_set && parameter.0 != "oids" {
                 self.parameters.push(parameter.clone());
             }
         }

@@ -471,7 +471,6 @@ fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
 
 /// The object of a comment as COMMENT ON names it. `None` if the database has none.
 pub(crate) fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
-    let mut tables = schema.tables.values();
     match target {
         CommentTarget::Relation(id) => {
             let kind = schema.kind_of(id.0).to_uppercase();
@@ -483,19 +482,39 @@ pub(crate) fn commented(target: CommentTarget, schema: &Schema) -> Option<String
         }
         CommentTarget::Type(id) => Some(format!("TYPE {}", schema.types.get(&id)?.ty())),
         CommentTarget::Column(table, column) => {
-            let table = schema.heading(table)?;
-            let column = quote(&table.column(column)?.name);
-            Some(format!("COLUMN {}.{column}", table.qualified()))
+            let relation = schema.relation_with(table.0)?;
+            let name = match schema.heading(table) {
+                Some(table) => table.column(column)?.name.as_str(),
+                None => {
+                    let mut types = schema.types.values();
+                    let composite = types.find(|ty| ty.relation() == Some(table.0))?;
+                    let mut attributes = composite.defined.attributes();
+                    attributes.find(|attribute| attribute.0 == column.0)?.1
+                }
+            };
+            let relation = relation.namespace.qualify(relation.name);
+            Some(format!("COLUMN {relation}.{}", quote(name)))
         }
-        CommentTarget::Constraint(id) => tables.find_map(|table| {
-            let checks = table.checks.iter().map(|check| (check.id, &check.name));
-            let keys = table.foreign_keys.iter().map(|key| (key.id, &key.name));
-            let mut constraints = checks.chain(keys);
-            let (_, name) = constraints.find(|(constraint_id, _)| *constraint_id == id)?;
-            let name = quote(name);
-            let table = table.qualified();
-            Some(format!("CONSTRAINT {name} ON {table}"))
-        }),
-        CommentTarget::Schema | CommentTarget::Namespace(_) | CommentTarget::Database => None,
+        CommentTarget::Constraint(id) => commented_constraint(id, schema),
+        CommentTarget::Schema => Some("SCHEMA public".to_owned()),
+        CommentTarget::Namespace(oid) => {
+            let namespace = schema.namespaces().find(|own| own.oid() == oid)?;
+            Some(format!("SCHEMA {}", quote(namespace.name())))
+        }
+        CommentTarget::Database => None,
     }
+}
+
+fn commented_constraint(id: ObjectId, schema: &Schema) -> Option<String> {
+    let Some(table) = schema.table_with_part(id) else {
+        return schema.types.values().find_map(|domain| {
+            let name = quote(&domain.checks.iter().find(|check| check.id == id)?.name);
+            Some(format!("CONSTRAINT {name} ON DOMAIN {}", domain.ty()))
+        });
+    };
+    let checks = table.checks.iter().map(|check| (check.id.0, &*check.name));
+    let keys = table.foreign_keys.iter().map(|key| (key.id.0, &*key.name));
+    let indexes = table.relations().map(|index| (index.oid, index.name));
+    let (_, name) = checks.chain(keys).chain(indexes).find(|own| own.0 == id.0)?;
+    Some(format!("CONSTRAINT {} ON {}", quote(name), table.qualified()))
 }

@@ -100,6 +100,7 @@ pub(super) async fn read(
     large_objects::define(connection, scope, &mut draft).await?;
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
+    draft.offer(objects(connection, queries::STORAGE_OPTIONS, chosen).await?);
     add_materialized(connection, &mut draft).await?;
     draft.found.outlines = outlines::read(connection, chosen).await?;
     Ok(draft)

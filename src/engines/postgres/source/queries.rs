@@ -194,6 +194,9 @@ pub(super) const BEFORE_ROWS: &str = "
         format('ALTER TABLE %s ALTER %I DROP NOT NULL', qualified, a.attname), 'rp'
     FROM relations c JOIN pg_inherits ON inhrelid = c.oid AND relispartition JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnotnull
     JOIN pg_attribute p ON p.attrelid = inhparent AND p.attname = a.attname AND NOT p.attnotnull
+    UNION ALL
+    SELECT root, 'UNLOGGED of table ' || flat, format('ALTER TABLE %s SET UNLOGGED', qualified), format('ALTER TABLE %s SET LOGGED', qualified), 'p'
+    FROM relations WHERE relkind = 'r' AND relpersistence = 'u'
     ORDER BY 2";
 
 /// All other objects.
@@ -257,6 +260,46 @@ pub(super) const AFTER_ROWS: &str = "
     WHERE objoid >= 16384 AND (classoid, objoid) NOT IN (SELECT * FROM members) AND o.identity !~ '(^|[.])_pyql_'
         AND (o.schema IN (SELECT quote_ident(nspname) FROM spaces) OR o.type IN ('trigger', 'policy')
             OR o.type = 'schema' AND objoid IN (SELECT oid FROM spaces))
+    ORDER BY 2";
+
+/// The storage options. pyql must know them, or a migration that resets one would change nothing.
+/// A table that is followed may have REPLICA IDENTITY FULL only for that purpose.
+pub(super) const STORAGE_OPTIONS: &str = ",
+    storages (letter, word) AS (VALUES ('p', 'PLAIN'), ('e', 'EXTERNAL'), ('m', 'MAIN'), ('x', 'EXTENDED')),
+    options (id, what, setting, resetting) AS (
+        SELECT c.oid, 'storage parameter ' || prefix || option_name, format('SET (%s%I = %L)', prefix, option_name, option_value),
+            format('RESET (%s%I)', prefix, option_name)
+        FROM relations c, LATERAL (SELECT '', c.reloptions UNION ALL SELECT 'toast.', reloptions FROM pg_class WHERE oid = c.reltoastrelid) AS l (prefix, list),
+            pg_options_to_table(list)
+        UNION ALL
+        SELECT indrelid, 'CLUSTER ON', format('CLUSTER ON %I', relname), 'SET WITHOUT CLUSTER'
+        FROM pg_index JOIN named i ON i.oid = indexrelid WHERE indisclustered AND NOT relispartition
+        UNION ALL
+        SELECT c.oid, 'replica identity', 'REPLICA IDENTITY ' || CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING'
+            ELSE (SELECT format('USING INDEX %I', relname) FROM pg_index JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = c.oid AND indisreplident) END,
+            'REPLICA IDENTITY DEFAULT'
+        FROM relations c WHERE relreplident <> 'd' AND relkind IN ('r', 'p') AND NOT relispartition
+            AND c.oid NOT IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname ~ '^pyql_')
+        UNION ALL
+        SELECT attrelid, format('%s of column %s', what, attname), format('ALTER %I %s', attname, setting), format('ALTER %I %s', attname, resetting)
+        FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid, LATERAL (
+            SELECT 'statistics target', 'SET STATISTICS ' || attstattarget, 'SET STATISTICS -1' WHERE attstattarget >= 0
+            UNION ALL SELECT 'storage', 'SET STORAGE ' || own.word, 'SET STORAGE ' || usual.word
+            FROM storages own, storages usual WHERE own.letter = attstorage::text AND usual.letter = typstorage::text AND attstorage <> typstorage
+            UNION ALL SELECT 'compression', 'SET COMPRESSION ' || CASE to_jsonb(a) ->> 'attcompression' WHEN 'l' THEN 'lz4' WHEN 'p' THEN 'pglz' END, 'SET COMPRESSION default'
+            UNION ALL SELECT 'option ' || option_name, format('SET (%I = %L)', option_name, option_value), format('RESET (%I)', option_name)
+            FROM pg_options_to_table(attoptions)) AS o (what, setting, resetting)
+        WHERE attrelid IN (SELECT oid FROM relations WHERE relkind IN ('r', 'p', 'm')) AND attnum > 0 AND NOT attisdropped AND setting IS NOT NULL)
+    SELECT root, format('%s of %s %s', what, lower(word), flat),
+        format('ALTER %s %s%s %s', word, CASE word WHEN 'TABLE' THEN 'ONLY ' END, qualified, setting),
+        format('ALTER %s %s%s %s', word, CASE word WHEN 'TABLE' THEN 'ONLY ' END, qualified, resetting), 'p'
+    FROM options JOIN relations c ON c.oid = id, LATERAL (SELECT CASE relkind WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'TABLE' END) AS k (word)
+    WHERE relkind IN ('r', 'p', 'm') AND setting IS NOT NULL
+    UNION ALL
+    SELECT t.root, 'cache of sequence ' || c.flat, format('ALTER SEQUENCE %s CACHE %s', c.qualified, seqcache), format('ALTER SEQUENCE %s CACHE 1', c.qualified), 'p'
+    FROM pg_sequence JOIN relations c ON c.oid = seqrelid
+    LEFT JOIN pg_depend ON objid = c.oid AND classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
+    LEFT JOIN relations t ON t.oid = refobjid WHERE seqcache > 1
     ORDER BY 2";
 
 /// The materialized views. Each refresh updates the row in `pg_class`, also with CONCURRENTLY.

@@ -61,14 +61,9 @@ const UNREAD: &str = "
 /// Notes on properties, which have no row of their own in a catalog. Each follows its table.
 const PROPERTIES: &str = "
     SELECT root, format('the storage options of %s are ignored, and stay in the source: %s', flat, options)
-    FROM relations c, concat_ws(', ', array_to_string(reloptions, ', '),
+    FROM relations c, concat_ws(', ',
         (SELECT 'tablespace ' || spcname FROM pg_tablespace WHERE oid = reltablespace),
-        (SELECT 'access method ' || amname FROM pg_am WHERE oid = relam AND amname <> 'heap'),
-        (SELECT 'cache ' || seqcache FROM pg_sequence WHERE seqrelid = c.oid AND seqcache > 1),
-        (SELECT 'clustered on ' || indexrelid::regclass FROM pg_index WHERE indrelid = c.oid AND indisclustered LIMIT 1),
-        (SELECT 'those of column ' || string_agg(attname, ', ') FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid
-         WHERE attrelid = c.oid AND attnum > 0 AND (attstorage <> typstorage OR attoptions::text ~ 'n_distinct'
-            OR attstattarget > 0 OR to_jsonb(a) ->> 'attcompression' <> ''))) AS options
+        (SELECT 'access method ' || amname FROM pg_am WHERE oid = relam AND amname <> 'heap')) AS options
     WHERE relkind IN ('r', 'p', 'm', 'S') AND options <> ''
     UNION ALL
     SELECT root, format('table %s is altered: it is no longer bound to the type %s', flat, reloftype::regtype) FROM relations WHERE reloftype <> 0

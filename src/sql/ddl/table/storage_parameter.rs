@@ -1,5 +1,6 @@
 //! Checks the names and values in WITH (…) and SET (…), so that a dump is valid in PostgreSQL too.
 
+use pyql_catalog::properties::TOAST;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
 
@@ -32,7 +33,8 @@ pub(crate) fn check(parameter: &(String, String), owner: ParameterOwner) -> Resu
     let name = &parameter.0;
     let values = match owner {
         ParameterOwner::Column => of_column(name),
-        ParameterOwner::Table => of_table(name),
+        ParameterOwner::Table => of_table(name.strip_prefix(TOAST).unwrap_or(name)),
+        ParameterOwner::PartitionedTable if name.starts_with(TOAST) => return Ok(()),
         ParameterOwner::PartitionedTable => {
             let message = "cannot specify storage parameters for a partitioned table";
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));

@@ -3,17 +3,19 @@
 //! Owners and privileges stay in the data cluster, since the server has other roles.
 
 pub(super) mod creation;
+mod properties;
 mod table;
 pub(super) mod types;
 
 use std::sync::Arc;
 
 use pyql_binder::constant_context;
-use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::extension::Extension;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
-use pyql_catalog::schema::CommentTarget;
+use pyql_catalog::routine::Routine;
+use pyql_catalog::user_type::UserType;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::trigger::Trigger;
 use pyql_expression::context::Context;
@@ -27,22 +29,96 @@ use pyql_types::ty::Shape;
 use crate::named_objects::{self, designation};
 use crate::{objects, release, release_views};
 
+/// The match has no wildcard, so that each new kind of change must reach the server or be refused.
 pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
-    let mut alteration = Alteration::default();
-    if types::follows_definition(step.change, step.before) {
-        return Ok(alteration);
+    use SchemaChange as Change;
+    let mut out = Alteration::default();
+    let before = step.before;
+    let context = &described(step);
+    match step.change {
+        change if types::follows_definition(change, before) => {}
+        Change::CreateNamespace(namespace) => {
+            out.now = vec![format!("CREATE SCHEMA {}", quote(namespace.name()))];
+        }
+        Change::DropNamespace(namespace) => {
+            out.now = vec![format!("DROP SCHEMA {}", quote(namespace.name()))];
+        }
+        Change::Extension { name, state } => out.now = extension(name, state.as_ref(), before),
+        Change::CreateSequence(new) | Change::AlterSequence(new) => out.now = sequence(new, step),
+        Change::DropSequence(id) => out.now = drop_sequence(*id, before),
+        Change::PutView(new) => out.now = view(new, step, context)?,
+        Change::DropView(id) => out.now = drop_view(*id, before),
+        Change::PutTypes(all) => out.now = put_types(all, step, context),
+        Change::DropType(id) => out.now = types::drop_type(*id, before),
+        Change::PutRoutine(new) => out.now = put_routine(new, step, context),
+        Change::DropRoutine(id) => out.now = drop_routine(*id, before),
+        Change::PutTriggers {
+            table,
+            triggers: new,
+        } => out.now = triggers(*table, new, step, context)?,
+        Change::Objects(change) => out.now = named_object(change, before, context),
+        Change::Comment { on, remark } => properties::translate(*on, remark, step, &mut out)?,
+        Change::Privileges(PrivilegeChange::Put(oid, new)) => {
+            out.now = policies(TableId(*oid), new, step, context)?;
+        }
+        Change::Privileges(_) | Change::Source(_) => {}
+        Change::CreateTable(_)
+        | Change::DropTable(_)
+        | Change::SetNamespace { .. }
+        | Change::RenameTable { .. }
+        | Change::RenameColumn { .. }
+        | Change::AddColumn { .. }
+        | Change::DropColumn { .. }
+        | Change::SetType { .. }
+        | Change::Redeclare { .. }
+        | Change::SetCollation { .. }
+        | Change::SetDefault { .. }
+        | Change::SetGenerated { .. }
+        | Change::SetNotNull { .. }
+        | Change::SetIdentity { .. }
+        | Change::AddPrimaryKey { .. }
+        | Change::DropPrimaryKey { .. }
+        | Change::AddIndex { .. }
+        | Change::DropIndex { .. }
+        | Change::RenameIndex { .. }
+        | Change::AddForeignKey { .. }
+        | Change::AddCheck { .. }
+        | Change::DropConstraint { .. }
+        | Change::RenameConstraint { .. }
+        | Change::Validate { .. }
+        | Change::SetTriggers { .. }
+        | Change::PutPartitioning { .. } => table::translate(step, context, &mut out)?,
     }
-    if step.change.table().is_some() && !matches!(step.change, SchemaChange::PutTriggers { .. }) {
-        table::translate(step, &mut alteration)?;
-    } else {
-        alteration.now = of_object(step, &constant_context(step.after))?;
-    }
-    for statements in [&mut alteration.now, &mut alteration.at_end] {
+    for statements in [&mut out.now, &mut out.at_end] {
         if !statements.is_empty() {
             statements.insert(0, objects::settings(step.after));
         }
     }
-    Ok(alteration)
+    Ok(out)
+}
+
+/// The context for the schema after a change, with the properties that follow later in its statement.
+/// The server needs some of them to create an object, such as the lists of a vector index.
+fn described(step: SchemaStep<'_>) -> Context {
+    constant_context(&Arc::new(Schema {
+        properties: step.last.properties.clone(),
+        ..Schema::clone(step.after)
+    }))
+}
+
+/// The schema by which statements name an object, and the list to which they belong. The server may
+/// get the sequence of an identity column only at the end of the transaction.
+fn placement<'s, 'o>(
+    oid: u32,
+    step: SchemaStep<'s>,
+    out: &'o mut Alteration,
+) -> (&'s Schema, &'o mut Vec<String>) {
+    let sequence = step.after.sequences.get(&ObjectId(oid));
+    if sequence.is_some_and(|sequence| release::is_of_identity(sequence, step.last)) {
+        (&**step.end, &mut out.at_end)
+    } else {
+        (&**step.after, &mut out.now)
+    }
 }
 
 /// Queries that have a row if the server has the locale of a collation that the change names or creates.
@@ -77,70 +153,38 @@ pub(super) fn locale_checks(step: SchemaStep<'_>) -> Vec<String> {
         .collect()
 }
 
-fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
-    let before = step.before;
-    let signature = |routine| objects::signature(routine, &constant_context(before));
-    Ok(match step.change {
-        SchemaChange::CreateNamespace(namespace) => {
-            vec![format!("CREATE SCHEMA {}", quote(namespace.name()))]
-        }
-        SchemaChange::DropNamespace(namespace) => {
-            vec![format!("DROP SCHEMA {}", quote(namespace.name()))]
-        }
-        SchemaChange::Extension { name, state: None } => {
-            vec![format!("DROP EXTENSION IF EXISTS {}", quote(name))]
-        }
-        SchemaChange::Extension {
-            name,
-            state: Some(extension),
-        } => put_extension(name, extension, before),
-        SchemaChange::CreateSequence(changed) | SchemaChange::AlterSequence(changed) => {
-            sequence(changed, step)
-        }
-        SchemaChange::DropSequence(id) => drop_sequence(*id, before),
-        SchemaChange::PutView(changed) => view(changed, step, context)?,
-        SchemaChange::DropView(id) => drop_view(*id, before),
-        SchemaChange::PutTypes(all) => {
-            let each = all.iter().flat_map(|ty| match ty.defined.shape {
-                // The server needs the name of the multirange type, which a later change creates.
-                Shape::Range(_) => types::put_type(ty, before, &constant_context(step.last)),
-                _ => types::put_type(ty, before, context),
-            });
-            each.collect()
-        }
-        SchemaChange::DropType(id) => types::drop_type(*id, before),
+fn put_types(all: &[UserType], step: SchemaStep<'_>, context: &Context) -> Vec<String> {
+    let each = all.iter().flat_map(|ty| match ty.defined.shape {
+        // The server needs the name of the multirange type, which a later change creates.
+        Shape::Range(_) => types::put_type(ty, step.before, &constant_context(step.last)),
+        _ => types::put_type(ty, step.before, context),
+    });
+    each.collect()
+}
+
+fn put_routine(new: &Routine, step: SchemaStep<'_>, context: &Context) -> Vec<String> {
+    let old = step.before.routines.get(&new.id).map(|old| &**old);
+    let is_only_commented = |old: &Routine| {
+        let comment = new.comment.clone();
+        old.comment != comment && *new == Routine { comment, ..old.clone() }
+    };
+    let mut statements = match old {
         // The server creates and drops the constructors of a range type with that type.
-        SchemaChange::PutRoutine(routine) if routine.is_constructor() => Vec::new(),
-        SchemaChange::PutRoutine(routine) => match before.routines.get(&routine.id) {
-            Some(old) if (old.namespace, &old.name) != (routine.namespace, &routine.name) => moved(
-                &signature(old),
-                old.namespace,
-                routine.namespace,
-                &routine.name,
-            ),
-            old => vec![objects::create_routine(
-                routine,
-                old.map(|old| &**old),
-                context,
-            )],
-        },
-        SchemaChange::DropRoutine(id) => drop_routine(*id, before),
-        SchemaChange::PutTriggers {
-            table,
-            triggers: new,
-        } => triggers(*table, new, step, context)?,
-        SchemaChange::Privileges(PrivilegeChange::Put(oid, new)) => {
-            policies(TableId(*oid), new, step, context)?
-        }
-        SchemaChange::Objects(change) => named_object(change, before, context),
-        SchemaChange::Comment {
-            on,
-            remark: Remark::Text(text),
-        } => comment(*on, text.as_deref(), step.after)
-            .into_iter()
-            .collect(),
-        _ => Vec::new(),
-    })
+        _ if new.is_constructor() => Vec::new(),
+        Some(old) if (old.namespace, &old.name) != (new.namespace, &new.name) => moved(
+            &objects::signature(old, &constant_context(step.before)),
+            old.namespace,
+            new.namespace,
+            &new.name,
+        ),
+        Some(old) if is_only_commented(old) => Vec::new(),
+        old => vec![objects::create_routine(new, old, context)],
+    };
+    if new.comment.as_ref() != old.and_then(|old| old.comment.as_ref()) {
+        let object = objects::signature(new, context);
+        statements.push(properties::comment(&object, new.comment.as_deref()));
+    }
+    statements
 }
 
 /// Drops a sequence, unless it is hidden or belongs to an identity column.
@@ -184,13 +228,21 @@ fn drop_routine(id: ObjectId, before: &Arc<Schema>) -> Vec<String> {
 
 fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Vec<String> {
     match change {
-        ObjectChange::Put(new) => match before.objects.get(&new.id) {
-            None => named_objects::create(new, context),
-            Some(old) if (old.namespace, &old.name) != (new.namespace, &new.name) => {
-                moved(&designation(old), old.namespace, new.namespace, &new.name)
+        ObjectChange::Put(new) => {
+            let old = before.objects.get(&new.id);
+            let mut statements = match old {
+                None => named_objects::create(new, context),
+                Some(old) if (old.namespace, &old.name) != (new.namespace, &new.name) => {
+                    moved(&designation(old), old.namespace, new.namespace, &new.name)
+                }
+                Some(old) => named_objects::redefine(old, new, &context.schema),
+            };
+            if new.comment.as_ref() != old.and_then(|old| old.comment.as_ref()) {
+                let text = new.comment.as_deref();
+                statements.push(properties::comment(&designation(new), text));
             }
-            Some(old) => named_objects::redefine(old, new, &context.schema),
-        },
+            statements
+        }
         ObjectChange::Drop(id) => before
             .objects
             .get(id)
@@ -455,16 +507,19 @@ fn policies(
     Ok(statements)
 }
 
-fn put_extension(name: &str, new: &Extension, before: &Schema) -> Vec<String> {
-    let schema = new.namespace.name();
-    match before.extensions.get(name) {
-        None => vec![create_extension(name, schema)],
-        Some(old) if old.namespace != new.namespace => {
-            let name = quote(name);
-            vec![format!("ALTER EXTENSION {name} SET SCHEMA {}", quote(schema))]
+fn extension(name: &str, new: Option<&Extension>, before: &Schema) -> Vec<String> {
+    let object = format!("EXTENSION {}", quote(name));
+    vec![match (before.extensions.get(name), new) {
+        (_, None) => format!("DROP EXTENSION IF EXISTS {}", quote(name)),
+        (None, Some(new)) => create_extension(name, new.namespace.name()),
+        (Some(old), Some(new)) if old.namespace != new.namespace => {
+            format!("ALTER {object} SET SCHEMA {}", quote(new.namespace.name()))
         }
-        Some(_) => Vec::new(),
-    }
+        (Some(old), Some(new)) if old.comment != new.comment => {
+            properties::comment(&object, new.comment.as_deref())
+        }
+        (Some(_), Some(_)) => return Vec::new(),
+    }]
 }
 
 fn create_extension(name: &str, schema: &str) -> String {
@@ -473,17 +528,4 @@ fn create_extension(name: &str, schema: &str) -> String {
         quote(name),
         quote(schema)
     )
-}
-
-/// The object may have another name or kind in the source, and a comment must not stop it.
-fn comment(on: CommentTarget, text: Option<&str>, schema: &Schema) -> Option<String> {
-    let text = text.map_or_else(|| "NULL".to_owned(), quote_literal);
-    let comment = quote_literal(&format!(
-        "COMMENT ON {} IS {text}",
-        release::commented(on, schema)?
-    ));
-    let tried = format!(
-        "BEGIN EXECUTE {comment}; EXCEPTION WHEN syntax_error_or_access_rule_violation THEN END"
-    );
-    Some(format!("DO {}", quote_literal(&tried)))
 }

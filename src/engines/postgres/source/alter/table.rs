@@ -74,7 +74,11 @@ pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
     )
 }
 
-pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translation<()> {
+pub(super) fn translate(
+    step: SchemaStep<'_>,
+    context: &Context,
+    out: &mut Alteration,
+) -> Translation<()> {
     let id = step.change.table().unwrap_or(TableId(0));
     let is_view = [step.first, step.before, step.last]
         .iter()
@@ -88,7 +92,6 @@ pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translati
     {
         return Ok(());
     }
-    let context = &constant_context(step.after);
     match (old, new) {
         (None, Some(new)) => create(new, step, context, out),
         // A partition may have gone with its parent.
@@ -126,8 +129,11 @@ pub(super) fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out
     });
     let by = key_text(table.id, &constant_context(step.last))
         .map_or_else(String::new, |key| format!("PARTITION BY {key}"));
+    // Its foreign keys may refer to unlogged tables.
+    let is_unlogged = step.last.relation_properties(table.id.0).is_unlogged;
+    let kind = if is_unlogged { "UNLOGGED TABLE" } else { "TABLE" };
     out.now
-        .push(format!("CREATE TABLE {name} ({}) {by}", joined(columns)));
+        .push(format!("CREATE {kind} {name} ({}) {by}", joined(columns)));
     if let PrimaryKey::Declared { id, name, .. } = &table.key {
         out.now.push(add_constraint(table, *id, name, context));
     }
@@ -368,15 +374,17 @@ impl TableChange<'_> {
         let name = &index.name;
         let add = self.restricted(index.id, add_index(table, index, self.context));
         let is_own = self.creates_index(index.id);
+        // An index that is built in advance gets its storage parameters afterwards.
+        let plain = &constant_context(self.step.after);
         if !index.constraint {
             self.out.now.push(adopting(
                 table,
                 name,
-                &add,
+                &self.restricted(index.id, add_index(table, index, plain)),
                 if is_own { add.as_str() } else { "" },
             ));
         } else if is_own && is_attachable(self.step.after, table, index) {
-            let create = definitions::index(self.context, index.id).unwrap_or_default();
+            let create = definitions::index(plain, index.id).unwrap_or_default();
             self.out.now.extend([
                 adopting(table, name, &create, &add),
                 attaching(table, index),
@@ -529,7 +537,9 @@ impl TableChange<'_> {
             SchemaChange::SetGenerated { .. } => {
                 return Err("another expression for a generated column".to_owned());
             }
-            _ => {}
+            // No foreign key fires for the writer. For other programs, the server keeps enforcing them.
+            SchemaChange::SetTriggers { .. } => {}
+            _ => return Err("this change of a table".to_owned()),
         }
         Ok(())
     }
