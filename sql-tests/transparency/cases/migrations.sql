@@ -144,3 +144,11 @@ comment on constraint c on domain s.d is 'check'; comment on column s.p.a is 'at
 -- direct: select description from pg_description, pg_identify_object(classoid, objoid, objsubid) o where 's' in (o.schema, o.identity) order by 1;
 comment on function s.f(int) is null;
 -- direct: select obj_description('s.f'::regproc);
+
+-- view-with-rule [pg] a view is not dropped with a rule that pyql has set aside
+-- before: create table t (id int primary key); create view v as select id from t; create rule keep as on delete to v do instead nothing;
+-- flags: --set-aside
+-- fails 0A000: drop view v;
+-- fails 0A000: drop table t cascade;
+create or replace view v as select id, 1 as one from t;
+-- direct: select rulename from pg_rules where tablename = 'v';

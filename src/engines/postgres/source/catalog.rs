@@ -15,6 +15,7 @@ use pyql_source::engine::{
 };
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
+use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{SourceConnection, text};
@@ -27,6 +28,34 @@ use crate::ownership;
 
 /// The number of sequences that one query reads.
 const COUNTERS_MAX: usize = 200;
+
+impl SourceConnection {
+    /// Names a rule, trigger or index of a view that the data cluster lacks. It would vanish with the
+    /// view, and no migration could create it again.
+    async fn unknown_part_of_view(
+        &mut self,
+        id: TableId,
+        schema: &Schema,
+    ) -> Result<Option<String>> {
+        let Some(view) = schema.heading(id) else {
+            return Ok(None);
+        };
+        let oid = format!("to_regclass({})", text(&view.qualified()));
+        let sql = format!(
+            "SELECT 'rule', rulename FROM pg_rewrite WHERE ev_class = {oid} AND rulename <> '_RETURN' \
+             UNION ALL SELECT 'trigger', tgname FROM pg_trigger WHERE tgrelid = {oid} \
+             UNION ALL SELECT 'index', relname FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = {oid}"
+        );
+        let is_known = |kind: &str, name: &str| match kind {
+            "trigger" => schema.triggers_of(id).iter().any(|own| own.name == name),
+            "index" => view.indexes.iter().any(|own| own.name == name),
+            _ => false,
+        };
+        let mut parts = self.texts::<2>(&sql).await?.into_iter();
+        let unknown = parts.find(|[kind, name]| !is_known(kind, name));
+        Ok(unknown.map(|[kind, name]| format!("{kind} {name}")))
+    }
+}
 
 #[boxed_async]
 impl Catalog for SourceConnection {
@@ -185,6 +214,13 @@ impl Catalog for SourceConnection {
                     "refreshing a materialized view that the agent's user does not own".to_owned(),
                 ));
             }
+        }
+        if let SchemaChange::DropView(id) = step.change
+            && let Some(part) = self.unknown_part_of_view(*id, step.before).await?
+        {
+            return Ok(Err(format!(
+                "dropping a view with {part}, which only the source has,"
+            )));
         }
         let adds_trigger = match step.change {
             SchemaChange::CreateTable(table) => !table.foreign_keys.is_empty(),
