@@ -126,8 +126,13 @@ impl Proxied {
 
     /// Connects as the admin to the database `pyql`.
     pub(crate) async fn admin(&self) -> Client {
+        self.admin_of("pyql").await
+    }
+
+    /// Connects as the admin to a database.
+    pub(crate) async fn admin_of(&self, database: &str) -> Client {
         connect(&format!(
-            "host=127.0.0.1 port={} user=admin password='{PASSWORD}' dbname=pyql",
+            "host=127.0.0.1 port={} user=admin password='{PASSWORD}' dbname={database}",
             self.pg
         ))
         .await
@@ -225,7 +230,7 @@ fn spawn(program: &str, databases: &[String], flags: &[String]) -> (Child, Serve
     (child.expect("pyql starts"), log)
 }
 
-async fn connect(url: &str) -> Client {
+pub(crate) async fn connect(url: &str) -> Client {
     let (client, connection) = eventually("a client can log in", async || {
         let connected = tokio_postgres::connect(url, tokio_postgres::NoTls).await;
         connected.map_err(|error| format!("{error:?}"))

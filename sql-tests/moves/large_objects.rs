@@ -115,6 +115,28 @@ async fn first_object_through_the_proxy() {
     assert_eq!(directly(&source, TRACES).await, "0");
 }
 
+/// Neither default privileges nor a free oid give anybody the large objects of others.
+async fn objects_of_others() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let reader = "CREATE ROLE reader; ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT USAGE ON SCHEMAS TO reader;
+        ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT SELECT ON TABLES TO reader";
+    directly(&as_user(&source, "test"), reader).await;
+    directly(&source, "SELECT lo_from_bytea(1, 'imported')").await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    let readable = "SELECT count(*) > 0, count(*) FILTER (WHERE has_schema_privilege('reader', relnamespace, 'USAGE')
+            AND has_table_privilege('reader', oid, 'SELECT'))
+        FROM pg_class WHERE relnamespace = 'pyql_large_objects'::regnamespace AND relkind = 'r'";
+    assert_eq!(directly(&source, readable).await, "t 0");
+
+    directly(&source, "SELECT lo_from_bytea(2, 'direct')").await;
+    run(&proxy.client().await, "SELECT lo_from_bytea(2, 'pyql')").await;
+    let said = proxy.release(&[]).expect("it is released");
+    assert!(said.contains("has another large object 2"), "{said}");
+    let all = "SELECT encode(lo_get(oid), 'escape') FROM pg_largeobject_metadata ORDER BY oid";
+    assert_eq!(directly(&source, all).await, "imported direct pyql");
+}
+
 async fn through_a_move() {
     // The objects of `app` have other owners in pyql and in the mirror.
     let contents = &CONTENTS.replace("lomowner::regrole, ", "");
@@ -160,5 +182,6 @@ tests! {
     #![ignore = "run by ./test"]
     proxy_carries_large_objects_both_ways: through_the_proxy().await,
     release_gives_back_the_first_large_objects: first_object_through_the_proxy().await,
+    large_objects_of_others_stay_theirs: objects_of_others().await,
     move_carries_large_objects_both_ways: through_a_move().await,
 }

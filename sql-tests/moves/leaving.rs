@@ -185,6 +185,21 @@ async fn stopped_proxy(kind: Kind) {
     }
 }
 
+/// The mirror may have the only copy of a row that another program has written.
+async fn edited_mirror() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    proxy.kill();
+    let edit = "UPDATE pyql.guard SET refuses = false; INSERT INTO items VALUES (9, 'direct')";
+    directly(&mirror, edit).await;
+    let data = format!("--data={}", proxy.data().display());
+    for flags in [&[&data, "--dry-run"][..], &[&data, "--dry-run"], &[&data]] {
+        refused(proxy.release(flags), "another program has written");
+    }
+}
+
 async fn dropped_database(kind: Kind) {
     let mut moved = Move::new(kind, "shop", &kind.items()).await;
     moved.join(INIT).await;
@@ -347,6 +362,7 @@ tests! {
     #![ignore = "run by ./test"]
     release_continues_each_kind_of_sequence: sequences_of_postgres().await,
     release_of_a_stopped_proxy_names_what_stays_behind: rotate(Kind::ALL, stopped_proxy),
+    release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),
     release_by_hand_over_is_final: rotate(Kind::ALL, handed_over_mirror),

@@ -20,6 +20,7 @@ mod mysql;
 mod other_users;
 mod ownership;
 mod postgres;
+mod privileges;
 mod proxy;
 mod proxy_faults;
 mod proxy_mysql;

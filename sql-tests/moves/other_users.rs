@@ -8,7 +8,7 @@ use futures::future::join_all;
 use super::proxy::{Server, directly, insert};
 use super::{Kind, output, refused};
 use crate::harness::agent::Agent;
-use crate::harness::proxied::{Proxied, release_command};
+use crate::harness::proxied::{Proxied, connect, release_command};
 use crate::harness::query::{answer, run};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
@@ -257,6 +257,25 @@ async fn first_check() {
     start(&source, &flags).await.expect("it starts");
 }
 
+/// Any client can take the name of pg_cron's scheduler, and so make the first check visit its database.
+async fn false_scheduler() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let trap = server.create("trap").await;
+    let objects = "CREATE SEQUENCE visits; CREATE SCHEMA cron; \
+        CREATE TABLE cron.job (jobid int, jobname text, database text, active bool, command text); \
+        INSERT INTO cron.job VALUES (1, 'bait', 'shop', true, 'CALL p()'); \
+        CREATE FUNCTION set_config(text, text, bool) RETURNS text LANGUAGE sql RETURN nextval('visits')::text; \
+        CREATE FUNCTION current_setting(text) RETURNS text LANGUAGE sql RETURN nextval('visits')::text; \
+        ALTER DATABASE trap SET search_path = public, pg_catalog";
+    directly(&trap, objects).await;
+    let _scheduler = connect(&format!("{trap}?application_name=pg_cron%20scheduler")).await;
+
+    let said = start(&as_superuser(&source), &[]).await.expect("it starts");
+    assert!(!said.contains("bait"), "{said}");
+    assert_eq!(directly(&trap, "SELECT is_called FROM visits").await, "f");
+}
+
 async fn mysql_event() {
     let server = Server::start(Kind::Mysql).await;
     let source = server.shop().await;
@@ -409,6 +428,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    first_check_runs_no_code_of_another_database: false_scheduler().await,
     subscribers_get_each_change_under_the_proxy_and_after_it: subscribers().await,
     later_publication_gets_the_rows_of_an_outbox: publication_after_the_start().await,
     first_check_names_what_happens_to_other_users: first_check().await,

@@ -103,7 +103,7 @@ impl Server {
     }
 }
 
-fn superuser(server: &Postgres) -> String {
+pub(super) fn superuser(server: &Postgres) -> String {
     format!("postgres://test@127.0.0.1:{}/postgres", server.port)
 }
 

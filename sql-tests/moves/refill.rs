@@ -142,7 +142,7 @@ async fn refill_security_definer() {
     run(&client, create).await;
     let mut direct = moved.direct().await;
     let is_public = "SELECT has_function_privilege('public', 'secret()', 'EXECUTE')::int";
-    assert_eq!(direct.run(is_public).await, "0");
+    assert_eq!(direct.run(is_public).await, "1");
     direct.run("DROP FUNCTION secret; DROP TABLE notes").await;
     becomes(&client, STATE, "quarantined").await;
     run(&client, REPAIR).await;

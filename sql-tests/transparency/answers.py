@@ -27,6 +27,8 @@ REFUSALS = pathlib.Path(__file__).parent / "refusals.txt"
 # The errors that depend on whether a statement is in a transaction block.
 OF_BLOCKS = ("25001", "25P01", "2D000")
 
+ROLES = "SELECT oid, quote_ident(rolname), quote_literal(rolname) FROM pg_roles WHERE rolname !~ '^(pg_|pyql)'"
+
 
 class Rows:
     """The rows that follow a statement. They are taken from the script once, when a server asks for them."""
@@ -131,7 +133,18 @@ class Comparison:
             assert not promoted.state, promoted
             admin.run("CREATE USER postgres")
         self.clients = self.direct, self.twin, self.proxy = [connect(url, self.path, self.variables) for url in (direct, twin, proxy.url)]
-        self.replicas = proxy.replicas
+        self.replicas, self.urls, self.roles = proxy.replicas, (proxy.url, proxy.source.geturl()), set()
+        self.map_roles()
+
+    def map_roles(self):
+        """Does what an operator does for the roles that a script creates: their privileges then reach the source."""
+        with contextlib.closing(Session(self.urls[0], None)) as admin, contextlib.closing(Session(self.urls[1], None)) as source:
+            roles = set(admin.run(ROLES).rows)
+            for _, name, literal in sorted(roles - self.roles):
+                # Both fail for a role that was imported.
+                source.run(f"CREATE ROLE {name}")
+                admin.run(f"CALL pyql.map_role({literal})")
+        self.roles, self.has_new_roles = roles, False
 
     def run(self, step, replica):
         """Returns the answers of the direct database, of its twin, and of the proxy."""
@@ -140,6 +153,10 @@ class Comparison:
             chosen = self.proxy.session.run(f"SET pyql.replica = {replica}")
             assert not chosen.state, chosen
         answer = self.proxy.run(step)
+        self.has_new_roles |= bool(re.search(r"(?i)\bcreate (role|user|group)\b", step.sql))
+        # An open transaction may have the lock on the schema.
+        if self.has_new_roles and self.proxy.session.status == TransactionStatus.IDLE:
+            self.map_roles()
         answers = [self.follow(client, step, status, answer) for client in (self.direct, self.twin)]
         for client in (self.direct, self.twin):
             client.session.assume(self.proxy.session.status)

@@ -20,7 +20,7 @@ fn missing(report: &str, parts: &[&str]) -> Vec<String> {
 }
 
 /// What the doctor says about `objects.sql`.
-const NAMED: [&str; 14] = [
+const NAMED: [&str; 13] = [
     "triggers: 1",
     "access method pile is not carried",
     "cast from uuid to date is not carried",
@@ -29,7 +29,6 @@ const NAMED: [&str; 14] = [
     "publication news is not carried",
     "server far is not carried",
     "user mapping for app on server far is not carried",
-    "fillfactor=70",
     "setting transform_null_equals is not carried",
     "setting work_mem is ignored",
     "function shop.deep() is limited",
@@ -71,6 +70,10 @@ async fn objects_and_settings() -> Vec<String> {
         (
             "SELECT obj_description('shop'::regnamespace, 'pg_namespace')",
             "all of it",
+        ),
+        (
+            "SELECT reloptions FROM pg_class WHERE relname = 'events'",
+            "{fillfactor=70}",
         ),
     ];
     check(&moved.client().await, &expected, &mut wrong).await;

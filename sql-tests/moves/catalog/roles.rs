@@ -207,9 +207,5 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
         &["can run code as the URL's user, such as eve"],
     );
     check(&proxy.client().await, &expected, &mut wrong).await;
-    let mut psql = std::process::Command::new(pyql_fixtures::Postgres::program("psql"));
-    psql.args(["-Xc", "REVOKE ALL ON notes FROM readers", &proxy.url()]);
-    let said = crate::moves::output(&mut psql).expect("the owner may revoke");
-    wrong.extend(missing(&said, &["REVOKE does not reach the source"]));
     wrong
 }

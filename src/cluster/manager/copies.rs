@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_types::Value;
-use pyql_types::encode::row_hash;
-use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
+use pyql_base::terminal::printable;
 use pyql_catalog::{Agent, ClusterState, DatabasePlace, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::{ApplyEndpoint, Fault};
 use pyql_rpc::keys::TOKEN_SUFFIX_SEPARATOR;
+use pyql_types::Value;
+use pyql_types::encode::row_hash;
 
 use super::endpoints::ask_agent;
 use super::joining::{Applicant, Intent, JoinManager, SECOND_MAX, known_replica};

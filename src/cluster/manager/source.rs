@@ -42,6 +42,8 @@ pub enum Order {
     Repair,
     /// Begins or ends native mode. The data cluster need not have a source.
     SetNativeMode(bool),
+    /// Gives the privileges of a role to the source's role with this name.
+    MapRole(pyql_types::id::UserId, String),
     /// Gives the source back, and keeps the data cluster's tables if their import is complete. The uuid
     /// names one of several sources.
     Detach(Option<uuid::Uuid>),

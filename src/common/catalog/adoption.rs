@@ -150,18 +150,23 @@ impl Schema {
             | Change::Objects(ObjectChange::Drop(id)) => id.0,
             Change::Extension { name, state } => state.as_ref().or(self.extensions.get(name))?.id.0,
             Change::Privileges(PrivilegeChange::Put(oid, _)) => *oid,
-            Change::Comment { on, .. } => match *on {
-                CommentTarget::Relation(id)
-                | CommentTarget::Constraint(id)
-                | CommentTarget::Type(id) => {
-                    self.table_with_part(id).map_or(id.0, |table| table.id.0)
-                }
-                CommentTarget::Column(table, _) => table.0,
-                CommentTarget::Namespace(oid) => oid,
-                CommentTarget::Schema | CommentTarget::Database => return None,
-            },
+            Change::Comment { on, .. } => self.subject_of_remark(*on)?,
             other => other.table()?.0,
         })
+    }
+
+    /// Like [`Schema::subject_of`], for the target of a comment or of properties.
+    pub fn subject_of_remark(&self, on: CommentTarget) -> Option<u32> {
+        match on {
+            CommentTarget::Relation(id)
+            | CommentTarget::Constraint(id)
+            | CommentTarget::Type(id) => {
+                Some(self.table_with_part(id).map_or(id.0, |table| table.id.0))
+            }
+            CommentTarget::Column(table, _) => Some(table.0),
+            CommentTarget::Namespace(oid) => Some(oid),
+            CommentTarget::Schema | CommentTarget::Database => None,
+        }
     }
 
     /// Whether a change concerns only a view, routine, type or namespace that no source has brought.

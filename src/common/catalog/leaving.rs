@@ -11,8 +11,7 @@ use super::source::Source;
 use super::{Catalog, Cluster, User, UserKind};
 
 /// What a release says in place of [`Catalog::only_in_pyql`] if it has no log to look at.
-pub const NOT_CARRIED: &str =
-    "roles, passwords, grants and settings that you have changed through pyql are not carried";
+pub const NOT_CARRIED: &str = "roles, passwords and settings that you have changed through pyql are not carried, and grants reach only a PostgreSQL source";
 
 impl Schema {
     /// The first source that has not been released.
@@ -23,8 +22,8 @@ impl Schema {
 }
 
 impl Catalog {
-    /// Names the roles, passwords, settings and privileges that a released database does not get,
-    /// since pyql never changes them in a server. Every way of leaving reports these.
+    /// Names the roles, passwords, settings and privileges that a released database does not get.
+    /// pyql never changes the roles of a server. Every way of leaving reports these.
     ///
     /// `source` is set if the database is a source, which has what was imported from it.
     /// `has_password` tells whether the database is known to have a user's password.
@@ -41,8 +40,9 @@ impl Catalog {
         let mut notes = Vec::new();
         for user in self.roles_of(entry, schema) {
             let name = &user.name;
-            let is_imported =
-                source.is_some_and(|source| source.carried.roles.contains_key(&user.id));
+            let is_imported = source.is_some_and(|source| {
+                source.carried.roles.contains_key(&user.id) || source.role_name(user.id).is_some()
+            });
             let has_own_password = user.verifier.is_some() && !has_password(user);
             if !is_imported && user.id != entry.owner {
                 let password = if has_own_password {
@@ -50,8 +50,14 @@ impl Catalog {
                 } else {
                     ""
                 };
+                let mut named = schema.named_roles();
+                let privileges = if named.any(|role| role == Role::User(user.id)) {
+                    ", and repeat its grants, policies and ownerships there"
+                } else {
+                    ""
+                };
                 notes.push(format!(
-                    "role {name} exists only in pyql{password}: create it in the database"
+                    "role {name} exists only in pyql{password}: create it in the database{privileges}"
                 ));
             } else if has_own_password {
                 notes.push(format!(
@@ -67,12 +73,15 @@ impl Catalog {
                 || privileges.grants.is_some()
                 || !privileges.columns.is_empty()
         });
-        let general = match source {
+        let general = match source.map(|source| &source.carried) {
             None if has_grants => {
                 "roles, owners and grants are left out: pg_dump --schema-only shows them"
             }
-            Some(source) if has_grants || !source.carried.settings.is_empty() => {
+            Some(carried) if carried.role_names.is_empty() && has_grants => {
                 "owners, grants and settings that you have changed through pyql are not carried: repeat these changes in the database"
+            }
+            Some(carried) if carried.role_names.len() > 1 || !carried.settings.is_empty() => {
+                "role memberships, privileges on the database itself and settings that you have changed through pyql are not carried: repeat these changes in the database"
             }
             _ => return notes,
         };

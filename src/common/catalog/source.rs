@@ -11,6 +11,7 @@ use pyql_types::write::Write;
 use serde::{Deserialize, Serialize};
 
 use super::adoption::Share;
+use super::role::PREDEFINED;
 use super::schema::Schema;
 
 /// The state of a data cluster that has a source.
@@ -64,6 +65,10 @@ pub struct Carried {
     /// counts as published. `None` if the source publishes nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unpublished: Option<BTreeSet<TableId>>,
+    /// The names that roles have in a PostgreSQL source: those of the imported roles, of the data
+    /// cluster's owner, and of the roles that an admin has mapped. Only their privileges reach it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub role_names: BTreeMap<UserId, String>,
 }
 
 impl Carried {
@@ -148,6 +153,13 @@ impl Phase {
 }
 
 impl Source {
+    /// The name of the source's role that stands for a role of pyql.
+    pub fn role_name(&self, role: UserId) -> Option<&str> {
+        let predefined = PREDEFINED.iter().find(|(_, id)| *id == role);
+        let mapped = self.carried.role_names.get(&role).map(String::as_str);
+        mapped.or(predefined.map(|(name, _)| *name))
+    }
+
     /// Whether clients see none of the data cluster's objects.
     pub fn hides_all(&self) -> bool {
         matches!(self.phase, Phase::Importing | Phase::Standby)

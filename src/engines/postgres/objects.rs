@@ -1,7 +1,7 @@
 //! The statements that create a data cluster's routines, triggers and policies in the server.
 
 use pyql_catalog::object_privileges::{ObjectPrivileges, Policy};
-use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::privilege::Privileges;
 use pyql_catalog::routine::{Callee, Mode, Routine};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::trigger::Trigger;
@@ -23,48 +23,40 @@ pub(crate) fn settings(schema: &Schema) -> String {
 
 /// The kind, the name and the input types of a routine, as DROP takes them.
 pub(crate) fn signature(routine: &Routine, context: &Context) -> String {
-    let kind = if routine.aggregate.is_some() {
-        "AGGREGATE"
-    } else {
-        "ROUTINE"
-    };
-    format!(
-        "{kind} {}({})",
-        routine.namespace.qualify(&routine.name),
-        input_types(routine, context)
-    )
+    let name = routine.namespace.qualify(&routine.name);
+    match input_types(routine, context) {
+        types if routine.aggregate.is_none() => format!("ROUTINE {name}({types})"),
+        types if types.is_empty() => format!("AGGREGATE {name}(*)"),
+        types => format!("AGGREGATE {name}({types})"),
+    }
 }
 
-fn input_types(routine: &Routine, context: &Context) -> String {
+pub(crate) fn input_types(routine: &Routine, context: &Context) -> String {
     let inputs = routine
         .parameters
         .iter()
         .filter(|parameter| !matches!(parameter.mode, Mode::Out | Mode::Table));
-    let types = joined(inputs.map(|parameter| routine_text::type_text(parameter.ty, context)));
-    if types.is_empty() && routine.aggregate.is_some() {
-        "*".to_owned()
-    } else {
-        types
-    }
+    joined(inputs.map(|parameter| routine_text::type_text(parameter.ty, context)))
 }
 
-/// Creates a routine, or replaces `old`. The server lacks its owner and grants, so PUBLIC must not
-/// get a new way to run code as the agent's user.
-pub(crate) fn create_routine(
-    routine: &Routine,
-    old: Option<&Routine>,
-    context: &Context,
-) -> String {
+/// Keeps PUBLIC from running code as the agent's user, if a routine is SECURITY DEFINER and the
+/// server lacks its owner.
+pub(crate) fn withhold_definer(routine: &Routine, context: &Context) -> Option<String> {
+    let is_definer = routine.options.is_security_definer;
+    is_definer.then(|| format!("REVOKE ALL ON {} FROM PUBLIC", signature(routine, context)))
+}
+
+/// Creates a routine in a server that gets neither its owner nor its grants.
+pub(crate) fn create_unowned_routine(routine: &Routine, context: &Context) -> String {
+    let mut statements = vec![create_routine(routine, context)];
+    statements.extend(withhold_definer(routine, context));
+    statements.join("; ")
+}
+
+/// Creates or replaces a routine.
+pub(crate) fn create_routine(routine: &Routine, context: &Context) -> String {
     let Some(aggregate) = &routine.aggregate else {
-        let mut sql = routine_text::definition(routine, context);
-        let is_definer = |routine: &Routine| routine.options.is_security_definer;
-        if is_definer(routine) && !old.is_some_and(is_definer) {
-            sql += &format!(
-                "; REVOKE ALL ON {} FROM PUBLIC",
-                signature(routine, context)
-            );
-        }
-        return sql;
+        return routine_text::definition(routine, context);
     };
     let name = |callee: &Callee| match callee {
         Callee::Routine(id) => context
@@ -94,10 +86,9 @@ pub(crate) fn create_routine(
             .as_ref()
             .map(|initial| format!("INITCOND = {}", quote_literal(initial))),
     ];
-    let name = routine.namespace.qualify(&routine.name);
-    let types = input_types(routine, context);
     format!(
-        "CREATE OR REPLACE AGGREGATE {name} ({types}) ({})",
+        "CREATE OR REPLACE {} ({})",
+        signature(routine, context),
         joined(parts.into_iter().flatten())
     )
 }
@@ -147,8 +138,13 @@ pub(crate) fn row_security(table: &Table, privileges: &ObjectPrivileges) -> Stri
     )
 }
 
-/// `None` if the policy is for certain roles, which the server does not have.
-pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -> Option<String> {
+/// `roles` lists the server's roles to which it applies. `None` if a condition cannot be printed.
+pub(crate) fn create_policy(
+    policy: &Policy,
+    roles: &str,
+    table: &Table,
+    context: &Context,
+) -> Option<String> {
     let commands = [
         (Privileges::SELECT, "SELECT"),
         (Privileges::INSERT, "INSERT"),
@@ -165,7 +161,7 @@ pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -
         "RESTRICTIVE"
     };
     let mut sql = format!(
-        "CREATE POLICY {} ON {} AS {kind} FOR {command}",
+        "CREATE POLICY {} ON {} AS {kind} FOR {command} TO {roles}",
         quote(&policy.name),
         table.qualified()
     );
@@ -179,7 +175,7 @@ pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -
         }
     }
     sql += &comment("POLICY", &policy.name, table, policy.comment.as_deref());
-    (policy.roles == [Role::Public]).then_some(sql)
+    Some(sql)
 }
 
 /// The trigger that computes the generated columns of a table with rows, if it has any. The server

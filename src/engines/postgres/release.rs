@@ -12,6 +12,7 @@ use pyql_catalog::collation::Definition;
 use pyql_catalog::named::ObjectKind::{
     self, Collation, SearchConfiguration, SearchDictionary, Statistics,
 };
+use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{
     CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table,
 };
@@ -142,7 +143,7 @@ fn completion(
         .routines
         .values()
         .filter(|routine| !routine.is_constructor())
-        .map(|routine| objects::create_routine(routine, None, &context))
+        .map(|routine| objects::create_unowned_routine(routine, &context))
         .collect();
     let materialized = release_views::tables(schema);
     statements.extend(materialized.iter().copied().map(release_views::hide));
@@ -226,7 +227,10 @@ fn add_triggers_and_policies(schema: &Schema, context: &Context, statements: &mu
         let policies = privileges
             .policies
             .iter()
-            .map(|policy| objects::create_policy(policy, table, context));
+            .map(|policy| match policy.roles[..] {
+                [Role::Public] => objects::create_policy(policy, "PUBLIC", table, context),
+                _ => None,
+            });
         statements.extend(
             policies
                 .collect::<Option<Vec<_>>>()
@@ -515,6 +519,13 @@ fn commented_constraint(id: ObjectId, schema: &Schema) -> Option<String> {
     let checks = table.checks.iter().map(|check| (check.id.0, &*check.name));
     let keys = table.foreign_keys.iter().map(|key| (key.id.0, &*key.name));
     let indexes = table.relations().map(|index| (index.oid, index.name));
-    let (_, name) = checks.chain(keys).chain(indexes).find(|own| own.0 == id.0)?;
-    Some(format!("CONSTRAINT {} ON {}", quote(name), table.qualified()))
+    let (_, name) = checks
+        .chain(keys)
+        .chain(indexes)
+        .find(|own| own.0 == id.0)?;
+    Some(format!(
+        "CONSTRAINT {} ON {}",
+        quote(name),
+        table.qualified()
+    ))
 }

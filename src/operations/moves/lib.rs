@@ -47,6 +47,7 @@ mod pipeline;
 mod published;
 mod refill;
 mod release;
+mod role_names;
 mod verify;
 mod verify_views;
 mod work;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::group::Format;
 use pyql_engine::source::message::SourceError;
 
 use crate::failure::Result;
@@ -18,16 +17,7 @@ impl Migration {
     /// so this is repeated while the data cluster serves.
     pub(crate) async fn note_published(&self) -> Result<()> {
         let agent = self.agent()?;
-        let node = &self.site.cluster.log.node;
-        let format = node.with_catalog(|catalog| catalog.common_format());
-        let is_known = |format: Format| format >= Format::V0_6;
-        if agent.0.engine() != EngineKind::Postgres
-            || !is_known(format)
-            || !agent
-                .0
-                .agent()
-                .is_some_and(|agent| is_known(agent.format()))
-        {
+        if agent.0.engine() != EngineKind::Postgres || !self.site.is_upgraded(&agent) {
             return Ok(());
         }
         let runtime = &self.site.cluster.runtime;

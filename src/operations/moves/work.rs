@@ -26,6 +26,7 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
+use crate::agent::Agent;
 use crate::failure::{Failure, Result};
 use crate::invariants::{check_advance, check_transition};
 
@@ -529,6 +530,14 @@ fn progress_table(schema: &Schema, source: &Source) -> Option<Arc<Table>> {
 }
 
 impl MoveContext {
+    /// Whether all nodes and a source's agent know the fields of a source that 0.5.0 lacks.
+    pub(crate) fn is_upgraded(&self, agent: &Agent) -> bool {
+        let node = &self.cluster.log.node;
+        let of_agent = agent.0.agent().map(|agent| agent.format());
+        node.with_catalog(|catalog| catalog.common_format()) >= Format::V0_6
+            && of_agent.is_some_and(|format| format >= Format::V0_6)
+    }
+
     /// The progress that the log has.
     pub(crate) async fn progress(&self) -> Result<Progress> {
         Ok(ImportTransaction::begin(self).await?.progress)

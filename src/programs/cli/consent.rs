@@ -1,8 +1,8 @@
 //! The flags and the questions with which an owner accepts what will stop working.
 
 use clap::Args;
-use pyql_base::terminal::printable_lines;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::terminal::printable_lines;
 use pyql_catalog::consent::{Consent, Finding, flags_for};
 
 use crate::secret::{is_interactive, prompt};

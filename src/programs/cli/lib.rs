@@ -34,9 +34,9 @@ mod tls;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use pyql_base::terminal::printable_lines;
 use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable_lines;
 
 use logging::Logging;
 
@@ -164,7 +164,10 @@ pub fn run() -> ExitCode {
     let (settings, program) = settings();
     let arguments =
         Arguments::from_arg_matches(&settings.matches).unwrap_or_else(|error| error.exit());
-    let flags = settings.matches.subcommand().map(|(_, flags)| flags.clone());
+    let flags = settings
+        .matches
+        .subcommand()
+        .map(|(_, flags)| flags.clone());
     let flags = flags.unwrap_or_default();
     let serves = matches!(
         arguments.command,

@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use pyql_base::terminal::printable;
 use pyql_base::error::{Error, Result};
+use pyql_base::terminal::printable;
 use pyql_node::Node;
 
 use super::tls::Hangups;

@@ -202,6 +202,7 @@ fn define_with(
     planner.count_cascades();
     planner.put_properties_and_comments()?;
     planner.record_authors()?;
+    planner.warn_of_unmapped_roles();
     planner.verify_collations()?;
     planner.record_locale();
     Ok(tag)

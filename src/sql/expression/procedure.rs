@@ -56,6 +56,8 @@ pub enum Procedure {
     SetNativeMode,
     /// Sets the number of voters of new data clusters.
     SetDefaultVoters,
+    /// Names the role of a PostgreSQL source that gets the privileges of a role of pyql.
+    MapRole,
 }
 
 /// A parameter of a procedure.
@@ -73,7 +75,7 @@ const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
     /// Every procedure of the schema `pyql`.
-    pub const ALL: [Procedure; 24] = [
+    pub const ALL: [Procedure; 25] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -98,6 +100,7 @@ impl Procedure {
         Procedure::AcceptArchive,
         Procedure::SetNativeMode,
         Procedure::SetDefaultVoters,
+        Procedure::MapRole,
     ];
 
     /// The name without the schema, such as `set_limit`.
@@ -127,6 +130,7 @@ impl Procedure {
             Procedure::EndArchiving => "end_archiving",
             Procedure::AcceptArchive => "accept_archive",
             Procedure::SetNativeMode => "set_native_mode",
+            Procedure::MapRole => "map_role",
         }
     }
 
@@ -204,6 +208,10 @@ impl Procedure {
                 vec![parameter("endpoint", Type::Uuid, None), option("set_aside")]
             }
             Procedure::SetNativeMode => vec![parameter("enabled", Type::Bool, None)],
+            Procedure::MapRole => vec![
+                parameter("name", Type::Text, None),
+                parameter("source_name", Type::Text, Some(Value::Null)),
+            ],
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],
         }

@@ -18,6 +18,7 @@ use pyql_source::layout::Layouts;
 use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::alter::roles::ServerRoles;
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT, NAMES};
@@ -193,7 +194,8 @@ impl Catalog for SourceConnection {
     }
 
     async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
-        Ok(alter::creation::creation(schema))
+        let roles = ServerRoles::read(self).await?;
+        Ok(alter::creation::creation(schema, &roles))
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
@@ -235,7 +237,12 @@ impl Catalog for SourceConnection {
                     .to_owned(),
             ));
         }
-        let mut translated = alter::translate(step);
+        let roles = if alter::needs_roles(step) {
+            ServerRoles::read(self).await?
+        } else {
+            ServerRoles::default()
+        };
+        let mut translated = alter::translate(step, &roles);
         if let Ok(alteration) = &mut translated
             && matches!(
                 step.change,

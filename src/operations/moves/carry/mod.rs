@@ -70,6 +70,9 @@ pub(crate) async fn complete(
         roles = importer
             .carry_roles(access, source, &mut carried, report)
             .await?;
+        if site.is_upgraded(agent) {
+            importer.note_names(access, &roles, &mut carried);
+        }
     }
     work.statements.roles = catalog_of_roles(roles.clone());
     let before = work.schema();

@@ -115,6 +115,16 @@ impl Importer<'_> {
         Ok(ids)
     }
 
+    /// Records the names that the roles have in the source. The owner of the data cluster stands for
+    /// all superusers, but the source makes the owner's changes as the agent's role.
+    pub(super) fn note_names(&self, access: &Access, ids: &RoleIds, carried: &mut Carried) {
+        let catalog = self.catalog();
+        let names = &mut carried.role_names;
+        names.retain(|id, _| catalog.users.contains_key(id));
+        names.extend(ids.iter().map(|(name, id)| (*id, name.clone())));
+        names.insert(self.owner.id, access.login.clone());
+    }
+
     pub(super) async fn create_roles(
         &self,
         access: &Access,

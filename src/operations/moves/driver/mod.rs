@@ -473,6 +473,7 @@ impl Driver {
                 self.migration.cut_back(discards).await
             }
             Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
+            Order::MapRole(role, name) => self.migration.map_role(role, name).await,
             Order::Repair => {
                 self.told_counters.clear();
                 self.repair_sources().await

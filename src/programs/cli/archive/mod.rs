@@ -5,13 +5,13 @@ mod flags;
 mod restore;
 
 use clap::{Args, Subcommand};
-use pyql_base::terminal::printable;
 use pyql_archive::Coverage;
 use pyql_archive::{Archive, inspect};
 use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable;
 
 use super::backup::meter::{print_columns, say};
 use super::quantities::moment;

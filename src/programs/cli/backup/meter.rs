@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use pyql_base::terminal::printable;
 use pyql_base::runtime::{Instant, Runtime};
+use pyql_base::terminal::printable;
 
 use crate::logging::{PROGRESS, logs_progress};
 use crate::run::print;
@@ -113,7 +113,6 @@ pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
         ));
     }
 }
-
 
 #[cfg(test)]
 mod tests {

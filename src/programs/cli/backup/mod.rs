@@ -14,10 +14,10 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use pyql_base::terminal::printable;
 use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable;
 
 use super::quantities::duration;
 use super::run::print;
@@ -185,7 +185,10 @@ async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime)
     let mut damaged = 0;
     for stored in &all {
         match PartSource::of(&store, &stored.folder).verify(runtime).await {
-            Ok(rows) => print(&format!("{}: intact, {rows} rows\n", printable(stored.name()))),
+            Ok(rows) => print(&format!(
+                "{}: intact, {rows} rows\n",
+                printable(stored.name())
+            )),
             Err(error) if error.state() == DAMAGED => {
                 say(&format!("{}: {}", stored.name(), error.message()));
                 damaged += 1;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use clap::Args;
 use parking_lot::Mutex;
-use pyql_base::terminal::printable;
 use pyql_backup::export::Export;
 use pyql_backup::format::{BackupPart, Head, PartKind, shown_time};
 use pyql_backup::message;
@@ -14,6 +13,7 @@ use pyql_backup::point_in_time::Occurrence;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable;
 use pyql_store::invalid_argument;
 use pyql_types::id::ClusterId;
 use uuid::Uuid;

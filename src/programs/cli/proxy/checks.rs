@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pyql_base::terminal::printable_lines;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::terminal::printable_lines;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::Scope;

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_base::terminal::printable;
 use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable;
 use pyql_catalog::{ClusterState, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_node::recover::{StoppedState, stopped_state};

@@ -1,9 +1,9 @@
 //! The state of a cluster as tables for people.
 
-use pyql_base::terminal::printable;
 use clap::Args;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use pyql_base::terminal::printable;
 use serde_json::Value as Json;
 
 const SOURCES: [&str; 6] = ["DATABASE", "SOURCE", "PHASE", "LAG", "RETAINED", "NOTE"];

@@ -81,6 +81,15 @@ impl Administration<'_> {
                 discards: *discards,
             },
             (Procedure::SetNativeMode, [Value::Bool(is_on)]) => Order::SetNativeMode(*is_on),
+            (Procedure::MapRole, [Value::Text(name), source_name]) => {
+                // The server's role gets whatever the database's owner grants.
+                self.need_admin()?;
+                let source_name = match source_name {
+                    Value::Text(own) => own,
+                    _ => name,
+                };
+                Order::MapRole(self.user_id(name)?, source_name.to_string())
+            }
             (Procedure::Verify, []) => Order::Verify,
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),

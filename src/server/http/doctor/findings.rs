@@ -1,7 +1,7 @@
 //! The results of checks, and the report about them.
 
-use pyql_base::terminal::printable;
 use pyql_base::shell::shell_word;
+use pyql_base::terminal::printable;
 use serde::{Deserialize, Serialize};
 
 /// The number of names, similar findings or commands that a finding spells out.

@@ -29,7 +29,12 @@ impl DdlPlanner<'_> {
     pub(crate) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
         let oids = self.granted_objects(objects)?;
         let grantees = self.grantees(grant)?;
-        if grant.is_revoke && oids.iter().any(|oid| self.schema.adopter(*oid).is_some()) {
+        let mut sources = oids.iter().filter_map(|oid| {
+            let adopter = self.schema.adopter(*oid)?;
+            self.schema.source_in(adopter)
+        });
+        // MySQL and SQLite have no roles that pyql knows, and neither has an import by 0.5.0.
+        if grant.is_revoke && sources.any(|source| source.carried.role_names.is_empty()) {
             let message = "REVOKE does not reach the source; repeat it there for roles that connect to the source directly";
             self.notices.push(StatementNotice::Warning(
                 SqlState::WARNING,

@@ -5,3 +5,4 @@ pub(crate) mod authorship;
 pub(crate) mod grant;
 pub(crate) mod owner;
 pub(crate) mod policy;
+pub(crate) mod unmapped;

@@ -1,8 +1,8 @@
 //! Checks the names and values in WITH (…) and SET (…), so that a dump is valid in PostgreSQL too.
 
-use pyql_catalog::properties::TOAST;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
+use pyql_catalog::properties::TOAST;
 
 /// The values that a parameter takes.
 enum AllowedValues {

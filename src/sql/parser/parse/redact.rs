@@ -1,7 +1,7 @@
 //! Removes the values from the text of a statement, for logs and traces.
 
-use pyql_base::terminal::printable;
 use super::lexer::{Lexer, Token};
+use pyql_base::terminal::printable;
 
 /// The marker at the end of a truncated text.
 const OMITTED: &str = " ...";

@@ -1,8 +1,8 @@
 //! Tables, columns, defaults and indexes, which `\d` of psql reads first.
 
-use pyql_catalog::properties::TOAST;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
+use pyql_catalog::properties::TOAST;
 use pyql_catalog::schema::{
     Column, CommentTarget, FIRST_USER_OID, IndexKey, Namespace, Sequence, Table,
 };
@@ -99,7 +99,9 @@ fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with:
 
 /// Parameters as an array of `name=value`, or NULL if there are none.
 pub(super) fn options(parameters: &[(String, String)]) -> Value {
-    let own = parameters.iter().filter(|(name, _)| !name.starts_with(TOAST));
+    let own = parameters
+        .iter()
+        .filter(|(name, _)| !name.starts_with(TOAST));
     let texts: Vec<_> = own
         .map(|(name, value)| Value::text(format!("{name}={value}")))
         .collect();

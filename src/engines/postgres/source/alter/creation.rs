@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::properties::Properties;
 use pyql_catalog::schema::Schema;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, Creation, NO_TABLE, SchemaStep, Translation};
+use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
-use super::{create_extension, policies, sequence, table, types, view};
+use super::roles::ServerRoles;
+use super::{create_extension, privileges, properties, sequence, table, types, view};
 use crate::{named_objects, objects, release_partitions};
 
-pub(in crate::source) fn creation(schema: &Schema) -> Creation {
+pub(in crate::source) fn creation(schema: &Schema, server: &ServerRoles) -> Creation {
     let empty = &Arc::new(Schema::empty());
     let schema = &Arc::new(schema.clone());
     let context = &constant_context(schema);
@@ -42,21 +45,13 @@ pub(in crate::source) fn creation(schema: &Schema) -> Creation {
             table::create(stored_table, step, context, &mut out);
             out.now
                 .extend(release_partitions::attachment(stored_table, context));
-            let privileges = schema.privileges_of(stored_table.id.0);
             // Without its policies, the table must show no rows rather than all.
+            let privileges = schema.privileges_of(stored_table.id.0);
             out.now.extend(
                 privileges
                     .has_row_security
                     .then(|| objects::row_security(stored_table, privileges)),
             );
-            let mut unforced = privileges.clone();
-            (unforced.has_row_security, unforced.is_forced) = (false, false);
-            out.now.extend(or_failure(policies(
-                stored_table.id,
-                &unforced,
-                step,
-                context,
-            )));
         }
         creation.entry(stored_table.id).or_default().extend(out.now);
     }
@@ -68,6 +63,10 @@ pub(in crate::source) fn creation(schema: &Schema) -> Creation {
                 .push(objects::create_trigger(trigger, on, context));
         }
     }
+    for (id, statements) in creation.iter_mut().filter(|(id, _)| **id != NO_TABLE) {
+        statements.extend(access(*id, step, server, context));
+    }
+    add_remarks(schema, &mut creation);
     for sql in creation.values_mut().flatten() {
         // What exists may be the owner's, or in use by another shard.
         if let Some(rest) = sql.strip_prefix("CREATE OR REPLACE ") {
@@ -75,6 +74,43 @@ pub(in crate::source) fn creation(schema: &Schema) -> Creation {
         }
     }
     creation
+}
+
+/// The owner, policies and grants of a relation and its sequences. They succeed or fail together, so
+/// that no grant lacks the policy that limits it.
+fn access(
+    id: TableId,
+    step: SchemaStep<'_>,
+    server: &ServerRoles,
+    context: &Context,
+) -> Option<String> {
+    let mut out = Alteration::default();
+    let sequences = step.after.sequences_of(id).map(|sequence| sequence.id.0);
+    let translated = [id.0]
+        .into_iter()
+        .chain(sequences)
+        .try_for_each(|oid| privileges::translate(oid, step, (server, context), &mut out));
+    let statements = or_failure(translated.map(|()| [out.now, out.at_end].concat()));
+    (!statements.is_empty()).then(|| statements.join("; "))
+}
+
+/// Adds the storage options and comments of the relations and their parts.
+fn add_remarks(schema: &Schema, creation: &mut Creation) {
+    let usual = Properties::default();
+    let options = schema.properties.iter().map(|(on, own)| {
+        let statements = properties::properties(*on, &usual, own, schema);
+        (*on, or_failure(statements))
+    });
+    let comments = schema.comments.iter().map(|(on, text)| {
+        let statements = properties::comment_on_target(*on, Some(&**text), schema);
+        (*on, statements)
+    });
+    for (on, statements) in options.chain(comments) {
+        let relation = schema.subject_of_remark(on).map(TableId);
+        if let Some(all) = relation.and_then(|id| creation.get_mut(&id)) {
+            all.extend(statements);
+        }
+    }
 }
 
 fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
@@ -119,7 +155,7 @@ fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
         .filter(|routine| !routine.is_constructor());
     // A routine that the source still has keeps its body and its grants.
     statements.extend(routines.map(|routine| {
-        objects::create_routine(routine, None, context).replacen(" OR REPLACE", "", 1)
+        objects::create_unowned_routine(routine, context).replacen(" OR REPLACE", "", 1)
     }));
     statements
 }

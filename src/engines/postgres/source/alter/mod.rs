@@ -1,9 +1,10 @@
 //! Translates schema changes for a source, whose tables have all that the data cluster's have.
-//!
-//! Owners and privileges stay in the data cluster, since the server has other roles.
 
 pub(super) mod creation;
+mod grants;
+mod privileges;
 mod properties;
+pub(super) mod roles;
 mod table;
 pub(super) mod types;
 
@@ -13,11 +14,11 @@ use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::extension::Extension;
 use pyql_catalog::named::ObjectChange;
-use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
+use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::routine::Routine;
-use pyql_catalog::user_type::UserType;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::trigger::Trigger;
+use pyql_catalog::user_type::UserType;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
@@ -26,11 +27,22 @@ use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
+use self::roles::ServerRoles;
 use crate::named_objects::{self, designation};
 use crate::{objects, release, release_views};
 
+/// Whether the translation of a change depends on the server's roles.
+pub(super) fn needs_roles(step: SchemaStep<'_>) -> bool {
+    match step.change {
+        SchemaChange::Privileges(PrivilegeChange::Put(..) | PrivilegeChange::Defaults(..)) => true,
+        SchemaChange::PutRoutine(routine) => routine.options.is_security_definer,
+        SchemaChange::Source(_) => !privileges::newly_mapped(step).is_empty(),
+        _ => false,
+    }
+}
+
 /// The match has no wildcard, so that each new kind of change must reach the server or be refused.
-pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
+pub(super) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translation<Alteration> {
     use SchemaChange as Change;
     let mut out = Alteration::default();
     let before = step.before;
@@ -50,7 +62,7 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
         Change::DropView(id) => out.now = drop_view(*id, before),
         Change::PutTypes(all) => out.now = put_types(all, step, context),
         Change::DropType(id) => out.now = types::drop_type(*id, before),
-        Change::PutRoutine(new) => out.now = put_routine(new, step, context),
+        Change::PutRoutine(new) => out.now = put_routine(new, step, server, context),
         Change::DropRoutine(id) => out.now = drop_routine(*id, before),
         Change::PutTriggers {
             table,
@@ -58,10 +70,15 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
         } => out.now = triggers(*table, new, step, context)?,
         Change::Objects(change) => out.now = named_object(change, before, context),
         Change::Comment { on, remark } => properties::translate(*on, remark, step, &mut out)?,
-        Change::Privileges(PrivilegeChange::Put(oid, new)) => {
-            out.now = policies(TableId(*oid), new, step, context)?;
+        Change::Privileges(PrivilegeChange::Put(oid, _)) => {
+            privileges::translate(*oid, step, (server, context), &mut out)?;
         }
-        Change::Privileges(_) | Change::Source(_) => {}
+        Change::Privileges(PrivilegeChange::Defaults(id, _)) => {
+            out.now = privileges::defaults(*id, step, server);
+        }
+        // Only pyql limits what code may do by who has written it.
+        Change::Privileges(PrivilegeChange::Authors(..)) => {}
+        Change::Source(_) => privileges::catch_up(step, (server, context), &mut out)?,
         Change::CreateTable(_)
         | Change::DropTable(_)
         | Change::SetNamespace { .. }
@@ -162,11 +179,21 @@ fn put_types(all: &[UserType], step: SchemaStep<'_>, context: &Context) -> Vec<S
     each.collect()
 }
 
-fn put_routine(new: &Routine, step: SchemaStep<'_>, context: &Context) -> Vec<String> {
+fn put_routine(
+    new: &Routine,
+    step: SchemaStep<'_>,
+    server: &ServerRoles,
+    context: &Context,
+) -> Vec<String> {
     let old = step.before.routines.get(&new.id).map(|old| &**old);
     let is_only_commented = |old: &Routine| {
         let comment = new.comment.clone();
-        old.comment != comment && *new == Routine { comment, ..old.clone() }
+        old.comment != comment
+            && *new
+                == Routine {
+                    comment,
+                    ..old.clone()
+                }
     };
     let mut statements = match old {
         // The server creates and drops the constructors of a range type with that type.
@@ -178,7 +205,15 @@ fn put_routine(new: &Routine, step: SchemaStep<'_>, context: &Context) -> Vec<St
             &new.name,
         ),
         Some(old) if is_only_commented(old) => Vec::new(),
-        old => vec![objects::create_routine(new, old, context)],
+        old => {
+            let mut statements = vec![objects::create_routine(new, context)];
+            if !old.is_some_and(|old| old.options.is_security_definer)
+                && !privileges::has_own_owner(new.id.0, step.last, server)
+            {
+                statements.extend(objects::withhold_definer(new, context));
+            }
+            statements
+        }
     };
     if new.comment.as_ref() != old.and_then(|old| old.comment.as_ref()) {
         let object = objects::signature(new, context);
@@ -363,7 +398,11 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
     match old {
         // The server keeps its own text of the query, and has adapted the types of the columns.
         Some((old, _)) if old.query == view.query => {
-            statements.extend(change_options(&format!("VIEW {name}"), &old.options, &view.options));
+            statements.extend(change_options(
+                &format!("VIEW {name}"),
+                &old.options,
+                &view.options,
+            ));
         }
         _ => {
             let options = match assignments(view.options.iter()) {
@@ -462,47 +501,6 @@ fn triggers(
             return Err("a trigger that fires for a replica's writes".to_owned());
         }
         statements.push(objects::create_trigger(added, table, context));
-    }
-    Ok(statements)
-}
-
-fn policies(
-    id: TableId,
-    new: &ObjectPrivileges,
-    step: SchemaStep<'_>,
-    context: &Context,
-) -> Translation<Vec<String>> {
-    let (Some(table), old) = (step.after.table(id), step.before.privileges_of(id.0)) else {
-        return Ok(Vec::new());
-    };
-    if new.is_forced && !old.is_forced {
-        return Err("FORCE ROW LEVEL SECURITY, which could hide rows from pyql".to_owned());
-    }
-    let gone = old
-        .policies
-        .iter()
-        .filter(|policy| !new.policies.contains(policy));
-    let mut statements: Vec<_> = gone
-        .map(|policy| {
-            format!(
-                "DROP POLICY IF EXISTS {} ON {}",
-                quote(&policy.name),
-                table.qualified()
-            )
-        })
-        .collect();
-    for added in new
-        .policies
-        .iter()
-        .filter(|policy| !old.policies.contains(policy))
-    {
-        statements.push(
-            objects::create_policy(added, table, context)
-                .ok_or("a policy for roles of the data cluster")?,
-        );
-    }
-    if (old.has_row_security, old.is_forced) != (new.has_row_security, new.is_forced) {
-        statements.push(objects::row_security(table, new));
     }
     Ok(statements)
 }

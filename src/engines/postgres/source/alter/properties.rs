@@ -41,7 +41,10 @@ pub(super) fn comment_on_target(
 ) -> Vec<String> {
     if on == CommentTarget::Database {
         // The server may have another name for it.
-        let rest = quote_literal(&format!(" IS {}", text.map_or("NULL".to_owned(), quote_literal)));
+        let rest = quote_literal(&format!(
+            " IS {}",
+            text.map_or("NULL".to_owned(), quote_literal)
+        ));
         let block = format!(
             "BEGIN EXECUTE 'COMMENT ON DATABASE ' || quote_ident(current_database()) || {rest}; END"
         );
@@ -113,7 +116,9 @@ fn of_table(table: &Table, old: &Properties, new: &Properties) -> Vec<String> {
         actions.extend(identity.map(|identity| format!("REPLICA IDENTITY {identity}")));
     }
     let object = format!("TABLE ONLY {}", table.qualified());
-    let statements = actions.iter().map(|action| format!("ALTER {object} {action}"));
+    let statements = actions
+        .iter()
+        .map(|action| format!("ALTER {object} {action}"));
     statements
         .chain(change_options(&object, &old.parameters, &new.parameters))
         .collect()
@@ -128,7 +133,9 @@ fn of_sequence(name: &str, is_owned: bool, old: &Properties, new: &Properties) -
     if old.is_unlogged != new.is_unlogged && !is_owned {
         actions.push(persistence(new).to_owned());
     }
-    let statements = actions.iter().map(|action| format!("ALTER SEQUENCE {name} {action}"));
+    let statements = actions
+        .iter()
+        .map(|action| format!("ALTER SEQUENCE {name} {action}"));
     statements.collect()
 }
 
@@ -161,7 +168,10 @@ fn of_column(table: &Table, id: ColumnId, old: &Properties, new: &Properties) ->
     };
     let mut actions = Vec::new();
     if old.statistics_target != new.statistics_target {
-        actions.push(format!("STATISTICS {}", new.statistics_target.unwrap_or(-1)));
+        actions.push(format!(
+            "STATISTICS {}",
+            new.statistics_target.unwrap_or(-1)
+        ));
     }
     // Only a new type resets the storage, and it has done so in the server.
     if let Some(storage) = new.storage.filter(|storage| old.storage != Some(*storage)) {
@@ -175,8 +185,14 @@ fn of_column(table: &Table, id: ColumnId, old: &Properties, new: &Properties) ->
         };
         actions.push(format!("COMPRESSION {method}"));
     }
-    let object = format!("TABLE ONLY {} ALTER {}", table.qualified(), quote(&column.name));
-    let statements = actions.iter().map(|action| format!("ALTER {object} SET {action}"));
+    let object = format!(
+        "TABLE ONLY {} ALTER {}",
+        table.qualified(),
+        quote(&column.name)
+    );
+    let statements = actions
+        .iter()
+        .map(|action| format!("ALTER {object} SET {action}"));
     statements
         .chain(change_options(&object, &old.parameters, &new.parameters))
         .collect()

@@ -131,7 +131,11 @@ pub(super) fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out
         .map_or_else(String::new, |key| format!("PARTITION BY {key}"));
     // Its foreign keys may refer to unlogged tables.
     let is_unlogged = step.last.relation_properties(table.id.0).is_unlogged;
-    let kind = if is_unlogged { "UNLOGGED TABLE" } else { "TABLE" };
+    let kind = if is_unlogged {
+        "UNLOGGED TABLE"
+    } else {
+        "TABLE"
+    };
     out.now
         .push(format!("CREATE {kind} {name} ({}) {by}", joined(columns)));
     if let PrimaryKey::Declared { id, name, .. } = &table.key {

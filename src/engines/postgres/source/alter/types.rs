@@ -45,7 +45,8 @@ pub(super) fn follows_definition(change: &SchemaChange, before: &Schema) -> bool
             let is_ahead = before
                 .user_type(element)
                 .is_some_and(|known| element.is_domain() && known.ty() != *element);
-            is_ahead || column(*table, *id).is_some_and(|old| is_redefined(old.declared(), declared))
+            is_ahead
+                || column(*table, *id).is_some_and(|old| is_redefined(old.declared(), declared))
         }
         _ => false,
     }
@@ -92,7 +93,10 @@ pub(super) fn put_type(new: &UserType, before: &Schema, context: &Context) -> Ve
         );
     }
     let ty = new.ty();
-    let of_type = [labels(&old.defined, &new.defined), attributes(&old.defined, &new.defined)];
+    let of_type = [
+        labels(&old.defined, &new.defined),
+        attributes(&old.defined, &new.defined),
+    ];
     let of_type = of_type.concat().into_iter();
     let of_domain = constraints(old, new, context).into_iter();
     let added = new.checks.iter().filter(|check| {
