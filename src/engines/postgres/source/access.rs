@@ -162,7 +162,7 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
     let notes = [
         (
             logins.clone(),
-            "after the cutover, a REVOKE or ALTER ROLE applies only where you run it, so run it both in pyql and in the source for these roles",
+            "after the cutover, ALTER ROLE applies only where you run it, so run it both in pyql and in the source for these roles",
         ),
         (
             logins,

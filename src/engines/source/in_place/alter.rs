@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::Error;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Result, Schemas, failed, table_of};
+use pyql_db_server::connection::{Result, Schemas, failed};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;

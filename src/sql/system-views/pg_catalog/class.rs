@@ -108,7 +108,7 @@ pub(super) fn options(parameters: &[(String, String)]) -> Value {
     if texts.is_empty() {
         Value::Null
     } else {
-        list(Type::Text, texts.into_iter())
+        list(Type::Text, texts)
     }
 }
 

@@ -13,7 +13,7 @@ use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
 use super::roles::ServerRoles;
-use super::{create_extension, privileges, properties, sequence, table, types, view};
+use super::{create_extension, privileges, properties, sequence, table, types, views};
 use crate::{named_objects, objects, release_partitions};
 
 pub(in crate::source) fn creation(schema: &Schema, server: &ServerRoles) -> Creation {
@@ -30,7 +30,7 @@ pub(in crate::source) fn creation(schema: &Schema, server: &ServerRoles) -> Crea
     };
     let mut creation = Creation::from([(NO_TABLE, other_objects(step, context))]);
     for stored_view in schema.views.values() {
-        creation.insert(stored_view.id, or_failure(view(stored_view, step, context)));
+        creation.insert(stored_view.id, or_failure(views::put_view(stored_view, step, context)));
     }
     for stored_table in schema.tables.values() {
         let mut out = Alteration::default();

@@ -7,6 +7,7 @@ mod properties;
 pub(super) mod roles;
 mod table;
 pub(super) mod types;
+mod views;
 
 use std::sync::Arc;
 
@@ -16,12 +17,11 @@ use pyql_catalog::extension::Extension;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::routine::Routine;
-use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
+use pyql_catalog::schema::{Namespace, Schema, Sequence};
 use pyql_catalog::trigger::Trigger;
 use pyql_catalog::user_type::UserType;
 use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
-use pyql_expression::function::{definitions, deparse_stored};
 use pyql_source::engine::{Alteration, SchemaStep, Translation};
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::{joined, quote};
@@ -29,7 +29,7 @@ use pyql_types::ty::Shape;
 
 use self::roles::ServerRoles;
 use crate::named_objects::{self, designation};
-use crate::{objects, release, release_views};
+use crate::{objects, release};
 
 /// Whether the translation of a change depends on the server's roles.
 pub(super) fn needs_roles(step: SchemaStep<'_>) -> bool {
@@ -58,8 +58,8 @@ pub(super) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translati
         Change::Extension { name, state } => out.now = extension(name, state.as_ref(), before),
         Change::CreateSequence(new) | Change::AlterSequence(new) => out.now = sequence(new, step),
         Change::DropSequence(id) => out.now = drop_sequence(*id, before),
-        Change::PutView(new) => out.now = view(new, step, context)?,
-        Change::DropView(id) => out.now = drop_view(*id, before),
+        Change::PutView(new) => out.now = views::put_view(new, step, context)?,
+        Change::DropView(id) => out.now = views::drop_view(*id, before),
         Change::PutTypes(all) => out.now = put_types(all, step, context),
         Change::DropType(id) => out.now = types::drop_type(*id, before),
         Change::PutRoutine(new) => out.now = put_routine(new, step, server, context),
@@ -233,20 +233,6 @@ fn drop_sequence(id: ObjectId, before: &Schema) -> Vec<String> {
         .collect()
 }
 
-/// Drops a view, which may be materialized.
-fn drop_view(id: TableId, before: &Schema) -> Vec<String> {
-    let kind = if before.table(id).is_some() {
-        "MATERIALIZED VIEW"
-    } else {
-        "VIEW"
-    };
-    before
-        .heading(id)
-        .map(|heading| format!("DROP {kind} IF EXISTS {}", heading.qualified()))
-        .into_iter()
-        .collect()
-}
-
 /// Drops a routine, unless it is the constructor of a range type.
 fn drop_routine(id: ObjectId, before: &Arc<Schema>) -> Vec<String> {
     before
@@ -341,83 +327,6 @@ fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
     }
 }
 
-fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
-    let heading = step
-        .after
-        .heading(view.id)
-        .ok_or("a view without columns")?;
-    let name = heading.qualified();
-    let query = deparse_stored::view_query(view, context, false, 0);
-    let query = query.trim_end_matches(';');
-    let columns = joined(heading.visible().map(|(_, column)| quote(&column.name)));
-    let old = step
-        .before
-        .views
-        .get(&view.id)
-        .zip(step.before.heading(view.id));
-    if view.is_materialized() {
-        let data = if view.is_populated() {
-            "WITH DATA"
-        } else {
-            "WITH NO DATA"
-        };
-        let statement = match old {
-            None => format!("CREATE MATERIALIZED VIEW {name} ({columns}) AS {query} {data}"),
-            // The server has adapted the query to the objects that it uses.
-            Some((old, _)) if (&old.query, &old.uses) != (&view.query, &view.uses) => {
-                return Ok(Vec::new());
-            }
-            Some(_) if view.is_populated() => refresh(&name),
-            Some(_) => format!("REFRESH MATERIALIZED VIEW {name} {data}"),
-        };
-        return Ok(vec![release_views::in_usual_zone(&statement)]);
-    }
-    let mut statements = Vec::new();
-    if let Some((_, old)) = old {
-        if old.qualified() != name {
-            return Ok(moved(
-                &format!("VIEW {}", old.qualified()),
-                old.namespace,
-                heading.namespace,
-                &heading.name,
-            ));
-        }
-        let renamed = old
-            .columns
-            .iter()
-            .zip(&heading.columns)
-            .filter(|(old, new)| old.name != new.name);
-        statements.extend(renamed.map(|(old, new)| {
-            format!(
-                "ALTER VIEW {name} RENAME {} TO {}",
-                quote(&old.name),
-                quote(&new.name)
-            )
-        }));
-    }
-    match old {
-        // The server keeps its own text of the query, and has adapted the types of the columns.
-        Some((old, _)) if old.query == view.query => {
-            statements.extend(change_options(
-                &format!("VIEW {name}"),
-                &old.options,
-                &view.options,
-            ));
-        }
-        _ => {
-            let options = match assignments(view.options.iter()) {
-                none if none.is_empty() => none,
-                options => format!("WITH ({options})"),
-            };
-            statements.push(format!(
-                "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
-            ));
-        }
-    }
-    statements.extend(view_defaults(heading, old.map(|(_, old)| &**old), context));
-    Ok(statements)
-}
-
 /// Lists options as WITH and SET take them. pyql has checked their names.
 fn assignments<'a>(options: impl Iterator<Item = &'a (String, String)>) -> String {
     joined(options.map(|(option, value)| format!("{option} = {}", quote_literal(value))))
@@ -435,37 +344,6 @@ fn change_options(object: &str, old: &[(String, String)], new: &[(String, String
         .filter(|(_, options)| !options.is_empty())
         .map(|(verb, options)| format!("ALTER {object} {verb} ({options})"))
         .collect()
-}
-
-/// Sets and drops the defaults of a view's columns that have changed.
-fn view_defaults(new: &Table, old: Option<&Table>, context: &Context) -> Vec<String> {
-    let changed = new.visible().filter(|(_, column)| {
-        let old = old.and_then(|old| old.column(column.id));
-        old.and_then(|old| old.default.as_ref()) != column.default.as_ref()
-    });
-    let statements = changed.map(|(_, column)| {
-        let change = definitions::default(context, column).map_or_else(
-            || "DROP DEFAULT".to_owned(),
-            |default| format!("SET DEFAULT {default}"),
-        );
-        let name = quote(&column.name);
-        format!("ALTER VIEW {} ALTER {name} {change}", new.qualified())
-    });
-    statements.collect()
-}
-
-/// Refreshes a materialized view without blocking its readers, if it has a unique index for that.
-fn refresh(name: &str) -> String {
-    let block = format!(
-        "BEGIN REFRESH MATERIALIZED VIEW CONCURRENTLY {name}; \
-         EXCEPTION WHEN object_not_in_prerequisite_state OR feature_not_supported OR syntax_error_or_access_rule_violation \
-         THEN REFRESH MATERIALIZED VIEW {name}; END"
-    );
-    // The functions in the query may rely on the usual search path.
-    format!(
-        "SET LOCAL search_path TO DEFAULT; DO {}",
-        quote_literal(&block)
-    )
 }
 
 fn triggers(

@@ -282,6 +282,21 @@ impl TableChange<'_> {
         }
     }
 
+    fn set_default(&mut self, id: ColumnId) {
+        let Some(column) = self.new.column(id) else {
+            return;
+        };
+        let change = definitions::default(self.context, column).map_or_else(
+            || "DROP DEFAULT".to_owned(),
+            |default| format!("SET DEFAULT {default}"),
+        );
+        self.out.now.push(format!(
+            "ALTER TABLE ONLY {} ALTER {} {change}",
+            self.old.qualified(),
+            quote(&column.name)
+        ));
+    }
+
     fn set_not_null(&mut self, column: ColumnId) {
         self.alter_at_end(column, |column| {
             column.not_null.then(|| "SET NOT NULL".to_owned())
@@ -485,21 +500,7 @@ impl TableChange<'_> {
                 self.alter(&format!("RENAME TO {}", quote(name)))
             }
             SchemaChange::PutPartitioning { .. } => self.attach(),
-            SchemaChange::SetDefault { column, .. } => {
-                let default = self
-                    .new
-                    .column(*column)
-                    .and_then(|column| definitions::default(self.context, column));
-                let change = default.map_or_else(
-                    || "DROP DEFAULT".to_owned(),
-                    |default| format!("SET DEFAULT {default}"),
-                );
-                self.out.now.push(format!(
-                    "ALTER TABLE ONLY {} ALTER {} {change}",
-                    old.qualified(),
-                    name(column)
-                ));
-            }
+            SchemaChange::SetDefault { column, .. } => self.set_default(*column),
             SchemaChange::SetNotNull {
                 column,
                 not_null: true,
