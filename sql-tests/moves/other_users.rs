@@ -5,7 +5,7 @@ use std::process::Command;
 
 use futures::future::join_all;
 
-use super::proxy::{Server, directly, insert};
+use super::proxy::{Server, directly, insert, try_directly, with_port};
 use super::{Kind, output, refused};
 use crate::harness::agent::Agent;
 use crate::harness::proxied::{Proxied, connect, release_command};
@@ -290,6 +290,31 @@ async fn mysql_event() {
     started.expect("it starts");
 }
 
+/// An application that starts with the proxy must never find its database empty.
+async fn early_clients() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    // The import waits for this lock, since it fences the table.
+    let holder = connect(&source).await;
+    run(&holder, "BEGIN; LOCK items IN ROW EXCLUSIVE MODE").await;
+    let port = pyql_fixtures::free_port();
+    let address = format!("--pg=127.0.0.1:{port}");
+    let url = with_port(&source, port);
+    let early = async {
+        eventually("the proxy knows the user", async || {
+            let tried = try_directly(&url, "SELECT count(*) FROM pg_tables").await;
+            let error = tried.expect_err("the import has not ended");
+            error.contains("57P03").then_some(()).ok_or(error)
+        })
+        .await;
+        run(&holder, "COMMIT").await;
+    };
+    let flags = [address.as_str()];
+    let (started, ()) = tokio::join!(Proxied::try_start(&source, &[], &flags), early);
+    let _proxy = started.expect("it starts");
+    assert_eq!(directly(&url, "SELECT name FROM items").await, "a");
+}
+
 async fn hopeless_joins() {
     let server = Server::start(Kind::Postgres).await;
     let source = server.shop().await;
@@ -428,6 +453,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    proxy_lets_no_client_in_before_its_import: early_clients().await,
     first_check_runs_no_code_of_another_database: false_scheduler().await,
     subscribers_get_each_change_under_the_proxy_and_after_it: subscribers().await,
     later_publication_gets_the_rows_of_an_outbox: publication_after_the_start().await,

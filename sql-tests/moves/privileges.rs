@@ -59,7 +59,11 @@ async fn privileges() {
     }
     let mut proxy = Proxied::start(&source, &[]).await;
     let client = proxy.client().await;
-    run(&proxy.admin().await, "GRANT SHARE ON DATABASE shop TO admin").await;
+    run(
+        &proxy.admin().await,
+        "GRANT SHARE ON DATABASE shop TO admin",
+    )
+    .await;
     let admin = proxy.admin_of("shop").await;
     run(&admin, "CREATE ROLE guest; CREATE ROLE nobody").await;
     for sql in MIGRATIONS {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -64,6 +65,8 @@ pub struct NodeParts {
     pub close_after: Duration,
     /// Whether the node runs in `pyql proxy`.
     pub is_proxy: bool,
+    /// Whether the node runs in a proxy whose database does not have the source's tables yet.
+    pub is_taking_over: AtomicBool,
     /// The counters of the whole node, which `/metrics` shows.
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
@@ -104,6 +107,16 @@ impl NodeParts {
         );
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
             .hint("Create it directly on your server, and start another proxy for it."))
+    }
+
+    /// Fails with 57P03 while a proxy takes its source over. An application would find an empty
+    /// database, and begin to create its tables.
+    pub fn check_taken_over(&self) -> Result<()> {
+        if !self.is_taking_over.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(Error::unavailable("the database system is starting up")
+            .detail("The proxy is importing the schema of its source."))
     }
 
     /// Says why this node does not write to the store that the cluster expects, if it does not.

@@ -62,6 +62,7 @@ impl Quorum {
                 && is_started
                 && !catalog.is_leaving(group.node)
                 && !group.parts.shutdown.is_cancelled()
+                && group.parts.check_taken_over().is_ok()
                 && serves_data(&group.parts)
                 && !is_empty_second_cluster(&group.parts)
                 && !catalog.users.is_empty(),

@@ -465,6 +465,7 @@ fn parts(
         scaling: config.scaling,
         close_after: config.close_after,
         is_proxy: config.is_proxy,
+        is_taking_over: config.is_proxy.into(),
         led: Default::default(),
         join_turns: Default::default(),
         refused_copies: Default::default(),

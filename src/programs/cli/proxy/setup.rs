@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -107,13 +108,15 @@ impl Setup<'_> {
     /// Returns when all databases have joined. Fails if a new database never can. A database that is
     /// down, or that has joined before, does not stop the proxy.
     pub(super) async fn run(&self, node: &Node, admin_password: Option<String>) -> Result<()> {
+        let progress = Progress::read(&self.config.data)?;
+        let is_taking_over = &node.groups.parts().is_taking_over;
+        is_taking_over.store(!progress.has_served, Ordering::Relaxed);
         node.groups.system.leader().await;
         // A follower may not have applied the system log yet.
         while let Err(error) = node.groups.parts().logs.node.lease.confirm().await {
             tracing::warn!(%error, "the proxy waits for the other nodes");
             self.runtime.sleep(RETRY_PAUSE).await;
         }
-        let progress = Progress::read(&self.config.data)?;
         let id = match progress.cluster {
             Some(id) => id,
             None => self.create(node, admin_password).await?,
@@ -132,6 +135,7 @@ impl Setup<'_> {
                     .await?;
             }
             self.store_progress(id, true)?;
+            is_taking_over.store(false, Ordering::Relaxed);
         }
         if let Err(error) = self.update_password(node, id).await {
             tracing::warn!(%error, "the user and password of --db may not work on pyql's port");

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_catalog::User;
+use pyql_catalog::{SYSTEM_CLUSTER, User};
 use pyql_dispatch::CopyState;
 use pyql_manager::GroupServices;
 use pyql_plan::Plan;
@@ -75,6 +75,9 @@ impl Session {
         database: &str,
         startup: &[(String, String)],
     ) -> Result<Session> {
+        if database != SYSTEM_CLUSTER {
+            services.group.parts.check_taken_over()?;
+        }
         let cluster = services.cluster.named(database, &user)?;
         let found = cluster.entry()?;
         let mut variables = SessionVariables::default();

@@ -30,7 +30,10 @@ pub(in crate::source) fn creation(schema: &Schema, server: &ServerRoles) -> Crea
     };
     let mut creation = Creation::from([(NO_TABLE, other_objects(step, context))]);
     for stored_view in schema.views.values() {
-        creation.insert(stored_view.id, or_failure(views::put_view(stored_view, step, context)));
+        creation.insert(
+            stored_view.id,
+            or_failure(views::put_view(stored_view, step, context)),
+        );
     }
     for stored_table in schema.tables.values() {
         let mut out = Alteration::default();

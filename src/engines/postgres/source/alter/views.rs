@@ -47,10 +47,18 @@ fn definition(view: &View, heading: &Table, options: &str, context: &Context) ->
     let query = deparse_stored::view_query(view, context, false, 0);
     let columns = joined(heading.visible().map(|(_, column)| quote(&column.name)));
     let name = heading.qualified();
-    format!("{name} ({columns}) {options} AS {}", query.trim_end_matches(';'))
+    format!(
+        "{name} ({columns}) {options} AS {}",
+        query.trim_end_matches(';')
+    )
 }
 
-fn materialized(view: &View, old: Option<&View>, heading: &Table, context: &Context) -> Vec<String> {
+fn materialized(
+    view: &View,
+    old: Option<&View>,
+    heading: &Table,
+    context: &Context,
+) -> Vec<String> {
     let name = heading.qualified();
     let data = if view.is_populated() {
         "WITH DATA"
@@ -70,7 +78,12 @@ fn materialized(view: &View, old: Option<&View>, heading: &Table, context: &Cont
     vec![release_views::in_usual_zone(&statement)]
 }
 
-fn plain(view: &View, old: Option<(&View, &Table)>, heading: &Table, context: &Context) -> Vec<String> {
+fn plain(
+    view: &View,
+    old: Option<(&View, &Table)>,
+    heading: &Table,
+    context: &Context,
+) -> Vec<String> {
     let name = heading.qualified();
     let mut statements = Vec::new();
     if let Some((_, old)) = old {
