@@ -4,7 +4,7 @@
 use super::proxy::{Server, directly, insert, traces, try_directly};
 use super::{Kind, Move, failure, refused};
 use crate::harness::agent::rejoin_code;
-use crate::harness::proxied::{Proxied, release_command};
+use crate::harness::proxied::{Proxied, connect, release_command};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
 use crate::harness::tests;
@@ -200,6 +200,34 @@ async fn edited_mirror() {
     }
 }
 
+/// A reader keeps the first release from dropping the write fence.
+async fn interrupted_release() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    run(&proxy.client().await, BURN).await;
+    proxy.await_sync().await;
+    proxy.kill();
+    let reader = connect(&source).await;
+    run(&reader, "BEGIN; TABLE items").await;
+    let data = format!("--data={}", proxy.data().display());
+    let mut first = std::process::Command::new(crate::program());
+    first.args(["release", "--db", &source, "--mirror", &mirror, &data]);
+    let mut first = first.spawn().expect("it starts");
+    eventually("the release has opened the fence", async || {
+        directly(&source, "SELECT is_closed FROM pyql.guard").await == "f"
+    })
+    .await;
+    first.kill().and_then(|()| first.wait()).expect("it ends");
+    run(&reader, "COMMIT").await;
+
+    says(&proxy.release(&[&data]), "is now an ordinary database");
+    for url in [&source, &mirror] {
+        assert_eq!(next_id(url).await, 32, "{url}");
+    }
+}
+
 async fn dropped_database(kind: Kind) {
     let mut moved = Move::new(kind, "shop", &kind.items()).await;
     moved.join(INIT).await;
@@ -362,6 +390,7 @@ tests! {
     #![ignore = "run by ./test"]
     release_continues_each_kind_of_sequence: sequences_of_postgres().await,
     release_of_a_stopped_proxy_names_what_stays_behind: rotate(Kind::ALL, stopped_proxy),
+    interrupted_release_is_repeated_with_its_mirrors: interrupted_release().await,
     release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),

@@ -17,7 +17,8 @@ use crate::state::{self, entry};
 pub struct Standing {
     /// The data cluster whose source the database is.
     pub cluster: ClusterId,
-    /// The last entry that the source has applied; `None` unless the source is a replica.
+    /// The last entry that the source has applied; `None` unless the source is a replica, or was
+    /// one when its release began.
     pub position: Option<LogPosition>,
     /// The endpoint id and a description of each other replica; `None` if no leader has stored
     /// the list.
@@ -30,7 +31,10 @@ impl Standing {
         let Some(claim) = state::claim_of(connection).await? else {
             return Ok(None);
         };
-        let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
+        let mut position = state::get::<LogPosition>(connection, entry::POSITION).await?;
+        if position.is_none() {
+            position = state::get(connection, entry::LAST_POSITION).await?;
+        }
         let replicas = state::get::<Vec<(Uuid, String)>>(connection, entry::REPLICAS).await?;
         Ok(Some(Standing {
             cluster: claim.cluster,

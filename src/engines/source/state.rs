@@ -36,6 +36,8 @@ pub(crate) mod entry {
     pub(crate) const SWITCH: &str = "switch";
     /// Exists while the tables are a replica. Its number is the applied index.
     pub(crate) const POSITION: &str = "position";
+    /// Replaces [`POSITION`] when a release begins, for the checks of a release that is repeated.
+    pub(crate) const LAST_POSITION: &str = "last position";
     pub(crate) const SCHEMA: &str = "schema";
     /// Replaces [`SCHEMA`] while the source has not adopted all objects, and also has the source's
     /// uuid.

@@ -420,7 +420,12 @@ impl Switch<'_> {
             return Ok(self.connection.leave().await?);
         }
         // From here on no delivery or step of the data cluster succeeds, so the rows are final.
-        let end = state::removal(self.connection.syntax(), entry::POSITION);
+        let end = format!(
+            "UPDATE {} SET name = '{}' WHERE name = '{}'",
+            self.connection.syntax().own("source"),
+            entry::LAST_POSITION,
+            entry::POSITION
+        );
         self.transaction(i64::MAX as u64, &end).await?;
         self.undo_join().await?;
         if state::schema(self.connection).await?.is_some() {
