@@ -320,6 +320,11 @@ async fn hopeless_joins() {
     let source = server.shop().await;
     let admin = as_superuser(&source);
 
+    // The hint for a mirror with tables would be to move the production tables aside.
+    let alias = source.replace("127.0.0.1", "localhost");
+    let twice = Proxied::try_start(&source, &[&alias], &["--replace"]).await;
+    refused(twice.map(|_| String::new()), "are the same database");
+
     // The agent cannot start.
     directly(&source, "CREATE SCHEMA pyql; CREATE TABLE pyql.own ()").await;
     refused(start(&source, &[]).await, "cannot join");

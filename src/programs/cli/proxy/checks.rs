@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_lines;
 use pyql_catalog::consent::Finding;
@@ -18,6 +19,9 @@ use crate::run::print;
 /// The time after which a restart goes on without an answer of the source.
 const SOURCE_WAIT: Duration = Duration::from_secs(10);
 
+/// The time that a database has to say which it is. One that is down must not delay a restart.
+const ALIAS_WAIT: Duration = Duration::from_secs(2);
+
 /// Fails if two URLs name the same database.
 pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
     for (position, database) in all.iter().enumerate() {
@@ -26,6 +30,35 @@ pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
             .any(|other| other.name == database.name)
         {
             let message = format!("{} is given twice", database.name);
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if two different URLs reach the same database, as far as the databases answer.
+async fn refuse_aliases(setup: &Setup<'_>) -> Result<()> {
+    let all: Vec<_> = [setup.source].into_iter().chain(setup.mirrors).collect();
+    let runtime = setup.runtime;
+    let asked = all
+        .iter()
+        .map(|database| runtime.timeout(ALIAS_WAIT, database.instance(runtime)));
+    let instances: Vec<_> = join_all(asked)
+        .await
+        .into_iter()
+        .map(|found| found.ok().flatten())
+        .collect();
+    for (position, instance) in instances
+        .iter()
+        .enumerate()
+        .filter(|(_, found)| found.is_some())
+    {
+        if let Some(first) = instances[..position]
+            .iter()
+            .position(|other| other == instance)
+        {
+            let [first, second] = [first, position].map(|at| &all[at].name);
+            let message = format!("{first} and {second} are the same database");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
     }
@@ -43,6 +76,9 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
             source.name
         );
         return Err(refused(message).hint(OTHER_DIRECTORY));
+    }
+    if !setup.mirrors.is_empty() {
+        refuse_aliases(setup).await?;
     }
     let role = if progress.has_served {
         // The mirrors serve while the source is down.

@@ -95,6 +95,16 @@ impl Database {
         read.await.map_err(|error| self.unread(&error))
     }
 
+    /// Returns a number that all URLs of this database have in common, if the database answers.
+    pub(super) async fn instance(&self, runtime: &Runtime) -> Option<u64> {
+        if let DatabaseLocation::Sqlite(path) = &self.location {
+            let path = path.canonicalize().ok()?;
+            return Some(xxh3_64(path.as_os_str().as_encoded_bytes()));
+        }
+        let mut connection = self.engine.source().connect(runtime).await.ok()?;
+        pyql_source::lineage::run(&mut *connection).await
+    }
+
     pub(super) fn unread(&self, error: &StorageError) -> Error {
         Error::new(
             SqlState::CONNECTION_FAILURE,

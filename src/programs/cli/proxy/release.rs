@@ -114,7 +114,7 @@ impl OfflineRelease<'_> {
         let mut checked = Vec::new();
         match &role {
             Role::Free => {
-                print(&self.remove_shield(source, &risks).await?);
+                print(&self.remove_traces(source, &risks).await?);
                 print_other_databases(data.zip(log.as_ref()), None);
                 return refuse_fenced(mirrors, runtime).await;
             }
@@ -157,9 +157,8 @@ impl OfflineRelease<'_> {
         Ok(())
     }
 
-    /// Undoes what an agent has done for the subscribers of a database that has not joined, and
-    /// describes the outcome.
-    async fn remove_shield(&self, source: &Database, risks: &[String]) -> Result<String> {
+    /// Undoes what an agent has done to a database that has not joined, and describes the outcome.
+    async fn remove_traces(&self, source: &Database, risks: &[String]) -> Result<String> {
         let outcome = |text: &str| {
             format!(
                 "{} does not belong to a pyql cluster. {text}\n",
@@ -169,12 +168,16 @@ impl OfflineRelease<'_> {
         let unread = |error| source.unread(&error);
         let engine = source.engine.source();
         let mut connection = engine.connect(self.runtime).await.map_err(unread)?;
-        if self.is_dry_run || !connection.has_shield().await.map_err(unread)? {
+        let had_shield = connection.has_shield().await.map_err(unread)?;
+        let endpoint = identity(&mut *connection, source.shard).await;
+        if self.is_dry_run || !had_shield && endpoint.map_err(unread)?.is_none() {
             return Ok(outcome("Nothing was changed."));
         }
         self.accept(source, risks)?;
         connection.forget_identity().await.map_err(unread)?;
-        Ok(outcome(if connection.has_shield().await.map_err(unread)? {
+        Ok(outcome(if !had_shield {
+            "The endpoint id that an agent had stored there was removed."
+        } else if connection.has_shield().await.map_err(unread)? {
             "Repeat this as a superuser, so that its publications are FOR ALL TABLES again."
         } else {
             "Its publications are FOR ALL TABLES again."
