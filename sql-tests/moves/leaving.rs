@@ -22,7 +22,8 @@ const SEQUENCES: &str = "
     CREATE SEQUENCE unowned START 100 INCREMENT 10; CREATE SEQUENCE round MAXVALUE 7 CYCLE;
     CREATE SEQUENCE raised; CREATE SEQUENCE lowered; CREATE SEQUENCE restarted; CREATE SEQUENCE unused;
     CREATE SEQUENCE rolled_back; CREATE SEQUENCE failed; CREATE SEQUENCE abandoned;
-    SELECT setval('lowered', 500), setval('restarted', 500), setval('round', 5)";
+    SELECT setval('lowered', 500), setval('restarted', 500), setval('round', 5);
+    CREATE TABLE special (id serial PRIMARY KEY); INSERT INTO special VALUES (2147483647), (1000), (DEFAULT)";
 
 /// Each is sent by itself, and one fails.
 const DRAWS: [&str; 7] = [

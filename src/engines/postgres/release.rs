@@ -14,7 +14,7 @@ use pyql_catalog::named::ObjectKind::{
 };
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{
-    CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table,
+    Column, CommentTarget, ForeignKey, IndexKey, PrimaryKey, Schema, Sequence, Table,
 };
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_engine::StorageError;
@@ -197,12 +197,9 @@ fn complete_sequence(
         let last = sequence_value.last_value;
         let called = sequence_value.is_called;
         statements.push(format!("SELECT setval({name}, {last}, {called})"));
-        // Its highest number in the rows may be from an earlier round.
-        if sequence.cycle {
-            return;
-        }
+    } else {
+        statements.extend(position(sequence, schema));
     }
-    statements.extend(position(sequence, schema));
 }
 
 fn add_objects(kind: ObjectKind, context: &Context, statements: &mut Vec<String>) {
@@ -439,7 +436,7 @@ pub(crate) fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
 }
 
 /// The columns that a sequence numbers, each with its table.
-fn columns_of(sequence: &Sequence, schema: &Schema) -> Vec<(String, String)> {
+fn columns_of<'s>(sequence: &Sequence, schema: &'s Schema) -> Vec<(&'s Table, &'s Column)> {
     let object = ObjectRef::Relation(sequence.id.0);
     let tables = schema.tables.values();
     let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
@@ -449,11 +446,11 @@ fn columns_of(sequence: &Sequence, schema: &Schema) -> Vec<(String, String)> {
             || identity.is_some_and(|identity| identity.sequence == sequence.id)
             || column.default.iter().any(|sql| sql.depends_on(object))
     });
-    uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
-        .collect()
+    uses.map(|(table, column)| (&**table, column)).collect()
 }
 
-/// Advances a sequence past the values in its columns, unless it is already past them.
+/// Advances a sequence whose position is unknown past the numbers in its columns. Its limit is more
+/// likely a special value than a number that it has given.
 fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
     let (last, beyond) = if sequence.increment > 0 {
         ("max", ">=")
@@ -461,7 +458,17 @@ fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
         ("min", "<=")
     };
     let columns = columns_of(sequence, schema).into_iter();
-    let found = columns.map(|(table, column)| format!("SELECT {last}({column}) AS n FROM {table}"));
+    let found = columns
+        .filter(|(_, column)| column.ty.is_integer())
+        .map(|(table, column)| {
+            let name = quote(&column.name);
+            format!(
+                "SELECT {last}({name}) AS n FROM {} WHERE {name} >= {} AND {name} < {}",
+                table.qualified(),
+                sequence.min,
+                sequence.max
+            )
+        });
     let found = found.collect::<Vec<_>>().join(" UNION ALL ");
     (!found.is_empty()).then(|| {
         let sequence = sequence.qualified();
