@@ -137,7 +137,9 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
                 continue;
             }
             (false, true) => {
-                logins.extend((login == "t").then(|| name.clone()));
+                // The first role is the agent's, which a proxy makes the owner of the database.
+                let is_other = !roles.is_empty();
+                logins.extend((login == "t" && is_other).then(|| name.clone()));
                 report.notes.extend((!withheld.is_empty()).then(|| {
                     format!("role {name} is limited: an import does not give it {withheld}")
                 }));

@@ -417,7 +417,8 @@ fn partition_parts(
     names().map(|name| quote(name)).collect()
 }
 
-/// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out.
+/// The columns as CREATE TABLE has them. Those that a data cluster cannot compute are left out,
+/// which needs consent, since `SELECT *` silently lacks them.
 fn column_definitions(
     draft: &mut Draft,
     table: &str,
@@ -450,7 +451,7 @@ fn column_definitions(
                 let object = format!("generated column {name} of {table}");
                 draft
                     .report()
-                    .leave_out(&object, Importance::Usable, error.message(), generated);
+                    .leave_out(&object, Importance::Rule, error.message(), generated);
                 continue;
             }
         }

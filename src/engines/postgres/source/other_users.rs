@@ -143,7 +143,7 @@ async fn ask_for_jobs(
         .await?;
     for job in jobs? {
         let text = format!(
-            "pg_cron's job {job} will fail if it writes to the tables. Run it through pyql, with another scheduler"
+            "pg_cron's job {job} will fail if it writes to the tables, and can stop them all if it alters or drops one. Run it through pyql, with another scheduler"
         );
         report.ask_consent("job", &job, text);
     }
@@ -183,7 +183,8 @@ async fn name_partitions(
         return Ok(());
     };
     let text = format!(
-        "partitions that are created directly, as by pg_partman, refuse inserts through pyql. Create the partitions of these tables through pyql: {tables}"
+        "partitions that are created directly, as by pg_partman, refuse inserts through pyql, and one that is dropped directly can stop all tables until you import it again. \
+         Stop such maintenance, and create and drop the partitions of these tables through pyql: {tables}"
     );
     let partman = "SELECT 1 FROM pg_class WHERE relname = 'part_config' AND relkind = 'r'";
     if connection.list(partman).await?.is_empty() {
