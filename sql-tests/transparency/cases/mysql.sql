@@ -33,6 +33,7 @@ select id from p where g = 'jose' and u = 'JOSE' and m = 'jòse' and l = 'josè'
 select id from p where l in ('ZOE', 'nobody', null) or m = any ('{ADAM}');
 select id from p where g <> 'jose' and u not in ('zoe');
 select id from p where l = 'Łukasz';
+-- returns José José: select replace(g, 'j', 'x'), split_part(u, 'S', 1) from p where id = 1;
 select id from p order by g;
 select id from p order by l desc limit 2;
 select min(m), max(u), count(distinct l) from p;

@@ -6,10 +6,12 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
+use pyql_expression::coerce::Strength;
 use pyql_expression::collated::{self, Comparer, from_sort_key};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{CollationCall, FunctionRef, Intrinsic, resolve};
 use pyql_expression::query::Query;
+use pyql_parser::syntax::Location;
 use pyql_types::{Type, Value};
 
 use crate::Binder;
@@ -32,6 +34,9 @@ const SEARCHES: [&str; 14] = [
     "string_to_table",
     "strpos",
 ];
+
+/// The functions whose counterparts in MySQL match case and accents under every collation.
+const EXACT_IN_MYSQL: [&str; 3] = ["replace", "split_part", "translate"];
 
 impl Binder<'_> {
     /// Applies the collation of its operands to the outermost operation of an expression.
@@ -119,6 +124,22 @@ impl Binder<'_> {
         else {
             return Ok(call);
         };
+        if EXACT_IN_MYSQL.contains(&function.name)
+            && let Some(Comparer::Texts(collator)) = self.collator_of(&[&arguments[0]])?
+            && collator.locale.mysql_rules().is_some()
+        {
+            for argument in arguments.iter_mut().filter(|value| value.ty.is_citext()) {
+                *argument = self.coerce(
+                    argument.clone(),
+                    &Type::Text,
+                    Strength::Implicit,
+                    Location::default(),
+                )?;
+            }
+            let types: Vec<_> = arguments.iter().map(|value| value.ty.clone()).collect();
+            *function = resolve::function(function.name, &types)?.function;
+            return Ok(call);
+        }
         if function.operator.is_some() && call.ty == Type::Bool || search_kind(*function).is_some()
         {
             self.compare_keys(function, arguments.iter_mut().collect())?;
