@@ -195,3 +195,18 @@ update w set s = regexp_replace(s, '\s', '-') where s ~ '\s' returning s;
 insert into "A b"."T.x" (id) values (1);
 select * from "A b"."T.x";
 select * from v;
+
+-- extensions-elsewhere [pg] the operators of keys are in a schema that the search path lacks
+-- before: create schema ext; create extension citext schema ext; create extension hstore schema ext;
+-- before: create table person (mail ext.citext primary key, tags ext.hstore unique); create table post (id int primary key, mail ext.citext references person on delete cascade);
+-- before: insert into person values ('Ann@x', 'a=>1'), ('Ben@x', null); insert into post values (1, 'ann@X');
+set search_path = public, ext;
+insert into person values ('Cem@x', 'c=>1');
+insert into person values ('cem@X', null);
+insert into person values ('Dan@x', 'a=>1');
+insert into post values (2, 'BEN@x');
+select mail from person where mail = 'ANN@X' or tags = 'c=>1' order by 1;
+select id from post where mail = 'Ann@x';
+update person set tags = 'b=>2' where mail = 'ben@x';
+delete from person where mail = 'ANN@x';
+select * from post;

@@ -33,8 +33,15 @@ pub(crate) struct ServerColumn {
     /// The type in the data cluster.
     pub(crate) ty: Type,
     /// The server's type, if values are converted to it from their text.
-    pub(crate) converted: Option<String>,
+    pub(crate) converted: Option<ServerType>,
     pub(crate) is_generated: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct ServerType {
+    pub(crate) name: String,
+    /// The operator that compares two values, as SQL writes it.
+    pub(crate) equality: String,
 }
 
 impl ServerColumn {
@@ -61,14 +68,14 @@ impl ServerColumn {
     /// The value from the array with this number.
     fn listed(&self, number: usize) -> String {
         match &self.converted {
-            Some(ty) => format!("k.k{number}::{ty}"),
+            Some(ty) => format!("k.k{number}::{}", ty.name),
             None => stored::listed(number, &self.ty),
         }
     }
 
     fn equals_listed(&self, number: usize) -> String {
-        match self.converted {
-            Some(_) => format!("t.{} = {}", self.name, self.listed(number)),
+        match &self.converted {
+            Some(ty) => format!("t.{} {} {}", self.name, ty.equality, self.listed(number)),
             None => stored::equals_listed(&self.name, number, &self.ty),
         }
     }

@@ -9,8 +9,9 @@ use pyql_source::statement::{Action, Statement, Target};
 use pyql_types::name::joined;
 use pyql_types::{Row, Type};
 
+use super::layouts::EQUALITY;
 use crate::errors::RowFields;
-use crate::server_table::{ServerColumn, ServerTable};
+use crate::server_table::{ServerColumn, ServerTable, ServerType};
 use crate::session::Session;
 use crate::values::receive;
 
@@ -36,7 +37,7 @@ pub(super) struct KnownTypes(HashMap<String, TableTypes>);
 struct TableTypes {
     columns: Arc<[StoredColumn]>,
     /// [`ServerColumn::converted`] for each column.
-    converted: Vec<Option<String>>,
+    converted: Vec<Option<ServerType>>,
 }
 
 impl KnownTypes {
@@ -80,9 +81,10 @@ impl KnownTypes {
 
 /// Finds the types without domains and modifiers. A cast to those could cut a value, or make a
 /// search fail; the assignment to the column checks them.
-async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<String>>> {
+async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<ServerType>>> {
     let sql = format!(
-        "SELECT found.ty::oid, pg_catalog.format_type(found.ty, -1) FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
+        "SELECT found.ty::oid, pg_catalog.format_type(found.ty, -1), \
+         coalesce((SELECT {EQUALITY} FROM pg_type t WHERE t.oid = found.ty), '=') FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
          pg_catalog.unnest(ARRAY[{}]::regtype[]) WITH ORDINALITY AS found (ty, number) \
          ORDER BY found.number",
         target.name,
@@ -98,7 +100,11 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
     for (row, column) in rows.iter().zip(target.columns.iter()) {
         let is_same = is_binary(&column.ty)
             && row.field::<u32>(0)? == crate::stored::server_type(&column.ty).oid();
-        converted.push((!is_same).then_some(row.field::<String>(1)?));
+        let ty = ServerType {
+            name: row.field(1)?,
+            equality: row.field(2)?,
+        };
+        converted.push((!is_same).then_some(ty));
     }
     Ok(converted)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pyql_catalog::schema::{Column, Schema};
 use pyql_db_server::connection::Result;
 use pyql_source::layout::{
-    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows,
+    ANY_VALUE, Assignment, Layout, Layouts, PLAIN, SEARCHED, StoredColumn, stores_rows,
 };
 use pyql_types::Type;
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,21 +15,28 @@ use super::connection::SourceConnection;
 
 /// The columns of all tables: with the type, the category of its base type, and whether texts sort by
 /// their bytes. A domain's base type stands for it, since old rows may violate a NOT VALID check.
-const COLUMNS: &str = "
+fn columns_query() -> String {
+    format!("
     SELECT nspname, relname, attname,
         CASE typtype WHEN 'd' THEN format_type(typbasetype, typtypmod) ELSE format_type(atttypid, atttypmod) END,
         typcategory, attgenerated,
         attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated),
-        attidentity
+        attidentity, {EQUALITY}
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
-    WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum";
+    WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum")
+}
 
-type ListedColumn = [String; 9];
+/// The equality of the type `t` if an extension defines it, and otherwise NULL. The search path may lack
+/// the extension's schema, and `=` would then compare a `citext` as text.
+pub(super) const EQUALITY: &str = "(SELECT 'OPERATOR(' || pronamespace::regnamespace::text || '.=)' \
+    FROM pg_proc WHERE pg_proc.oid = t.typoutput AND pronamespace <> 11)";
+
+type ListedColumn = [String; 10];
 
 pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
-    let listed = connection.texts::<9>(COLUMNS).await?;
+    let listed = connection.texts::<10>(&columns_query()).await?;
     let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
     for column in &listed {
         by_table
@@ -81,6 +88,7 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
         sorts_by_bytes,
         _,
         identity,
+        equality,
     ] = listed;
     let is_text = column.ty.is_string() || column.ty.is_citext();
     // The data cluster has only the text of such a value.
@@ -91,13 +99,15 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
             .iter()
             .any(|type_name| declared.contains(type_name))
         || category == "C";
+    let is_compared = !is_foreign && !lacks_equality;
     StoredColumn {
         form: if category == "C" {
             format!("::{declared}")
         } else {
             String::new()
         },
-        compared: (!is_foreign && !lacks_equality).then_some(PLAIN),
+        compared: is_compared.then_some(PLAIN),
+        matched: (is_compared && !equality.is_empty()).then(|| format!("{PLAIN} {equality} {SEARCHED}")),
         exact: format!("({PLAIN})::{declared}::text COLLATE \"C\""),
         sorted: match (is_text, sorts_by_bytes == "t" && !is_foreign) {
             _ if column.ty.is_citext() => "lower(({})::text) COLLATE \"C\"",
