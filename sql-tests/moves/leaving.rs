@@ -229,6 +229,33 @@ async fn interrupted_release() {
     }
 }
 
+/// A long result is computed while the client reads it, and no later statement logs anything.
+async fn blocks_of_ids() {
+    let server = Server::start(Kind::Postgres).await;
+    let draws = [
+        "SELECT nextval('ids') FROM generate_series(1, 5000)",
+        "SELECT max(nextval('ids')) FROM generate_series(1, 5000)",
+        "BEGIN; DECLARE c CURSOR FOR SELECT CASE WHEN n > 3000 THEN nextval('ids') END FROM generate_series(1, 8000) AS n;
+         FETCH ALL FROM c; COMMIT",
+    ];
+    let source = server.create("shop").await;
+    directly(&source, "CREATE SEQUENCE ids").await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    for (sql, last) in draws.into_iter().zip(["5000", "10000", "15000"]) {
+        run(&proxy.client().await, sql).await;
+        proxy.restart().await;
+        let logged = answer(&proxy.client().await, "SELECT last_value FROM ids").await;
+        assert_eq!(logged, last, "{sql}");
+    }
+
+    // No fence stops a direct client from drawing numbers, and the release must not hand them out again.
+    directly(&source, "SELECT setval('ids', 20000)").await;
+    run(&proxy.client().await, "SELECT nextval('ids')").await;
+    let data = format!("--data={}", proxy.data().display());
+    proxy.release(&[&data]).expect("it is released");
+    assert_eq!(directly(&source, "SELECT nextval('ids')").await, "20001");
+}
+
 async fn dropped_database(kind: Kind) {
     let mut moved = Move::new(kind, "shop", &kind.items()).await;
     moved.join(INIT).await;
@@ -392,6 +419,7 @@ tests! {
     release_continues_each_kind_of_sequence: sequences_of_postgres().await,
     release_of_a_stopped_proxy_names_what_stays_behind: rotate(Kind::ALL, stopped_proxy),
     interrupted_release_is_repeated_with_its_mirrors: interrupted_release().await,
+    release_hands_out_no_id_of_a_long_result_or_a_direct_client: blocks_of_ids().await,
     release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),

@@ -15,6 +15,7 @@
 #![recursion_limit = "256"]
 
 mod damage;
+mod drawn;
 mod evaluate;
 mod explain;
 mod partitions;

@@ -257,7 +257,13 @@ fn run_query<'a>(
             }
         }
         let (_, rows) = query_rows(cluster, call, query, transaction).await?;
-        Ok(RunResult::Rows(rows.stream))
+        let may_draw =
+            matches!(rows.stream, RowStream::Flowing(_)) && pyql_expression::visit::is_volatile_query(query);
+        Ok(RunResult::Rows(if may_draw {
+            crate::drawn::logged(cluster, rows.stream, call.used_sequence.clone())
+        } else {
+            rows.stream
+        }))
     })
 }
 
