@@ -17,6 +17,7 @@
 mod arrival;
 pub mod capture;
 pub mod compare;
+mod counters;
 mod drift;
 pub mod engine;
 pub mod fingerprint;

@@ -59,6 +59,8 @@ pub(crate) mod entry {
     pub(crate) const SEQUENCE: &str = "position of ";
     /// The positions of the sequences that no column owns, as version 0.5.0 has stored them.
     pub(crate) const SEQUENCES: &str = "sequences";
+    /// The position in which pyql has last left each counter of the database, by its name.
+    pub(crate) const COUNTERS: &str = "counters";
     /// The other replicas of the data cluster, which may have writes that the source lacks.
     pub(crate) const REPLICAS: &str = "replicas";
     /// Exists while changes are captured, and has the facts that this relies on.

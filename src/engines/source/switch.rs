@@ -133,6 +133,7 @@ impl Switch<'_> {
                     schema: schema.version,
                 };
                 let statements = in_place::adoption(self.connection, &schema, &position).await?;
+                self.note_counters(&schema).await?;
                 self.transaction(number, &statements).await?;
                 shard_tables::check_sequences(self.connection, &schema).await?;
             }
@@ -271,6 +272,7 @@ impl Switch<'_> {
             entry::JOURNAL,
             entry::ALTERED,
             entry::SEQUENCES,
+            entry::COUNTERS,
         ];
         let removals = entries
             .map(|entry| state::removal(syntax, entry))
@@ -326,63 +328,6 @@ impl Switch<'_> {
             }
         }
         Ok(next.unsigned_abs())
-    }
-
-    /// Sets the counters that differ. They only advance if other programs may have used them, and in the
-    /// engines that have raised them for the keys of rows.
-    async fn set_counters(
-        &mut self,
-        wanted: &[(Counter, SequenceValue)],
-    ) -> Result<(), SourceError> {
-        let is_fenced = match state::expect_fenced(self.connection).await {
-            Err(StorageError::Tampered(_)) => false,
-            checked => checked.map(|()| true)?,
-        };
-        let schema = ownership::stored_schema(self.connection).await?;
-        let own = ownership::own_counters(self.connection, &schema).await?;
-        let is_exact = is_fenced && self.engine.kind() == EngineKind::Postgres;
-        // Tables that were not imported may take numbers from an imported sequence.
-        let may_fall = is_exact
-            && schema
-                .source
-                .as_ref()
-                .is_none_or(|source| source.chosen.is_empty());
-        let counters: Vec<_> = wanted.iter().map(|(counter, _)| counter.clone()).collect();
-        let found = self.connection.counters(&counters).await?;
-        let sequences: BTreeMap<_, _> = schema
-            .sequences
-            .values()
-            .map(|sequence| (sequence.qualified(), sequence))
-            .collect();
-        let changed = wanted
-            .iter()
-            .zip(found)
-            .filter(|((counter, wanted), found)| {
-                let known = found.zip(sequences.get(&counter.sequence));
-                own.contains(&counter.sequence)
-                    && known.is_some_and(|(found, sequence)| {
-                        let is_free = may_fall || is_exact && sequence.cycle;
-                        found != *wanted && (is_free || Counter::is_ahead(sequence, *wanted, found))
-                    })
-            });
-        let syntax = self.connection.syntax();
-        let statements: Vec<_> = changed
-            .map(|((counter, value), _)| (syntax.set_counter)(counter, *value))
-            .collect();
-        Ok(run_each(self.connection, &statements, self.runtime).await?)
-    }
-
-    /// Moves the counters past all numbers that were used. `logged` is empty without the log.
-    async fn release_counters(&mut self, logged: &SequenceValues) -> Result<(), SourceError> {
-        if logged.is_empty() {
-            self.connection.raise_counters().await?;
-        }
-        let values = standing::sequences_at_release(self.connection, logged).await?;
-        let schema = ownership::stored_schema(self.connection).await?;
-        let wanted: Vec<_> = Counter::of(&schema)
-            .filter_map(|(id, counter)| Some((counter, *values.get(&id)?)))
-            .collect();
-        self.set_counters(&wanted).await
     }
 
     async fn drain(

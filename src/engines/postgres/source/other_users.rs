@@ -39,8 +39,11 @@ const SESSIONS: &str = "
     FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() AND usename IS NOT NULL
         AND application_name !~ '^pyql' AND coalesce(backend_type, 'client backend') = 'client backend' ORDER BY 1";
 
-const SHARED_STATE: &str = "advisory locks and LISTEN/NOTIFY are not shared with direct clients: \
-    programs that coordinate in these ways must all connect through pyql";
+const SHARED_STATE: &str = "advisory locks and LISTEN/NOTIFY are not shared with direct clients, and a direct nextval() can return \
+    a number that pyql hands out too: programs that coordinate in these ways must all connect through pyql";
+
+const DUMPS: &str = "pg_dump fails for roles that may not read pyql's own tables: unless your backups run as the URL's user or \
+    as a superuser, add --exclude-schema='pyql*'";
 
 const SUBSCRIBERS: &str = "get each transaction by itself, with its changes in their order. But TRUNCATE arrives as DELETE, \
     a new primary key as DELETE and INSERT, an UPDATE that changes no value not at all, and a transaction that changes the schema with its net changes. \
@@ -68,7 +71,9 @@ pub(super) async fn name(
     if let Some(names) = listed(&connection.list(SESSIONS).await?) {
         writers += &format!(". These are connected now: {names}");
     }
-    report.notes.extend([writers, SHARED_STATE.to_owned()]);
+    report
+        .notes
+        .extend([writers, SHARED_STATE.to_owned(), DUMPS.to_owned()]);
     Ok(())
 }
 
