@@ -334,7 +334,11 @@ async fn hopeless_joins() {
     let veto = "CREATE FUNCTION veto() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no triggers here'; END $$; \
         CREATE EVENT TRIGGER veto ON ddl_command_start WHEN TAG IN ('CREATE TRIGGER') EXECUTE FUNCTION veto()";
     directly(&admin, veto).await;
-    refused(start(&source, &[]).await, "the import has failed");
+    refused(start(&source, &[]).await, "event trigger veto may miss");
+    refused(
+        start(&source, &["--set-aside"]).await,
+        "the import has failed",
+    );
     directly(&source, &insert("b")).await;
     directly(&admin, "DROP FUNCTION veto CASCADE").await;
 

@@ -224,6 +224,11 @@ impl WriteFence for SourceConnection {
             "SET pyql.writer = {pass}; {FOR_ROWS}; SELECT pg_advisory_lock_shared({lock})"
         ))
         .await?;
+        // This also keeps the owner's event triggers from writing past the fence for the DDL below.
+        let is_silent = may_silence_triggers(self).await?;
+        if is_silent {
+            self.run("SET session_replication_role = replica").await?;
+        }
         // The first writer creates the functions that all shards share.
         if self
             .list("SELECT to_regproc('pyql.expect_own') IS NULL")
@@ -239,11 +244,8 @@ impl WriteFence for SourceConnection {
         {
             self.run(&crate::stored::CREATE_CASE_FUNCTIONS).await?;
         }
-        if may_silence_triggers(self).await? {
-            return self
-                .run("SET session_replication_role = replica")
-                .await
-                .map(drop);
+        if is_silent {
+            return Ok(());
         }
         let sql = format!(
             "SELECT tgrelid::regclass FROM pg_trigger WHERE tgenabled = 'O' \

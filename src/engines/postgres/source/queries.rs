@@ -339,6 +339,9 @@ pub(super) const FINDINGS: &str = "
     SELECT root, 'a', format('trigger %s of table %s fires for a replica''s writes, so it is disabled in the source', tgname, flat)
     FROM pg_trigger JOIN relations c ON c.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND tgname <> '_pyql_guard'
     UNION ALL
+    SELECT NULL, 'a', format('event trigger %s may miss the schema changes that you make through pyql, and fires for pyql''s own', evtname)
+    FROM pg_event_trigger WHERE evtenabled <> 'D' AND evtevent <> 'login'
+    UNION ALL
     SELECT root, 'a', format('column %s of table %s is altered: a partition has no identity of its own, so an INSERT into it must give a value', attname, flat)
     FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attidentity <> '' AND NOT attisdropped
     WHERE relispartition AND current_setting('server_version_num')::int < 170000
