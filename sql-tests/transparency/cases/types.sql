@@ -210,3 +210,10 @@ select id from post where mail = 'Ann@x';
 update person set tags = 'b=>2' where mail = 'ben@x';
 delete from person where mail = 'ANN@x';
 select * from post;
+
+-- settings-of-the-source [pg] the database's settings would change what pyql's statements mean
+-- before: create table t (id serial primary key, a text[]); do $$ begin execute format('alter database %1$I set array_nulls = off; alter database %1$I set quote_all_identifiers = on', current_database()); end $$;
+-- reference: create table t (id serial primary key, a text[]);
+-- flags: --set-aside
+insert into t (a) values (array[null, 'NULL']);
+-- direct: select id, a[1] is null, a[2] from t;

@@ -58,6 +58,10 @@ SET extra_float_digits = 1;";
 /// More settings of every session.
 const SETTINGS: &str = "
 SET standard_conforming_strings = on;
+SET array_nulls = on;
+SET transform_null_equals = off;
+SET quote_all_identifiers = off;
+SET xmloption = content;
 SET lc_monetary = 'C';
 SET lc_numeric = 'C';
 SET lc_time = 'C';
