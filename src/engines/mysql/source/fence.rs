@@ -5,6 +5,8 @@
 //!
 //! Not handled: TRUNCATE and other DDL, which fire no trigger. They are noticed afterwards.
 
+use pyql_introspection::tokens::split;
+use pyql_introspection::translate::Dialect;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
@@ -112,6 +114,25 @@ pub(super) struct SetAside {
     pub(super) table: String,
     /// The statement that creates the trigger, after the settings under which it was created.
     pub(super) create: String,
+}
+
+impl SetAside {
+    /// The statement that creates the trigger in the session's database. Its author may have named
+    /// the database, and this may be a restored copy of that.
+    fn creation(&self) -> String {
+        let text = self.create.as_str();
+        let offset = |token: &str| token.as_ptr().addr() - text.as_ptr().addr();
+        let tokens = split(text, Dialect::Mysql);
+        let is = |word: &'static str| move |token: &&str| token.eq_ignore_ascii_case(word);
+        let start = tokens.iter().position(is("TRIGGER")).unwrap_or_default();
+        let length = tokens[start..].iter().position(is("EACH"));
+        let head = &tokens[start..start + length.unwrap_or_default()];
+        let mut sql = text.to_owned();
+        for qualifier in head.windows(2).rev().filter(|pair| pair[1] == ".") {
+            sql.replace_range(offset(qualifier[0])..=offset(qualifier[1]), " ");
+        }
+        sql
+    }
 }
 
 #[boxed_async]
@@ -299,7 +320,7 @@ impl WriteFence for SourceConnection {
         all.retain(|saved| present.iter().all(|found| found.trigger.name != saved.name));
         Ok(all
             .into_iter()
-            .map(|saved| saved.create)
+            .map(|saved| saved.creation())
             .chain([state::removal(self.syntax(), SET_ASIDE)])
             .collect())
     }
@@ -317,4 +338,18 @@ pub(super) async fn has_triggers_aside(
 pub(super) async fn triggers_aside(connection: &mut SourceConnection) -> Result<Vec<SetAside>> {
     let stored = state::get::<Vec<SetAside>>(connection, SET_ASIDE).await?;
     Ok(stored.unwrap_or_default().1)
+}
+
+#[test]
+fn trigger_comes_back_in_the_database_that_is_released() {
+    let saved = |create: &str| SetAside {
+        name: "t".to_owned(),
+        table: "o".to_owned(),
+        create: create.to_owned(),
+    };
+    assert_eq!(
+        saved("SET sql_mode = ''; CREATE DEFINER=`a`@`b.c` TRIGGER s.t AFTER INSERT ON `s`.`o` FOR EACH ROW SET @a = new.a")
+            .creation(),
+        "SET sql_mode = ''; CREATE DEFINER=`a`@`b.c` TRIGGER  t AFTER INSERT ON  `o` FOR EACH ROW SET @a = new.a"
+    );
 }
