@@ -359,6 +359,23 @@ async fn mirror_released_without_the_nodes(kind: Kind) {
     assert_eq!(next_id(&url).await, id + 1);
 }
 
+/// The nodes still count on the source, and would refill its empty table.
+async fn source_released_without_the_nodes(kind: Kind) {
+    let flags = ["--action=init", "--refill"];
+    let mut moved = Move::new(kind, "shop", &kind.items()).await;
+    moved.join(&flags).await;
+    moved.agent = None;
+    let url = moved.url();
+    eventually("it is released", async || {
+        release_command(&["--force", "--db", &url])
+    })
+    .await;
+    directly(&url, "DELETE FROM items").await;
+    rejoin_code(moved.try_join(&flags).await);
+    directly(&url, &insert("direct")).await;
+    assert_eq!(directly(&url, "SELECT name FROM items").await, "direct");
+}
+
 /// Releases a source and a mirror through the nodes, first with copies there, and then without.
 async fn running_cluster(kind: Kind) {
     let mut moved = Move::new(kind, "kept", &kind.items()).await;
@@ -424,5 +441,6 @@ tests! {
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),
     release_by_hand_over_is_final: rotate(Kind::ALL, handed_over_mirror),
+    release_of_a_source_without_the_nodes_is_final: rotate(Kind::ALL, source_released_without_the_nodes),
     release_without_the_nodes_is_final: rotate(Kind::ALL, mirror_released_without_the_nodes),
 }

@@ -98,11 +98,14 @@ impl JoinManager {
     ) -> bool {
         let would_replace = consent.replace && refuse_clash(cluster, found).is_err();
         if known_replica(cluster, found.database).is_some() {
-            // A release without the nodes leaves the replica in their log. A source is then quarantined.
-            return used.endpoint == found.database
-                && !cluster.schema.is_source(found.database)
-                && found.forbids_replace
-                && would_replace;
+            // A release without the nodes leaves the replica in their log. A source that was emptied
+            // has lost its marks too, but also its tables.
+            let has_left = if cluster.schema.is_source(found.database) {
+                !is_marked(found) && refuse_clash(cluster, found).is_err()
+            } else {
+                found.forbids_replace && would_replace
+            };
+            return has_left && used.endpoint == found.database;
         }
         let is_empty = !is_marked(found) && found.tables.is_empty();
         // The nodes remove a mirror that stays away, without releasing it.

@@ -246,6 +246,11 @@ async fn is_due(
             return Ok(false);
         }
     } else {
+        // A released source also has all its tables and none of pyql's, and they may be empty.
+        let mut all = tables(&refill.schema).into_iter();
+        if !refill.is_commanded && !is_claimed && !all.any(|table| lost.contains(&table.id)) {
+            return Ok(false);
+        }
         for table in tables(&refill.schema) {
             if lost.contains(&table.id) || ownership::is_empty(connection, table).await? {
                 continue;
