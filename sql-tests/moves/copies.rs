@@ -18,7 +18,7 @@ use crate::harness::wait::eventually;
 const INIT: &str = "--action=init";
 
 /// Dumps the database `from` into the new database `to`, and returns its URL.
-async fn dump(server: &Server, from: &str, to: &str) -> String {
+pub(super) async fn dump(server: &Server, from: &str, to: &str) -> String {
     let url = server.create(to).await;
     let original = format!("{}{from}", &url[..=url.rfind('/').expect("it has a path")]);
     match server {

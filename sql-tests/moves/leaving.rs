@@ -201,6 +201,28 @@ async fn edited_mirror() {
     }
 }
 
+/// Some releases would leave two writers, lose a prepared transaction, or take the original's mirror.
+async fn harmful_releases() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    let data = format!("--data={}", proxy.data().display());
+    let release = |url: &str| release_command(&["--db", url, "--mirror", &mirror, &data, "--force"]);
+    refused(release(&source), "Stop the proxy first");
+
+    let prepare = format!("BEGIN; {}; PREPARE TRANSACTION 'payment'", insert("b"));
+    run(&proxy.client().await, &prepare).await;
+    proxy.await_sync().await;
+    refused(proxy.release(&[&data, "--dry-run"]), "rolled back: payment");
+
+    let restored = super::copies::dump(&server, &source, "restored").await;
+    says(&release(&restored), "No mirror is released");
+    refused(try_directly(&mirror, &insert("c")).await, "pyql release");
+    proxy.restart().await;
+    run(&proxy.client().await, "COMMIT PREPARED 'payment'").await;
+}
+
 /// A reader keeps the first release from dropping the write fence.
 async fn interrupted_release() {
     let server = Server::start(Kind::Postgres).await;
@@ -222,6 +244,8 @@ async fn interrupted_release() {
     .await;
     first.kill().and_then(|()| first.wait()).expect("it ends");
     run(&reader, "COMMIT").await;
+    let restarted = proxy.try_restart().await;
+    refused(restarted.map(|()| String::new()), "was interrupted");
 
     says(&proxy.release(&[&data]), "is now an ordinary database");
     for url in [&source, &mirror] {
@@ -437,6 +461,7 @@ tests! {
     release_of_a_stopped_proxy_names_what_stays_behind: rotate(Kind::ALL, stopped_proxy),
     interrupted_release_is_repeated_with_its_mirrors: interrupted_release().await,
     release_hands_out_no_id_of_a_long_result_or_a_direct_client: blocks_of_ids().await,
+    release_refuses_what_would_harm_the_running_setup: harmful_releases().await,
     release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),

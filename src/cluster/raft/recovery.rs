@@ -129,6 +129,12 @@ impl StoppedLog {
         self.machine.state()
     }
 
+    /// The names of the transactions that are prepared, and neither committed nor rolled back.
+    pub fn prepared_transactions(&self) -> Vec<String> {
+        let all = self.machine.with_idempotency_table(|table| table.signals.prepared.all());
+        all.iter().map(|prepared| prepared.name.clone()).collect()
+    }
+
     /// The catalog, if this is the log of the system group.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.state().catalog.clone()

@@ -17,6 +17,8 @@ use crate::state::{self, entry};
 pub struct Standing {
     /// The data cluster whose source the database is.
     pub cluster: ClusterId,
+    /// Whether a release has begun, after which the database may accept direct writes.
+    pub is_leaving: bool,
     /// The last entry that the source has applied; `None` unless the source is a replica, or was
     /// one when its release began.
     pub position: Option<LogPosition>,
@@ -31,14 +33,13 @@ impl Standing {
         let Some(claim) = state::claim_of(connection).await? else {
             return Ok(None);
         };
-        let mut position = state::get::<LogPosition>(connection, entry::POSITION).await?;
-        if position.is_none() {
-            position = state::get(connection, entry::LAST_POSITION).await?;
-        }
+        let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
+        let last = state::get::<LogPosition>(connection, entry::LAST_POSITION).await?;
         let replicas = state::get::<Vec<(Uuid, String)>>(connection, entry::REPLICAS).await?;
         Ok(Some(Standing {
             cluster: claim.cluster,
-            position: position.map(|entry| entry.1),
+            is_leaving: last.is_some() || claim.is_ended,
+            position: position.or(last).map(|entry| entry.1),
             replicas: replicas.map(|entry| entry.1),
         }))
     }

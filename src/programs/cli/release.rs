@@ -119,6 +119,13 @@ impl Release {
             return self.through_nodes(&cluster, &runtime).await;
         }
         refuse_flags(flags, &CLUSTER_FLAGS, "needs --cluster")?;
+        // The variables describe the proxy's databases, and --db may name a copy.
+        if flags.value_source("db") == Some(ValueSource::CommandLine)
+            && flags.value_source("mirror") == Some(ValueSource::EnvVariable)
+            && std::env::var("PYQL_DB").is_ok_and(|own| Some(own) != self.db)
+        {
+            self.mirror.clear();
+        }
         let db = self.db.as_deref().ok_or_else(|| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, "the database is missing")
                 .hint("Set --db for a stopped proxy, or --cluster for a running cluster.")

@@ -81,6 +81,8 @@ pub struct StoppedState {
     pub catalog: Arc<Catalog>,
     /// The state of the data cluster that was asked for; `None` if the node has no such log.
     pub cluster: Option<Arc<ClusterState>>,
+    /// The names of its prepared transactions, which no replica has.
+    pub prepared: Vec<String>,
 }
 
 /// Reads the logs of a stopped node; `None` if the directory has no node. The caller must have
@@ -101,11 +103,15 @@ pub async fn stopped_state(
         let member = cluster
             .and_then(|id| catalog.clusters.get(&id))
             .and_then(|cluster| catalog.member_on(cluster, group_file.id));
-        let cluster = match member.filter(|member| logs.has(member.number)) {
-            Some(member) => logs.load(member.number).await?.state().cluster.clone(),
+        let log = match member.filter(|member| logs.has(member.number)) {
+            Some(member) => Some(logs.load(member.number).await?),
             None => None,
         };
-        Ok(StoppedState { catalog, cluster })
+        Ok(StoppedState {
+            catalog,
+            cluster: log.as_ref().and_then(|log| log.state().cluster.clone()),
+            prepared: log.map_or_else(Vec::new, |log| log.prepared_transactions()),
+        })
     }
     .await;
     logs.close().await;

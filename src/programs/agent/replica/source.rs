@@ -172,7 +172,7 @@ impl AgentReplica {
             .map_err(|setback| {
                 tracing::error!(
                     reason = setback.reason(),
-                    "the database was not given back; `pyql agent --release` repeats that"
+                    "the release is not complete; `pyql release --db URL` completes it"
                 );
                 Fault::Failed(setback.reason().to_owned())
             })

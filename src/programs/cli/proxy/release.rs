@@ -102,15 +102,12 @@ impl OfflineRelease<'_> {
             None
         };
 
-        let mut role = source.role(runtime).await?;
-        if matches!(role, Role::Source(_)) {
-            if has_writer(source, runtime).await? {
-                risks.push("A proxy or an agent still writes to it.".to_owned());
-            }
-            // The position is final only once the writer has gone.
-            role = source.role(runtime).await?;
-        }
+        let is_in_use = matches!(lock, Some(Err(_)));
+        let role = final_role(source, is_in_use, &mut risks, runtime).await?;
         let log = read_log(data, role.cluster(), &mut risks, runtime).await;
+        let state = log.as_ref().and_then(|log| log.cluster.as_ref());
+        // The proxy goes on after the release of a copy, or of a mirror.
+        let is_original = matches!(role, Role::Source(_)) && is_source_of(state, source, runtime).await;
         let mut checked = Vec::new();
         match &role {
             Role::Free => {
@@ -121,9 +118,14 @@ impl OfflineRelease<'_> {
             Role::Mirror(_) => {
                 risks.push("It is a mirror, and other replicas may have later writes.".to_owned())
             }
+            Role::Source(_) if !is_original => risks.push(
+                "The proxy's source has another URL, so this may be a copy. No mirror is released with it."
+                    .to_owned(),
+            ),
             Role::Source(standing) => {
                 checked = check_mirrors(standing, mirrors, &mut risks, runtime).await;
                 risks.extend(data.and_then(|data| check_log(standing, data, log.as_ref())));
+                risks.extend(log.as_ref().and_then(check_prepared));
             }
         }
         self.accept(source, &risks)?;
@@ -134,12 +136,8 @@ impl OfflineRelease<'_> {
                 print(&format!("{} would be released.\n", database.name));
             }
         } else {
-            let state = log.as_ref().and_then(|log| log.cluster.as_ref());
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
-            // The proxy goes on after the release of a copy, or of a mirror.
-            let is_original = matches!(role, Role::Source(_))
-                && state.is_none_or(|state| is_source_of(state, source));
             if is_original && let Some((data, cluster)) = data.zip(role.cluster()) {
                 Progress::note_release(data, cluster, runtime)?;
             }
@@ -221,13 +219,54 @@ async fn read_log(
     })
 }
 
-/// Whether a database is at the URL that the log has for a source, or the log has none.
-fn is_source_of(state: &ClusterState, database: &Database) -> bool {
+/// Reads the role of a database, whose position is final only once its writer has gone.
+/// `is_in_use` says that a process has locked the proxy's directory.
+async fn final_role(
+    database: &Database,
+    is_in_use: bool,
+    risks: &mut Vec<String>,
+    runtime: &Runtime,
+) -> Result<Role> {
+    let role = database.role(runtime).await?;
+    if !matches!(role, Role::Source(_)) {
+        return Ok(role);
+    }
+    if has_writer(database, runtime).await? {
+        // No flag accepts that both sides take writes, if the owner can prevent it on this machine.
+        if is_in_use {
+            let error = refused(format!("the proxy still writes to {}", database.name));
+            return Err(error.hint("Stop the proxy first."));
+        }
+        risks.push(
+            "A proxy or an agent still writes to it. Stop that first, or pyql goes on accepting writes that it never gets."
+                .to_owned(),
+        );
+    }
+    database.role(runtime).await
+}
+
+/// Whether a database is one that the log has as a source, or the log does not say where those are.
+async fn is_source_of(state: Option<&Arc<ClusterState>>, database: &Database, runtime: &Runtime) -> bool {
+    let Some(state) = state else {
+        return true;
+    };
     let replicas = state.replicas.values();
     let sources = replicas.filter(|replica| state.schema.is_source(replica.endpoint));
     let places: Vec<_> = sources.filter_map(Replica::place).collect();
     let location = database.engine.source().location();
-    places.is_empty() || places.iter().any(|place| place.location == location)
+    let run = database.instance(runtime).await;
+    places.is_empty()
+        || places
+            .iter()
+            .any(|place| place.location == location || run.is_some() && place.run == run)
+}
+
+/// Returns a risk if the log has prepared transactions. Their coordinator may have decided to commit.
+fn check_prepared(log: &StoppedState) -> Option<String> {
+    let names = printable(&log.prepared.join(", "));
+    (!log.prepared.is_empty()).then(|| {
+        format!("These prepared transactions are neither committed nor rolled back: {names}.")
+    })
 }
 
 /// Returns a risk if the log in the proxy's directory may have writes that the source lacks.
@@ -329,7 +368,13 @@ async fn release_all(
         .await?
         .replica
         .release_without_trace(logged)
-        .await?;
+        .await
+        .map_err(|error| {
+            error.hint(format!(
+                "{} may accept direct writes already. End the transactions that use its tables, such as a dump, and repeat this command.",
+                source.name
+            ))
+        })?;
     print(&format!(
         "{} was released, and accepts direct writes.\n",
         source.name
