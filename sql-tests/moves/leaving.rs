@@ -216,7 +216,7 @@ async fn harmful_releases() {
     proxy.await_sync().await;
     refused(proxy.release(&[&data, "--dry-run"]), "rolled back: payment");
 
-    let restored = super::copies::dump(&server, &source, "restored").await;
+    let restored = super::copies::dump(&server, "shop", "restored").await;
     says(&release(&restored), "No mirror is released");
     refused(try_directly(&mirror, &insert("c")).await, "pyql release");
     proxy.restart().await;

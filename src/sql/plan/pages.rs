@@ -18,9 +18,11 @@ use crate::pushdown::{add_terms, has_limit};
 /// the same rows for the query.
 ///
 /// The hash covers the tables and the filters with their values. It leaves out LIMIT and OFFSET,
-/// and the select list, in which a client may repeat the number of the page.
+/// and the select list, in which a client may repeat the number of the page. If the query numbers its
+/// rows itself, a filter selects the page, so only the tables count.
 pub fn result_hash(query: &Query, parameters: &[Value]) -> Option<i64> {
-    if !has_page(query) {
+    let is_numbered = numbers_rows(query);
+    if !is_numbered && !has_page(query) {
         return None;
     }
     let mut parts = Vec::new();
@@ -33,7 +35,9 @@ pub fn result_hash(query: &Query, parameters: &[Value]) -> Option<i64> {
                 parts.push(Value::Int(table.id.0.into()));
             }
         });
-        if let Some(filter) = &select.filter {
+        if let Some(filter) = &select.filter
+            && !is_numbered
+        {
             visit::any(filter, &mut |part| {
                 parts.extend(described(part, parameters));
                 false
@@ -50,6 +54,13 @@ pub(crate) fn has_page(query: &Query) -> bool {
         found |= has_limit(query) && !has_total_order(query);
     });
     found
+}
+
+/// Whether a query, or a query in it, calls a window function that numbers rows, with which ORMs also page.
+fn numbers_rows(query: &Query) -> bool {
+    visit::any_within(query, &mut |part| {
+        matches!(&part.kind, ExpressionKind::Window(window) if matches!(window.function.name, "row_number" | "ntile"))
+    })
 }
 
 /// What a node of an expression adds to the hash. A parameter counts as its value.
