@@ -208,7 +208,8 @@ async fn harmful_releases() {
     let mirror = server.create("copy").await;
     let mut proxy = Proxied::start(&source, &[&mirror]).await;
     let data = format!("--data={}", proxy.data().display());
-    let release = |url: &str| release_command(&["--db", url, "--mirror", &mirror, &data, "--force"]);
+    let release =
+        |url: &str| release_command(&["--db", url, "--mirror", &mirror, &data, "--force"]);
     refused(release(&source), "Stop the proxy first");
 
     let prepare = format!("BEGIN; {}; PREPARE TRANSACTION 'payment'", insert("b"));

@@ -14,7 +14,7 @@ select * from item;
 -- pages: select n from t where id in (select id from t limit 20 offset {offset})
 -- pages: with page as (select n from t limit 20 offset {offset}) select n, {offset} * 0 from page
 -- pages: select distinct n from t
--- pages: select n from (select n, row_number() over (order by day) as r from t) x where r > {offset} and r <= {offset} + 20
+-- pages: select n from (select n, row_number() over (order by n % 4) as r from t) x where r > {offset} and r <= {offset} + 20
 prepare page (int, int) as select id from t where n > $1 limit 20 offset $2;
 -- pages: execute page (0, {offset})
 -- restart:

@@ -131,7 +131,9 @@ impl StoppedLog {
 
     /// The names of the transactions that are prepared, and neither committed nor rolled back.
     pub fn prepared_transactions(&self) -> Vec<String> {
-        let all = self.machine.with_idempotency_table(|table| table.signals.prepared.all());
+        let all = self
+            .machine
+            .with_idempotency_table(|table| table.signals.prepared.all());
         all.iter().map(|prepared| prepared.name.clone()).collect()
     }
 

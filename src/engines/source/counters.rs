@@ -59,7 +59,8 @@ impl Switch<'_> {
         let mut statements = Vec::new();
         for ((counter, wanted), found) in wanted.iter().zip(found) {
             let name = &counter.sequence;
-            let (Some(found), Some(sequence), true) = (found, sequences.get(name), own.contains(name))
+            let (Some(found), Some(sequence), true) =
+                (found, sequences.get(name), own.contains(name))
             else {
                 continue;
             };
@@ -80,7 +81,10 @@ impl Switch<'_> {
     }
 
     /// Moves the counters past all numbers that were used. `logged` is empty without the log.
-    pub(crate) async fn release_counters(&mut self, logged: &SequenceValues) -> Result<(), SourceError> {
+    pub(crate) async fn release_counters(
+        &mut self,
+        logged: &SequenceValues,
+    ) -> Result<(), SourceError> {
         if logged.is_empty() {
             self.connection.raise_counters().await?;
         }

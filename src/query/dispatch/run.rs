@@ -257,8 +257,8 @@ fn run_query<'a>(
             }
         }
         let (_, rows) = query_rows(cluster, call, query, transaction).await?;
-        let may_draw =
-            matches!(rows.stream, RowStream::Flowing(_)) && pyql_expression::visit::is_volatile_query(query);
+        let may_draw = matches!(rows.stream, RowStream::Flowing(_))
+            && pyql_expression::visit::is_volatile_query(query);
         Ok(RunResult::Rows(if may_draw {
             crate::drawn::logged(cluster, rows.stream, call.used_sequence.clone())
         } else {

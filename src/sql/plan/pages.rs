@@ -58,9 +58,10 @@ pub(crate) fn has_page(query: &Query) -> bool {
 
 /// Whether a query, or a query in it, calls a window function that numbers rows, with which ORMs also page.
 fn numbers_rows(query: &Query) -> bool {
-    visit::any_within(query, &mut |part| {
-        matches!(&part.kind, ExpressionKind::Window(window) if matches!(window.function.name, "row_number" | "ntile"))
-    })
+    visit::any_within(
+        query,
+        &mut |part| matches!(&part.kind, ExpressionKind::Window(window) if matches!(window.function.name, "row_number" | "ntile")),
+    )
 }
 
 /// What a node of an expression adds to the hash. A parameter counts as its value.

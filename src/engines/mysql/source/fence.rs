@@ -5,12 +5,12 @@
 //!
 //! Not handled: TRUNCATE and other DDL, which fire no trigger. They are noticed afterwards.
 
-use pyql_introspection::tokens::split;
-use pyql_introspection::translate::Dialect;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_introspection::ForeignTrigger;
+use pyql_introspection::tokens::split;
+use pyql_introspection::translate::Dialect;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::layout::stores_rows;

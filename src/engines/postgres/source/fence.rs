@@ -71,15 +71,16 @@ const NAME: &str = "_pyql_guard";
 const WRITER_LOCK: usize = 9;
 
 /// Returns a statement for each column of a fenced table that a sequence numbers, also through the
-/// default of a domain. The statement moves the sequence past the column's values.
+/// default of a domain. The statement moves the sequence past the column's values, apart from its limit,
+/// which is more likely a special value than a number that it has given.
 const RAISE_SEQUENCES: &str = "
 WITH used (sequence, relation, number) AS (
     SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid
     UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid WHERE classid = 'pg_attrdef'::regclass
     UNION SELECT refobjid, attrelid, attnum FROM pg_depend JOIN pg_attribute ON atttypid = objid WHERE classid = 'pg_type'::regclass)
-SELECT pg_catalog.format('SELECT pg_catalog.setval(%1$L, n::int8) FROM (SELECT pg_catalog.%2$s(%3$I) AS n FROM %4$s WHERE %3$I BETWEEN %5$s AND %6$s) AS _pyql_rows, %1$s WHERE n %7$s last_value',
+SELECT pg_catalog.format('SELECT pg_catalog.setval(%1$L, n::int8) FROM (SELECT pg_catalog.%2$s(%3$I) AS n FROM %4$s WHERE %3$I BETWEEN %5$s AND %6$s AND %3$I <> %8$s) AS _pyql_rows, %1$s WHERE n %7$s last_value',
     seqrelid::regclass, CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass, seqmin, seqmax,
-    CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END)
+    CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END, CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END)
 FROM used JOIN pg_sequence ON seqrelid = sequence JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
     JOIN pg_type t ON t.oid = atttypid JOIN pg_trigger ON tgrelid = relation
 WHERE NOT seqcycle AND has_sequence_privilege(seqrelid, 'UPDATE') AND has_sequence_privilege(seqrelid, 'SELECT')

@@ -107,7 +107,8 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
             String::new()
         },
         compared: is_compared.then_some(PLAIN),
-        matched: (is_compared && !equality.is_empty()).then(|| format!("{PLAIN} {equality} {SEARCHED}")),
+        matched: (is_compared && !equality.is_empty())
+            .then(|| format!("{PLAIN} {equality} {SEARCHED}")),
         exact: format!("({PLAIN})::{declared}::text COLLATE \"C\""),
         sorted: match (is_text, sorts_by_bytes == "t" && !is_foreign) {
             _ if column.ty.is_citext() => "lower(({})::text) COLLATE \"C\"",

@@ -91,7 +91,9 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     };
     if progress.has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
         let message = format!("the release of {} was interrupted", source.name);
-        return Err(refused(message).hint("It may accept direct writes already. Repeat `pyql release`."));
+        return Err(
+            refused(message).hint("It may accept direct writes already. Repeat `pyql release`.")
+        );
     }
     match role.cluster() {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),

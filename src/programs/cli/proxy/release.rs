@@ -107,7 +107,8 @@ impl OfflineRelease<'_> {
         let log = read_log(data, role.cluster(), &mut risks, runtime).await;
         let state = log.as_ref().and_then(|log| log.cluster.as_ref());
         // The proxy goes on after the release of a copy, or of a mirror.
-        let is_original = matches!(role, Role::Source(_)) && is_source_of(state, source, runtime).await;
+        let is_original =
+            matches!(role, Role::Source(_)) && is_source_of(state, source, runtime).await;
         let mut checked = Vec::new();
         match &role {
             Role::Free => {
@@ -246,7 +247,11 @@ async fn final_role(
 }
 
 /// Whether a database is one that the log has as a source, or the log does not say where those are.
-async fn is_source_of(state: Option<&Arc<ClusterState>>, database: &Database, runtime: &Runtime) -> bool {
+async fn is_source_of(
+    state: Option<&Arc<ClusterState>>,
+    database: &Database,
+    runtime: &Runtime,
+) -> bool {
     let Some(state) = state else {
         return true;
     };
