@@ -152,3 +152,19 @@ comment on function s.f(int) is null;
 -- fails 0A000: drop table t cascade;
 create or replace view v as select id, 1 as one from t;
 -- direct: select rulename from pg_rules where tablename = 'v';
+
+-- renamed-schema [pg] a schema keeps its privileges, its comment and the objects that only the source has
+-- before: create schema old; grant usage on schema old to public; comment on schema old is 'kept'; create extension citext schema old;
+-- before: create type old.mood as enum ('glad'); create table old.t (id serial primary key, m old.mood, c old.citext); create view old.v as select id from old.t;
+-- before: create function old.f(int, int) returns bool language sql return true; create operator old.=== (function = old.f, leftarg = int, rightarg = int);
+alter schema old rename to new;
+insert into new.t (m, c) values ('glad', 'A');
+select * from new.v;
+-- direct: select nspname, has_schema_privilege('public', oid, 'usage'), obj_description(oid), (select count(*) from pg_operator where oprnamespace = n.oid and oprname = '===') from pg_namespace n where nspname in ('old', 'new');
+
+-- retyped-partitions [pg] the source converts all partitions at once
+-- before: create table p (a int, c text) partition by list (a); create table p1 partition of p for values in (1); insert into p values (1, '5');
+-- fails 0A000: alter table p alter c type varchar(9) using c || a;
+alter table p alter c type int using c::int + a;
+update p set c = c + 1;
+-- direct: select * from p;

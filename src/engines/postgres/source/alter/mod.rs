@@ -49,12 +49,8 @@ pub(super) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translati
     let context = &described(step);
     match step.change {
         change if types::follows_definition(change, before) => {}
-        Change::CreateNamespace(namespace) => {
-            out.now = vec![format!("CREATE SCHEMA {}", quote(namespace.name()))];
-        }
-        Change::DropNamespace(namespace) => {
-            out.now = vec![format!("DROP SCHEMA {}", quote(namespace.name()))];
-        }
+        Change::CreateNamespace(new) => out.now = vec![create_namespace(*new, before)],
+        Change::DropNamespace(old) => out.now = drop_namespace(*old, step.after),
         Change::Extension { name, state } => out.now = extension(name, state.as_ref(), before),
         Change::CreateSequence(new) | Change::AlterSequence(new) => out.now = sequence(new, step),
         Change::DropSequence(id) => out.now = drop_sequence(*id, before),
@@ -170,6 +166,23 @@ pub(super) fn locale_checks(step: SchemaStep<'_>) -> Vec<String> {
         .collect()
 }
 
+/// The log renames a schema by creating another with the same oid, and moving all objects there. The
+/// server renames it, and so keeps its privileges and the objects that only the server has.
+fn create_namespace(new: Namespace, before: &Schema) -> String {
+    let name = quote(new.name());
+    match before.namespaces().find(|old| old.oid() == new.oid()) {
+        Some(old) => format!("ALTER SCHEMA {} RENAME TO {name}", quote(old.name())),
+        None => format!("CREATE SCHEMA {name}"),
+    }
+}
+
+fn drop_namespace(old: Namespace, after: &Schema) -> Vec<String> {
+    if after.namespaces().any(|new| new.oid() == old.oid()) {
+        return Vec::new();
+    }
+    vec![format!("DROP SCHEMA {}", quote(old.name()))]
+}
+
 fn put_types(all: &[UserType], step: SchemaStep<'_>, context: &Context) -> Vec<String> {
     let each = all.iter().flat_map(|ty| match ty.defined.shape {
         // The server needs the name of the multirange type, which a later change creates.
@@ -282,6 +295,9 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
 fn moved(object: &str, from: Namespace, to: Namespace, name: &str) -> Vec<String> {
     let change = if from == to {
         format!("RENAME TO {}", quote(name))
+    } else if from.oid() == to.oid() {
+        // Its schema was renamed.
+        return Vec::new();
     } else {
         format!("SET SCHEMA {}", quote(to.name()))
     };
@@ -388,7 +404,7 @@ fn extension(name: &str, new: Option<&Extension>, before: &Schema) -> Vec<String
     vec![match (before.extensions.get(name), new) {
         (_, None) => format!("DROP EXTENSION IF EXISTS {}", quote(name)),
         (None, Some(new)) => create_extension(name, new.namespace.name()),
-        (Some(old), Some(new)) if old.namespace != new.namespace => {
+        (Some(old), Some(new)) if old.namespace.oid() != new.namespace.oid() => {
             format!("ALTER {object} SET SCHEMA {}", quote(new.namespace.name()))
         }
         (Some(old), Some(new)) if old.comment != new.comment => {

@@ -21,7 +21,10 @@ pub(super) fn translate(
         CommentTarget::Relation(id) => placement(id.0, step, out),
         _ => (&**step.after, &mut out.now),
     };
+    // A schema that is renamed has both names for now, and keeps its comment in the server.
+    let is_kept = step.before.comments.get(&on) == step.after.comments.get(&on);
     statements.extend(match remark {
+        Remark::Text(_) if is_kept && matches!(on, CommentTarget::Namespace(_)) => Vec::new(),
         Remark::Text(text) => comment_on_target(on, text.as_deref(), schema),
         Remark::Properties(new) => properties(on, &step.before.properties_of(on), new, schema)?,
     });

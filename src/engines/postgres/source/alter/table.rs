@@ -452,6 +452,19 @@ impl TableChange<'_> {
         self.alter(&format!("ALTER {name} TYPE {}", self.collated(column, ty)));
     }
 
+    /// Whether the new values of a partitioned table come from a passing column, which the log fills
+    /// for one partition at a time. The server would convert all partitions before that.
+    fn converts_by_session(&self) -> bool {
+        let step = self.step;
+        let lacks = |schema: &Schema, id| {
+            let table = schema.table(self.old.id);
+            table.is_some_and(|table| table.column(id).is_none())
+        };
+        let mut columns = self.old.columns.iter();
+        step.before.is_partitioned(self.old.id)
+            && columns.any(|column| lacks(step.first, column.id) && lacks(step.last, column.id))
+    }
+
     fn set_collation(&mut self, id: ColumnId) {
         if let Some(column) = self.new.column(id) {
             self.retype(id, column.declared());
@@ -494,7 +507,9 @@ impl TableChange<'_> {
         let has_parent = step.before.partition_parent(old.id).is_some();
         match step.change {
             SchemaChange::SetNamespace { namespace, .. } => {
-                self.alter(&format!("SET SCHEMA {}", quote(namespace.name())))
+                let table = format!("TABLE {}", old.qualified());
+                let statements = super::moved(&table, old.namespace, *namespace, &old.name);
+                self.out.now.extend(statements);
             }
             SchemaChange::RenameTable { name, .. } => {
                 self.alter(&format!("RENAME TO {}", quote(name)))
@@ -523,6 +538,9 @@ impl TableChange<'_> {
             } => self.alter(&format!("RENAME {} TO {}", name(column), quote(to))),
             SchemaChange::SetType { column, ty, .. } if step.change.only_widens(step.before) => {
                 self.retype(*column, ty);
+            }
+            SchemaChange::SetType { .. } if self.converts_by_session() => {
+                return Err("a USING that depends on the session, for a partitioned table,".to_owned());
             }
             SchemaChange::SetType {
                 column, ty, using, ..
