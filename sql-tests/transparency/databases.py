@@ -125,14 +125,14 @@ def row_differences(sessions, what, query):
 
 
 def sequence_differences(sessions, name):
-    """A sequence may be ahead, but never behind."""
+    """A sequence may be ahead, but never behind. The numbers that a session has only cached do not count."""
     query = f"""
-        SELECT (last_value::numeric + is_called::int * seqincrement) * sign(seqincrement)::int, seqcycle
+        SELECT (last_value::numeric + is_called::int * seqincrement) * sign(seqincrement)::int, seqcycle, (seqcache - 1) * abs(seqincrement)
         FROM {name} AS state, pg_sequence WHERE seqrelid = state.tableoid"""
     direct, twin, source, mirror = (session.run(query) for session in sessions)
-    (expected, cycles), = direct.rows
+    (expected, cycles, cached), = direct.rows
     for replica, found in (("source", source), ("mirror", mirror)):
-        if found.state or cycles == "f" and direct.rows == twin.rows and int(found.rows[0][0]) < int(expected):
+        if found.state or cycles == "f" and direct.rows == twin.rows and int(found.rows[0][0]) < int(expected) - int(cached):
             yield f"{replica} sequence {name.removeprefix('public.')}", f"continues at {found.message or found.rows[0][0]}, not at {expected}"
 
 
