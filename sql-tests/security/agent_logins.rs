@@ -133,4 +133,8 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     bed.is_in_sync("shop").await.unwrap();
     assert_eq!(served.status("items", ADMIN).await, 401);
     assert_eq!(served.status_with_token(&token).await, 401);
+
+    // A release does not bring that login back.
+    tool.run("release --cluster shop --yes").unwrap();
+    assert_eq!(served.status("items", ADMIN).await, 401);
 }

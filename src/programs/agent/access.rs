@@ -94,7 +94,7 @@ impl Access {
 
     /// The user who can log in now.
     fn user(&self) -> Option<&User> {
-        let has_access = self.is_requested || !self.pairing.is_paired();
+        let has_access = self.is_requested || !self.pairing.has_been_paired();
         if has_access { self.user.as_ref() } else { None }
     }
 
@@ -142,7 +142,7 @@ fn load_user(config: &Config, pairing: &Pairing, runtime: &Runtime) -> Result<Op
     let wanted = match &config.login {
         LocalLogin::Requested(name, password) => Some((name, password, true)),
         LocalLogin::Refused => None,
-        LocalLogin::UntilJoined(_) if pairing.is_paired() => None,
+        LocalLogin::UntilJoined(_) if pairing.has_been_paired() => None,
         LocalLogin::UntilJoined(Some((name, password))) => Some((name, password, false)),
         // Version 0.5.0 has stored the login with which an agent joined.
         LocalLogin::UntilJoined(None)

@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pyql_auth::token::rotations_before;
@@ -34,6 +35,8 @@ pub(super) struct Pairing {
     unpaired: ArcSwap<Accepted>,
     /// Accepts the nodes that have paired the agent. If set, it replaces `unpaired`.
     paired: ArcSwapOption<Accepted>,
+    /// Whether a pairing has ended since the agent started.
+    has_ended: AtomicBool,
     /// Locked during a change, so that the file agrees with `paired`.
     file: Mutex<PathBuf>,
 }
@@ -117,6 +120,7 @@ impl Pairing {
         Ok(Pairing {
             unpaired: ArcSwap::from_pointee(Accepted::token(&own, current)?),
             paired: ArcSwapOption::from_pointee(paired.transpose()?),
+            has_ended: AtomicBool::new(false),
             own,
             signed_token: token.to_owned(),
             file: Mutex::new(file),
@@ -145,9 +149,9 @@ impl Pairing {
         Ok(())
     }
 
-    /// Whether the nodes of a cluster have called the agent, and have not given it back.
-    pub(super) fn is_paired(&self) -> bool {
-        self.paired.load().is_some()
+    /// Whether the agent is paired, or has been at any time since it started.
+    pub(super) fn has_been_paired(&self) -> bool {
+        self.paired.load().is_some() || self.has_ended.load(Ordering::SeqCst)
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {
@@ -228,6 +232,7 @@ impl Pairing {
     pub(super) async fn end(&self) {
         let file = self.file.lock().await;
         let runtime = Runtime::current();
+        self.has_ended.store(true, Ordering::SeqCst);
         self.paired.store(None);
         let disk = runtime.disk();
         let path = file.clone();
