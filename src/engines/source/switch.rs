@@ -3,17 +3,15 @@
 //! Each can be repeated. Each has the number of its cutover or cutback, and the source keeps the
 //! highest, so that a step which arrives late cannot undo a later one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{SequenceValue, SequenceValues};
+use pyql_catalog::SequenceValues;
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{
-    Counter, KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,
+    KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,
 };
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_expression::function::large_object;
@@ -24,9 +22,7 @@ use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
 use crate::layout::is_keyless;
-use crate::ownership;
 use crate::shard_tables;
-use crate::standing;
 use crate::state::{self, Claim, entry};
 
 /// The time for which a statement that needs a table's lock is tried, and the pause in which the
