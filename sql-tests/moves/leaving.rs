@@ -353,6 +353,11 @@ async fn handed_over_mirror(kind: Kind) {
     assert_eq!(next_id(&moved.url()).await, 32);
 
     rejoin_code(moved.try_join(&replace).await);
+    let url = moved.url();
+    let with_owner = moved.bed.join_at(&url, "shop", "admin/shop", &replace);
+    rejoin_code(with_owner.await.map(|agent| agent.log.text()));
+    let other_flags = moved.try_join(&["--replace", "--tables=items"]).await;
+    refused(other_flags, "back to its old rows");
     std::fs::remove_dir_all(moved.bed.directory.path().join("shop")).expect("it can be removed");
     rejoin_code(moved.try_join(&replace).await);
     assert_eq!(next_id(&moved.url()).await, 33);

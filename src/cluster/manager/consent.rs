@@ -43,6 +43,16 @@ fn is_marked(found: &DatabaseDescription) -> bool {
     found.cluster.is_some() || found.source_of.is_some()
 }
 
+fn is_handed_over(cluster: &ClusterState) -> bool {
+    let source = cluster.schema.source.as_ref();
+    source.is_some_and(|source| source.phase == Phase::HandedOver)
+}
+
+/// Whether a join would move tables of the database aside.
+fn would_replace(cluster: &ClusterState, found: &DatabaseDescription, consent: &Consent) -> bool {
+    consent.replace && refuse_clash(cluster, found).is_err()
+}
+
 impl JoinManager {
     /// The earlier uses of the same flags, the newest first.
     fn uses_of(&self, consent: &Consent) -> Vec<UsedConsent> {
@@ -85,6 +95,18 @@ impl JoinManager {
                 return Err(Error::new(SqlState::WAS_RELEASED, message));
             }
         }
+        // The flags may differ only in the spelling of an address.
+        if is_handed_over(cluster)
+            && would_replace(cluster, found, consent)
+            && known_replica(cluster, found.database).is_none()
+        {
+            let message = format!(
+                "the pyql database was released, and --replace would set {} back to its old rows. \
+                 Stop this agent, or give it an empty database",
+                found.location
+            );
+            return Err(Error::new(SqlState::WAS_RELEASED, message));
+        }
         Ok(())
     }
 
@@ -96,7 +118,7 @@ impl JoinManager {
         consent: &Consent,
         used: &UsedConsent,
     ) -> bool {
-        let would_replace = consent.replace && refuse_clash(cluster, found).is_err();
+        let would_replace = would_replace(cluster, found, consent);
         if known_replica(cluster, found.database).is_some() {
             // A release without the nodes leaves the replica in their log. A source that was emptied
             // has lost its marks too, but also its tables.
@@ -109,10 +131,9 @@ impl JoinManager {
         }
         let is_empty = !is_marked(found) && found.tables.is_empty();
         // The nodes remove a mirror that stays away, without releasing it.
-        let phase = cluster.schema.source.as_ref().map(|source| source.phase);
         let returns = found.cluster == Some(cluster.id)
             && found.source_of.is_none()
-            && phase != Some(Phase::HandedOver);
+            && !is_handed_over(cluster);
         if is_empty || returns {
             return false;
         }

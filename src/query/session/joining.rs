@@ -58,10 +58,10 @@ impl JoinOptions {
         let start = self.start.as_ref()?;
         let replace = self.applicant.replace;
         let tables = self.tables.as_ref();
+        let name = start.cluster.rsplit('/').next().unwrap_or_default();
         // The hash is stored, so this text must never change.
         let flags = format!(
-            "{}\0{}\0{replace}\0{}\0{}",
-            start.cluster,
+            "{name}\0{}\0{replace}\0{}\0{}",
             found.location,
             self.follow,
             tables.map_or("\0".to_owned(), |names| names.join(","))
