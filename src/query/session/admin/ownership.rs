@@ -10,7 +10,7 @@ use pyql_catalog::leaving::NOT_CARRIED;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Catalog, Cluster, User};
+use pyql_catalog::{Catalog, Cluster, ReplicaState, User};
 use pyql_expression::binding::Binding;
 use pyql_expression::monitor::Interrupt;
 use pyql_manager::admin::check_user_name;
@@ -275,7 +275,17 @@ impl Administration<'_> {
             return vec![NOT_CARRIED.to_owned()];
         };
         let schema = &state.schema;
-        catalog.only_in_pyql(id, schema, schema.first_source(), |_| false)
+        let mut notes = catalog.only_in_pyql(id, schema, schema.first_source(), |_| false);
+        let replicas = state.replicas.values();
+        let behind = replicas.filter(|replica| replica.location.is_remote() && !matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed));
+        notes.extend(behind.map(|replica| {
+            let name = replica.place().map_or("an external replica", |place| &place.location);
+            format!(
+                "{name} was not in sync, so it may lack writes and still refuse direct ones: \
+                 run `pyql release --force --db URL`"
+            )
+        }));
+        notes
     }
 
     /// Ends the active sessions of a dropped data cluster. The others end at their next statement.
