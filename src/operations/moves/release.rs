@@ -18,6 +18,9 @@ use crate::migration::Migration;
 /// A data cluster cannot exist without a replica.
 const MUST_DROP: &str = "the nodes have no copy of the rows, so the release drops the pyql database, with all that exists only there";
 
+/// The nodes no longer know the databases that a forced release has not reached.
+const NOTHING_LEFT: &str = "nothing is left to release. A database whose agent was down needs `pyql release --force --db URL`";
+
 /// An external replica that is about to be released.
 struct Leaving {
     replica: Replica,
@@ -33,7 +36,7 @@ impl Migration {
         let phase = definition.schema.source.as_ref().map(|source| source.phase);
         let Some(first) = all.first() else {
             if phase == Some(Phase::HandedOver) {
-                return Ok(vec!["nothing is left to release".to_owned()]);
+                return Ok(vec![NOTHING_LEFT.to_owned()]);
             }
             return Err(Failure::refused(
                 "the database has no source and no mirror, so there is nothing to release",

@@ -161,12 +161,10 @@ impl Release {
             ))
         })?;
         print_notes(&answer.notes);
-        print(&if self.dry_run {
-            "This was a dry run. Nothing was changed.\n".to_owned()
+        print(if self.dry_run {
+            "This was a dry run. Nothing was changed.\n"
         } else {
-            format!(
-                "The databases of {cluster} were released, and accept direct writes. You can stop their agents.\n"
-            )
+            "You can stop the agents of the released databases.\n"
         });
         Ok(())
     }
