@@ -254,6 +254,24 @@ async fn interrupted_release() {
     }
 }
 
+/// A trial may end during a mirror's first copy, which leaves only the endpoint id there.
+async fn unfilled_mirror() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    proxy.await_sync().await;
+    proxy.kill();
+    let undo_copy = "CREATE TABLE identity AS TABLE pyql.identity; DROP TABLE items;
+        DROP SCHEMA pyql CASCADE; CREATE SCHEMA pyql; ALTER TABLE identity SET SCHEMA pyql";
+    directly(&mirror, undo_copy).await;
+    let data = format!("--data={}", proxy.data().display());
+    says(&proxy.release(&[&data]), "has not got the tables");
+    for url in [&source, &mirror] {
+        assert_eq!(traces(Kind::Postgres, url).await, "0", "{url}");
+    }
+}
+
 /// A long result is computed while the client reads it, and no later statement logs anything.
 async fn blocks_of_ids() {
     let server = Server::start(Kind::Postgres).await;
@@ -468,6 +486,7 @@ tests! {
     interrupted_release_is_repeated_with_its_mirrors: interrupted_release().await,
     release_hands_out_no_id_of_a_long_result_or_a_direct_client: blocks_of_ids().await,
     release_refuses_what_would_harm_the_running_setup: harmful_releases().await,
+    release_needs_no_force_for_a_mirror_without_its_first_copy: unfilled_mirror().await,
     release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),

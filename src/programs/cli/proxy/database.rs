@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use pyql_source::engine::Connection;
 use pyql_agent::{AgentOptions, Config, DatabaseLocation, LocalLogin, RunningAgent, UserDatabase};
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -93,6 +94,11 @@ impl Database {
             Ok::<_, StorageError>(mirrored.map_or(Role::Free, |mirrored| Role::Mirror(mirrored.0)))
         };
         read.await.map_err(|error| self.unread(&error))
+    }
+
+    pub(super) async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {
+        let connected = self.engine.source().connect(runtime).await;
+        connected.map_err(|error| self.unread(&error))
     }
 
     /// Returns a number that all URLs of this database have in common, if the database answers.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_engine::position::LogPosition;
 use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
@@ -39,9 +40,30 @@ struct Offline {
 /// A mirror that has no write which the source lacks. No other agent can write to it.
 struct CheckedMirror<'a> {
     database: &'a Database,
-    agent: Offline,
+    /// `None` if the first copy has not committed, so that the database has only its endpoint id.
+    agent: Option<Offline>,
     endpoint: Option<Uuid>,
     is_behind: bool,
+}
+
+impl CheckedMirror<'_> {
+    /// The end of a sentence about the mirror's release.
+    fn lag(&self) -> &'static str {
+        match self.agent {
+            None => ", but has not got the tables",
+            Some(_) if self.is_behind => ", but lacks the last writes",
+            Some(_) => "",
+        }
+    }
+
+    async fn release(&self, values: &SequenceValues, runtime: &Runtime) -> Result<()> {
+        if let Some(agent) = &self.agent {
+            return agent.replica.release_without_trace(values).await;
+        }
+        let mut connection = self.database.connect(runtime).await?;
+        let forgotten = connection.forget_identity().await;
+        forgotten.map_err(|error| self.database.unread(&error))
+    }
 }
 
 /// A release of databases whose proxy or agents are stopped.
@@ -132,9 +154,10 @@ impl OfflineRelease<'_> {
         self.accept(source, &risks)?;
 
         if self.is_dry_run {
-            let all = checked.iter().map(|mirror| mirror.database);
-            for database in [source].into_iter().chain(all) {
-                print(&format!("{} would be released.\n", database.name));
+            print(&format!("{} would be released.\n", source.name));
+            for mirror in &checked {
+                let (name, lag) = (&mirror.database.name, mirror.lag());
+                print(&format!("{name} would be released{lag}.\n"));
             }
         } else {
             let logged = state.map(|state| state.sequence_values.clone());
@@ -165,8 +188,7 @@ impl OfflineRelease<'_> {
             )
         };
         let unread = |error| source.unread(&error);
-        let engine = source.engine.source();
-        let mut connection = engine.connect(self.runtime).await.map_err(unread)?;
+        let mut connection = source.connect(self.runtime).await?;
         let had_shield = connection.has_shield().await.map_err(unread)?;
         let endpoint = identity(&mut *connection, source.shard).await;
         if self.is_dry_run || !had_shield && endpoint.map_err(unread)?.is_none() {
@@ -355,12 +377,7 @@ async fn release_all(
     let mut values = logged.clone();
     if !checked.is_empty() {
         let unread = |error| source.unread(&error);
-        let mut connection = source
-            .engine
-            .source()
-            .connect(runtime)
-            .await
-            .map_err(unread)?;
+        let mut connection = source.connect(runtime).await?;
         let known = sequences_at_release(&mut *connection, logged).await;
         values.extend(
             known
@@ -386,16 +403,11 @@ async fn release_all(
     ));
     for mirror in checked {
         let name = &mirror.database.name;
-        let released = mirror.agent.replica.release_without_trace(&values).await;
+        let released = mirror.release(&values, runtime).await;
         released.map_err(|error| {
             error.hint(format!("Release {name} by itself, with --db and --force."))
         })?;
-        let note = if mirror.is_behind {
-            ", but lacks the last writes"
-        } else {
-            ""
-        };
-        print(&format!("{name} is now an ordinary database{note}.\n"));
+        print(&format!("{name} is now an ordinary database{}.\n", mirror.lag()));
     }
     Ok(())
 }
@@ -413,12 +425,7 @@ async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
 
 async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
     let unread = |error| source.unread(&error);
-    let mut connection = source
-        .engine
-        .source()
-        .connect(runtime)
-        .await
-        .map_err(unread)?;
+    let mut connection = source.connect(runtime).await?;
     for _ in 0..WRITER_LOOKS {
         if !connection.has_writer().await.map_err(unread)? {
             return Ok(false);
@@ -442,27 +449,13 @@ async fn check_mirrors<'a>(
     };
     let mut is_complete = true;
     for database in mirrors {
-        let risk = match open_mirror(database, standing.cluster, runtime).await {
-            Ok(None) => continue,
-            Ok(Some((agent, endpoint))) => match agent.replica.position(standing.cluster).await {
-                // Entries without writes advance the index, but not the checksum.
-                Ok(found) if found.checksum == own.checksum || found.applied < own.applied => {
-                    let is_behind = found.checksum != own.checksum;
-                    checked.push(CheckedMirror {
-                        database,
-                        agent,
-                        endpoint,
-                        is_behind,
-                    });
-                    continue;
-                }
-                Ok(_) => format!("{} is ahead of it.", database.name),
-                Err(fault) => format!("{} cannot be checked: {fault}.", database.name),
-            },
-            Err(error) => format!("{}.", error.message()),
-        };
-        risks.push(risk);
-        is_complete = false;
+        match check_mirror(database, standing, own, runtime).await {
+            Ok(mirror) => checked.extend(mirror),
+            Err(error) => {
+                risks.push(format!("{}.", error.message()));
+                is_complete = false;
+            }
+        }
     }
     if standing.replicas.is_none() {
         risks.push("It has no list of its mirrors.".to_owned());
@@ -479,26 +472,43 @@ async fn check_mirrors<'a>(
     checked
 }
 
-/// Returns an agent for a mirror, and the endpoint id; `None` unless it mirrors this data cluster.
-async fn open_mirror(
-    mirror: &Database,
-    cluster: ClusterId,
+/// Returns `None` unless the database is a mirror of this source. Fails if it may have later writes.
+async fn check_mirror<'a>(
+    database: &'a Database,
+    standing: &Standing,
+    own: LogPosition,
     runtime: &Runtime,
-) -> Result<Option<(Offline, Option<Uuid>)>> {
-    if !matches!(mirror.role(runtime).await?, Role::Mirror(mirrored) if mirrored == cluster) {
+) -> Result<Option<CheckedMirror<'a>>> {
+    let role = database.role(runtime).await?;
+    if database.is_missing() || matches!(role, Role::Source(_)) {
         return Ok(None);
     }
-    let unread = |error| mirror.unread(&error);
-    let mut connection = mirror
-        .engine
-        .source()
-        .connect(runtime)
-        .await
-        .map_err(unread)?;
-    let endpoint = identity(&mut *connection, mirror.shard)
-        .await
-        .map_err(unread)?;
-    Ok(Some((Offline::open(mirror, runtime).await?, endpoint)))
+    let mut connection = database.connect(runtime).await?;
+    let endpoint = identity(&mut *connection, database.shard).await;
+    let endpoint = endpoint.map_err(|error| database.unread(&error))?;
+    let mut listed = standing.replicas.iter().flatten();
+    let (agent, is_behind) = match role.cluster() {
+        None if listed.any(|(listed, _)| Some(*listed) == endpoint) => (None, true),
+        Some(cluster) if cluster == standing.cluster => {
+            let agent = Offline::open(database, runtime).await?;
+            let found = agent.replica.position(cluster).await;
+            let name = &database.name;
+            let found = found.map_err(|fault| refused(format!("{name} cannot be checked: {fault}")))?;
+            // Entries without writes advance the index, but not the checksum.
+            let differs = found.checksum != own.checksum;
+            if differs && found.applied >= own.applied {
+                return Err(refused(format!("{name} is ahead of it")));
+            }
+            (Some(agent), differs)
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(CheckedMirror {
+        database,
+        agent,
+        endpoint,
+        is_behind,
+    }))
 }
 
 impl Offline {

@@ -540,7 +540,9 @@ impl TableChange<'_> {
                 self.retype(*column, ty);
             }
             SchemaChange::SetType { .. } if self.converts_by_session() => {
-                return Err("a USING that depends on the session, for a partitioned table,".to_owned());
+                return Err(
+                    "a USING that depends on the session, for a partitioned table,".to_owned(),
+                );
             }
             SchemaChange::SetType {
                 column, ty, using, ..
