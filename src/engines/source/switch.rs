@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::schema::Schema;
 use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::Schema;
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{
     KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,

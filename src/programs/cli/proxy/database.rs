@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use pyql_source::engine::Connection;
 use pyql_agent::{AgentOptions, Config, DatabaseLocation, LocalLogin, RunningAgent, UserDatabase};
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_manager::joining::{Applicant, Intent};
+use pyql_source::engine::Connection;
 use pyql_source::shard::Shard;
 use pyql_source::shard_tables;
 use pyql_source::standing::Standing;

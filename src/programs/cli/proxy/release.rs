@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_engine::position::LogPosition;
 use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
@@ -12,6 +11,7 @@ use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
 use pyql_catalog::{ClusterState, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
+use pyql_engine::position::LogPosition;
 use pyql_node::recover::{StoppedState, stopped_state};
 use pyql_source::shard_tables::identity;
 use pyql_source::standing::{Standing, sequences_at_release};
@@ -154,11 +154,7 @@ impl OfflineRelease<'_> {
         self.accept(source, &risks)?;
 
         if self.is_dry_run {
-            print(&format!("{} would be released.\n", source.name));
-            for mirror in &checked {
-                let (name, lag) = (&mirror.database.name, mirror.lag());
-                print(&format!("{name} would be released{lag}.\n"));
-            }
+            print_dry_run(source, &checked);
         } else {
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
@@ -307,6 +303,14 @@ fn check_log(standing: &Standing, data: &Path, log: Option<&StoppedState>) -> Op
     }
 }
 
+fn print_dry_run(source: &Database, mirrors: &[CheckedMirror<'_>]) {
+    print(&format!("{} would be released.\n", source.name));
+    for mirror in mirrors {
+        let (name, lag) = (&mirror.database.name, mirror.lag());
+        print(&format!("{name} would be released{lag}.\n"));
+    }
+}
+
 /// Prints what the released databases do not get.
 fn print_only_in_pyql(
     source: &Database,
@@ -407,7 +411,10 @@ async fn release_all(
         released.map_err(|error| {
             error.hint(format!("Release {name} by itself, with --db and --force."))
         })?;
-        print(&format!("{name} is now an ordinary database{}.\n", mirror.lag()));
+        print(&format!(
+            "{name} is now an ordinary database{}.\n",
+            mirror.lag()
+        ));
     }
     Ok(())
 }
@@ -493,7 +500,8 @@ async fn check_mirror<'a>(
             let agent = Offline::open(database, runtime).await?;
             let found = agent.replica.position(cluster).await;
             let name = &database.name;
-            let found = found.map_err(|fault| refused(format!("{name} cannot be checked: {fault}")))?;
+            let found =
+                found.map_err(|fault| refused(format!("{name} cannot be checked: {fault}")))?;
             // Entries without writes advance the index, but not the checksum.
             let differs = found.checksum != own.checksum;
             if differs && found.applied >= own.applied {

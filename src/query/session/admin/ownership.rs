@@ -277,9 +277,14 @@ impl Administration<'_> {
         let schema = &state.schema;
         let mut notes = catalog.only_in_pyql(id, schema, schema.first_source(), |_| false);
         let replicas = state.replicas.values();
-        let behind = replicas.filter(|replica| replica.location.is_remote() && !matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed));
+        let behind = replicas.filter(|replica| {
+            replica.location.is_remote()
+                && !matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed)
+        });
         notes.extend(behind.map(|replica| {
-            let name = replica.place().map_or("an external replica", |place| &place.location);
+            let name = replica
+                .place()
+                .map_or("an external replica", |place| &place.location);
             format!(
                 "{name} was not in sync, so it may lack writes and still refuse direct ones: \
                  run `pyql release --force --db URL`"
