@@ -10,11 +10,14 @@ use pyql_introspection::definitions::{
     Definition, Growth, Importance, ImportedTable, MaterializedView, Report,
 };
 use pyql_plan::Planner;
+use pyql_source::engine::Queries;
 use pyql_source::import::Draft;
+use pyql_source::state;
 use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 
 use super::added::Attributes;
+use super::capture::IDENTITIES;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
 use super::{access, closure, large_objects, opaque, outlines};
@@ -100,7 +103,7 @@ pub(super) async fn read(
     large_objects::define(connection, scope, &mut draft).await?;
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
-    draft.offer(objects(connection, queries::STORAGE_OPTIONS, chosen).await?);
+    draft.offer(storage_options(connection, chosen).await?);
     add_materialized(connection, &mut draft).await?;
     draft.found.outlines = outlines::read(connection, chosen).await?;
     Ok(draft)
@@ -175,6 +178,25 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
         .notes
         .push(format!("the collation {name} of the database {note}"));
     draft
+}
+
+async fn storage_options(
+    connection: &mut SourceConnection,
+    chosen: Chosen<'_>,
+) -> Result<Vec<Definition>> {
+    let shard = connection.syntax().shard;
+    let identities = if state::exists(connection, shard, "source").await? {
+        state::get::<Vec<(u32, String)>>(connection, IDENTITIES).await?
+    } else {
+        None
+    };
+    let (_, identities) = identities.unwrap_or_default();
+    let oids = joined(identities.iter().map(|(oid, _)| oid.to_string()));
+    let query = format!(
+        ", captured AS (SELECT unnest('{{{oids}}}'::oid[])){}",
+        queries::STORAGE_OPTIONS
+    );
+    objects(connection, &query, chosen).await
 }
 
 async fn objects(

@@ -263,7 +263,7 @@ pub(super) const AFTER_ROWS: &str = "
     ORDER BY 2";
 
 /// The storage options. pyql must know them, or a migration that resets one would change nothing.
-/// A table that is followed may have REPLICA IDENTITY FULL only for that purpose.
+/// It follows a definition of `captured`, the tables whose replica identity pyql has changed.
 pub(super) const STORAGE_OPTIONS: &str = ",
     storages (letter, word) AS (VALUES ('p', 'PLAIN'), ('e', 'EXTERNAL'), ('m', 'MAIN'), ('x', 'EXTENDED')),
     options (id, what, setting, resetting) AS (
@@ -279,7 +279,7 @@ pub(super) const STORAGE_OPTIONS: &str = ",
             ELSE (SELECT format('USING INDEX %I', relname) FROM pg_index JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = c.oid AND indisreplident) END,
             'REPLICA IDENTITY DEFAULT'
         FROM relations c WHERE relreplident <> 'd' AND relkind IN ('r', 'p') AND NOT relispartition
-            AND c.oid NOT IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname ~ '^pyql_')
+            AND c.oid NOT IN (TABLE captured)
         UNION ALL
         SELECT attrelid, format('%s of column %s', what, attname), format('ALTER %I %s', attname, setting), format('ALTER %I %s', attname, resetting)
         FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid, LATERAL (

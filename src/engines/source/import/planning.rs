@@ -58,7 +58,7 @@ pub fn definition_context(schema: &Arc<Schema>) -> Context {
 /// Plans exactly one statement of any kind.
 pub fn plan(context: &Context, sql: &str, planner: Planner) -> Result<Plan> {
     let [parsed] = &parse::parse(sql)?[..] else {
-        return Err(not_a_definition());
+        return Err(not_a_definition(sql));
     };
     let binding = Binding {
         schema: &context.schema,
@@ -68,7 +68,7 @@ pub fn plan(context: &Context, sql: &str, planner: Planner) -> Result<Plan> {
     planner(parsed, &binding, &[])
 }
 
-/// Plans one statement. Fails with 42501 unless it changes the stored schema.
+/// Plans one statement. Fails with 42501 if it would change anything but the stored schema.
 pub fn plan_definition(context: &Context, sql: &str, planner: Planner) -> Result<SchemaStatement> {
     let mut context = context.over(&context.schema);
     if ["FUNCTION", "PROCEDURE"]
@@ -83,7 +83,9 @@ pub fn plan_definition(context: &Context, sql: &str, planner: Planner) -> Result
         {
             Ok(statement)
         }
-        _ => Err(not_a_definition()),
+        // A property may have this value already.
+        Statement::Nothing { .. } => Ok(SchemaStatement::default()),
+        _ => Err(not_a_definition(sql)),
     }
 }
 
@@ -102,9 +104,8 @@ pub(super) fn applied_in(context: &Context, sql: &str, planner: Planner) -> Resu
     Ok(Arc::new(after))
 }
 
-fn not_a_definition() -> Error {
-    Error::new(
-        SqlState::INSUFFICIENT_PRIVILEGE,
-        "the statement defines no object",
-    )
+fn not_a_definition(sql: &str) -> Error {
+    let start: Vec<_> = sql.split_whitespace().take(12).collect();
+    let message = format!("the statement \"{} …\" defines no object", start.join(" "));
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
 }
