@@ -9,6 +9,7 @@ use pyql_catalog::joins::{JoinChange, UsedConsent};
 use pyql_catalog::source::Phase;
 use pyql_catalog::{ClusterState, ReplicaLocation};
 use pyql_endpoint::message::DatabaseDescription;
+use pyql_expression::function::large_object::STORAGE;
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::UserId;
 
@@ -51,6 +52,19 @@ fn is_handed_over(cluster: &ClusterState) -> bool {
 /// Whether a join would move tables of the database aside.
 fn would_replace(cluster: &ClusterState, found: &DatabaseDescription, consent: &Consent) -> bool {
     consent.replace && refuse_clash(cluster, found).is_err()
+}
+
+/// Whether a source has tables, and among them all ordinary tables that it has brought.
+fn has_all_tables(cluster: &ClusterState, found: &DatabaseDescription) -> bool {
+    let schema = &cluster.schema;
+    let mut brought = schema.tables.values().filter(|table| {
+        schema.adopter(table.id.0) == Some(found.database)
+            && !schema.views.contains_key(&table.id)
+            && !schema.is_partitioned(table.id)
+            && table.namespace.name() != STORAGE
+    });
+    refuse_clash(cluster, found).is_err()
+        && brought.all(|table| found.tables.iter().any(|name| *name == table.flat_name()))
 }
 
 impl JoinManager {
@@ -121,9 +135,9 @@ impl JoinManager {
         let would_replace = would_replace(cluster, found, consent);
         if known_replica(cluster, found.database).is_some() {
             // A release without the nodes leaves the replica in their log. A source that was emptied
-            // has lost its marks too, but also its tables.
+            // has lost its marks too, but lacks tables until it is restored.
             let has_left = if cluster.schema.is_source(found.database) {
-                !is_marked(found) && refuse_clash(cluster, found).is_err()
+                !is_marked(found) && has_all_tables(cluster, found)
             } else {
                 found.forbids_replace && would_replace
             };
