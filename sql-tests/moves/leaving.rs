@@ -103,7 +103,7 @@ async fn sequences_of_postgres() {
         }
         let stored = "SELECT count(*) FROM pyql.sequences WHERE is_called AND last_value = 1";
         eventually("the last number is logged", async || {
-            directly(&mirror, stored).await == "4"
+            directly(&mirror, stored).await == "5"
         })
         .await;
         proxy.await_sync().await;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use futures::future::join_all;
 
-use super::proxy::{Server, directly, insert, try_directly, with_port};
+use super::proxy::{Server, directly, insert, with_port};
 use super::{Kind, output, refused};
 use crate::harness::agent::Agent;
 use crate::harness::proxied::{Proxied, connect, release_command};
@@ -302,9 +302,9 @@ async fn early_clients() {
     let url = with_port(&source, port);
     let early = async {
         eventually("the proxy knows the user", async || {
-            let tried = try_directly(&url, "SELECT count(*) FROM pg_tables").await;
-            let error = tried.expect_err("the import has not ended");
-            error.contains("57P03").then_some(()).ok_or(error)
+            let tried = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+            let error = tried.map(drop).expect_err("the import has not ended");
+            error.code() == Some(&tokio_postgres::error::SqlState::CANNOT_CONNECT_NOW)
         })
         .await;
         run(&holder, "COMMIT").await;
@@ -389,8 +389,8 @@ const SPEAKERS: [&str; 9] = [
     "src/programs/cli/proxy",
 ];
 
-/// The options of MySQL's server, which only the obstacles to a change stream name.
-const OF_MYSQL: &str = "--log-";
+/// The beginnings of the options of MySQL's server and of pg_dump that the first check names.
+const OF_OTHERS: [&str; 2] = ["--log-", "--exclude-schema"];
 
 fn source_files(path: &Path) -> Vec<PathBuf> {
     match std::fs::read_dir(path) {
@@ -435,7 +435,8 @@ fn unknown_flags() -> Vec<String> {
                     .split(|character| !is_in_flag(character))
                     .next();
                 let flag = flag.unwrap_or_default();
-                if flag.trim_matches('-').is_empty() || flag.starts_with(OF_MYSQL) {
+                let is_of_other = OF_OTHERS.iter().any(|start| flag.starts_with(start));
+                if flag.trim_matches('-').is_empty() || is_of_other {
                     continue;
                 }
                 let named = line[..start].rsplit_once("pyql ");

@@ -135,6 +135,6 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     assert_eq!(served.status_with_token(&token).await, 401);
 
     // A release does not bring that login back.
-    tool.run("release --cluster shop --yes").unwrap();
+    tool.run("release --cluster shop").unwrap();
     assert_eq!(served.status("items", ADMIN).await, 401);
 }
