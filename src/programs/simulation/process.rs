@@ -129,6 +129,7 @@ impl Process {
             archive: Default::default(),
             measuring: Default::default(),
             is_proxy: false,
+            is_taking_over: false.into(),
             logs: logs.clone(),
             runtime,
         });
