@@ -168,3 +168,10 @@ select * from new.v;
 alter table p alter c type int using c::int + a;
 update p set c = c + 1;
 -- direct: select * from p;
+
+-- view-without-columns [pg] a view may select nothing
+create table t (id int primary key);
+insert into t values (1);
+create view nothing as select from t;
+select count(*) from nothing;
+-- direct: select count(*) from nothing;

@@ -46,11 +46,11 @@ pub(super) fn put_view(
 fn definition(view: &View, heading: &Table, options: &str, context: &Context) -> String {
     let query = deparse_stored::view_query(view, context, false, 0);
     let columns = joined(heading.visible().map(|(_, column)| quote(&column.name)));
-    let name = heading.qualified();
-    format!(
-        "{name} ({columns}) {options} AS {}",
-        query.trim_end_matches(';')
-    )
+    let mut name = heading.qualified();
+    if !columns.is_empty() {
+        name += &format!(" ({columns})");
+    }
+    format!("{name} {options} AS {}", query.trim_end_matches(';'))
 }
 
 fn materialized(
