@@ -306,8 +306,8 @@ fn check_log(standing: &Standing, data: &Path, log: Option<&StoppedState>) -> Op
 fn print_dry_run(source: &Database, mirrors: &[CheckedMirror<'_>]) {
     print(&format!("{} would be released.\n", source.name));
     for mirror in mirrors {
-        let (name, lag) = (&mirror.database.name, mirror.lag());
-        print(&format!("{name} would be released{lag}.\n"));
+        let name = &mirror.database.name;
+        print(&format!("{name} would be released{}.\n", mirror.lag()));
     }
 }
 
