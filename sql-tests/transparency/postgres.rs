@@ -18,12 +18,6 @@ use crate::harness::tests;
 /// The most scripts that a test runs without `PYQL_TEST_ALL`. Each takes about five seconds.
 const SAMPLE_MAX: usize = 6;
 
-/// The file that names the object scripts from which the sample is taken.
-const ROTATION: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/sql-tests/transparency/rotation.txt"
-);
-
 const COMPARE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/sql-tests/transparency/compare.py"
@@ -69,7 +63,7 @@ fn script(prefix: &str, path: PathBuf) -> Script {
     }
 }
 
-fn choose(mut scripts: Vec<Script>) -> Vec<Script> {
+fn choose(scripts: Vec<Script>) -> Vec<Script> {
     match std::env::var("TRANSPARENCY") {
         Ok(names) => scripts
             .into_iter()
@@ -77,12 +71,6 @@ fn choose(mut scripts: Vec<Script>) -> Vec<Script> {
             .collect(),
         Err(_) if tries_all() => scripts,
         Err(_) => {
-            let names = std::fs::read_to_string(ROTATION).expect("the list can be read");
-            let is_listed = |script: &Script| names.lines().any(|name| name == script.name);
-            // The list has no regression files.
-            if scripts.iter().any(is_listed) {
-                scripts.retain(is_listed);
-            }
             let stride = scripts.len().div_ceil(SAMPLE_MAX);
             sample(scripts, stride).collect()
         }
