@@ -138,3 +138,26 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     tool.run("release --cluster shop").unwrap();
     assert_eq!(served.status("items", ADMIN).await, 401);
 }
+
+/// The nodes of a data cluster can read all tables of its agents.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn token_of_an_agent_with_listed_tables_cannot_join_it() {
+    let bed = Testbed::start().await;
+    drop(bed.create_file("listed", TABLES));
+    let flags = [
+        "--local-user",
+        LOCAL.0,
+        "--local-password",
+        LOCAL.1,
+        "--tables=items",
+    ];
+    let served = Served::start(&bed, "listed", &flags).await;
+    let token = served.token(LOCAL).await;
+    assert_eq!(served.status_with_token(&token).await, 200);
+    run(&bed.client("pyql").await, "CREATE DATABASE shop").await;
+    let join = served.join_statement(LOCAL).await;
+    let refused = bed.client("shop").await.batch_execute(&join).await;
+    assert!(refused.is_err(), "the agent has joined");
+    assert_eq!(served.status("secrets", LOCAL).await, 404);
+}

@@ -92,6 +92,16 @@ impl Access {
         self.user().map(|user| user.name.clone())
     }
 
+    /// A token that only opens the REST API. The nodes' key derives from the token that names the
+    /// agent's public key, and this one lacks it. Both end with the same key rotation.
+    pub(super) fn rest_token(&self) -> Option<String> {
+        let signed = token::service_token(&self.key, SERVICE)?;
+        Some(match split_suffix(&self.pairing.token()).1 {
+            "" => signed,
+            suffix => format!("{signed}{TOKEN_SUFFIX_SEPARATOR}{suffix}"),
+        })
+    }
+
     /// The user who can log in now.
     fn user(&self) -> Option<&User> {
         let has_access = self.is_requested || !self.pairing.has_been_paired();

@@ -103,6 +103,14 @@ fn admit(parts: &Parts, user: QuotaUser) -> Result<(), Failure> {
 }
 
 /// Returns a token for applications that call the agent. It is valid until the next key rotation.
+///
+/// The token can also join the agent to a data cluster, whose nodes can read all tables. So it only
+/// opens the REST API if the operator has listed the tables.
 pub(super) async fn local_token(State(served): State<Arc<ServedDatabase>>, _: Local) -> Response {
-    ok(&json!({"PYQL_LOCAL_SERVICE_TOKEN": served.access.pairing.token()}))
+    let token = if served.all().iter().any(|served| served.lists_tables()) {
+        served.access.rest_token()
+    } else {
+        Some(served.access.pairing.token())
+    };
+    ok(&json!({"PYQL_LOCAL_SERVICE_TOKEN": token}))
 }

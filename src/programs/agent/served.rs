@@ -96,6 +96,11 @@ impl ServedDatabase {
             .collect()
     }
 
+    /// Whether the operator has limited the REST API to some tables.
+    pub(super) fn lists_tables(&self) -> bool {
+        self.served_tables.is_some()
+    }
+
     /// Fails unless the database can be reached. Returns its endpoint id.
     pub(super) async fn reach(&self) -> Result<Uuid, Failure> {
         let Identity { shard, uuid, .. } = self.identity;
