@@ -96,16 +96,26 @@ pub(crate) fn create_routine(routine: &Routine, context: &Context) -> String {
 pub(crate) fn create_trigger(trigger: &Trigger, table: &Table, context: &Context) -> String {
     let mut create = routine_text::trigger_text(trigger, table, context, false);
     create += &comment("TRIGGER", &trigger.name, table, trigger.comment.as_deref());
+    if trigger.enabled != 'O' {
+        // The copies in the partitions begin in the same state.
+        let switch = switch_trigger(trigger, table).replacen(" ONLY", "", 1);
+        create += &format!("; {switch}");
+    }
+    create
+}
+
+/// Enables or disables a trigger on this table, and not on its partitions.
+pub(crate) fn switch_trigger(trigger: &Trigger, table: &Table) -> String {
     let state = match trigger.enabled {
         'D' => "DISABLE",
         'A' => "ENABLE ALWAYS",
         'R' => "ENABLE REPLICA",
-        _ => return create,
+        _ => "ENABLE",
     };
+    let name = quote(&trigger.name);
     format!(
-        "{create}; ALTER TABLE {} {state} TRIGGER {}",
-        table.qualified(),
-        quote(&trigger.name)
+        "ALTER TABLE ONLY {} {state} TRIGGER {name}",
+        table.qualified()
     )
 }
 

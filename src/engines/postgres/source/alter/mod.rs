@@ -59,7 +59,7 @@ pub(super) fn translate(step: SchemaStep<'_>, server: &ServerRoles) -> Translati
         Change::PutTypes(all) => out.now = put_types(all, step, context),
         Change::DropType(id) => out.now = types::drop_type(*id, before),
         Change::PutRoutine(new) => out.now = put_routine(new, step, server, context),
-        Change::DropRoutine(id) => out.now = drop_routine(*id, before),
+        Change::DropRoutine(id) => out.now = drop_routine(*id, step),
         Change::PutTriggers {
             table,
             triggers: new,
@@ -247,7 +247,10 @@ fn drop_sequence(id: ObjectId, before: &Schema) -> Vec<String> {
 }
 
 /// Drops a routine, unless it is the constructor of a range type.
-fn drop_routine(id: ObjectId, before: &Arc<Schema>) -> Vec<String> {
+fn drop_routine(id: ObjectId, step: SchemaStep<'_>) -> Vec<String> {
+    // The log may have dropped the type of an argument, which the server keeps until the routine goes.
+    let is_old = step.first.routines.contains_key(&id);
+    let before = if is_old { step.first } else { step.before };
     before
         .routines
         .get(&id)
@@ -370,33 +373,43 @@ fn triggers(
 ) -> Translation<Vec<String>> {
     let table = step.after.heading(id).ok_or("a trigger without a table")?;
     let old = step.before.triggers_of(id);
+    let earlier = |trigger: &Trigger| {
+        let mut all = old.iter().map(|old| &**old);
+        all.find(|old| differs_only_in_state(old, trigger))
+    };
     // The server copies the triggers of a partitioned table itself.
-    let is_own = |trigger: &&Trigger| !table::is_inherited(step, id, trigger.id);
+    let is_own = |trigger: &Trigger| !table::is_inherited(step, id, trigger.id);
     let gone = old
         .iter()
-        .map(|trigger| &**trigger)
-        .filter(is_own)
-        .filter(|trigger| !new.contains(trigger));
+        .filter(|old| is_own(old) && !new.iter().any(|kept| differs_only_in_state(old, kept)));
+    let on = table.qualified();
     let mut statements: Vec<_> = gone
-        .map(|trigger| {
-            format!(
-                "DROP TRIGGER IF EXISTS {} ON {}",
-                quote(&trigger.name),
-                table.qualified()
-            )
-        })
+        .map(|trigger| format!("DROP TRIGGER IF EXISTS {} ON {on}", quote(&trigger.name)))
         .collect();
-    for added in new
-        .iter()
-        .filter(is_own)
-        .filter(|trigger| old.iter().all(|old| **old != **trigger))
-    {
-        if matches!(added.enabled, 'A' | 'R') {
+    for trigger in new {
+        let earlier = earlier(trigger);
+        if earlier.is_some_and(|old| old.enabled == trigger.enabled) {
+            continue;
+        }
+        if matches!(trigger.enabled, 'A' | 'R') {
             return Err("a trigger that fires for a replica's writes".to_owned());
         }
-        statements.push(objects::create_trigger(added, table, context));
+        if earlier.is_none() && is_own(trigger) {
+            statements.push(objects::create_trigger(trigger, table, context));
+        } else if earlier.is_some() {
+            statements.push(objects::switch_trigger(trigger, table));
+        }
     }
     Ok(statements)
+}
+
+/// Whether two triggers are the same, except that one may be disabled.
+fn differs_only_in_state(one: &Trigger, other: &Trigger) -> bool {
+    let enabled = one.enabled;
+    *one == Trigger {
+        enabled,
+        ..other.clone()
+    }
 }
 
 fn extension(name: &str, new: Option<&Extension>, before: &Schema) -> Vec<String> {
