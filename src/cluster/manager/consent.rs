@@ -15,7 +15,7 @@ use pyql_types::id::UserId;
 
 use super::admin::CatalogAdmin;
 use super::endpoints::ask_agent;
-use super::joining::{JoinManager, SECOND_MAX, known_replica, refuse_clash};
+use super::joining::{JoinManager, SECOND_MAX, has_name, known_replica, refuse_clash};
 
 /// What the flags of a starting agent permit.
 pub struct Consent {
@@ -64,7 +64,10 @@ fn has_all_tables(cluster: &ClusterState, found: &DatabaseDescription) -> bool {
             && table.namespace.name() != STORAGE
     });
     refuse_clash(cluster, found).is_err()
-        && brought.all(|table| found.tables.iter().any(|name| *name == table.flat_name()))
+        && brought.all(|table| {
+            let mut names = found.tables.iter();
+            names.any(|name| has_name(table, name, found.engine))
+        })
 }
 
 impl JoinManager {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::{AgentEndpoint, Fault};
@@ -463,10 +464,16 @@ pub fn known_replica(cluster: &ClusterState, database: uuid::Uuid) -> Option<&Re
 /// Whether a data cluster has a table whose name is that of a table in a database of
 /// this engine.
 pub fn has_table(cluster: &ClusterState, name: &str, engine: EngineKind) -> bool {
-    cluster.schema.tables.values().any(|table| match engine {
+    let mut tables = cluster.schema.tables.values();
+    tables.any(|table| has_name(table, name, engine))
+}
+
+/// Whether a database of this engine knows a table by this name.
+pub(crate) fn has_name(table: &Table, name: &str, engine: EngineKind) -> bool {
+    match engine {
         EngineKind::Sqlite => table.flat_name().eq_ignore_ascii_case(name),
         _ => table.flat_name() == name,
-    })
+    }
 }
 
 /// The tables that a database asks to import, among those that are `chosen` or else among all. A source

@@ -4,7 +4,7 @@
 //! source it closes as for a cutback, which the driver undoes unless the source has left.
 
 use pyql_catalog::source::Phase;
-use pyql_catalog::{ClusterState, Replica, ReplicaState};
+use pyql_catalog::{ClusterState, Replica};
 use pyql_engine::source::message::SourceRequest;
 use pyql_manager::admin::CatalogAdmin;
 use pyql_manager::source::ReleaseOptions;
@@ -156,7 +156,7 @@ impl Migration {
         }
         let behind = all.iter().filter(|leaving| {
             let replica = definition.replicas.get(&leaving.replica.id);
-            replica.is_none_or(|replica| !has_all_writes(replica))
+            replica.is_none_or(|replica| replica.state.needs_repair())
         });
         let behind: Vec<_> = behind.map(|leaving| leaving.name.clone()).collect();
         refuse_any(
@@ -178,7 +178,7 @@ impl Migration {
         let catalog = self.site.cluster.log.node.catalog();
         let mut notes = catalog.only_in_pyql(definition.id, schema, source, |_| false);
         for Leaving { replica, name } in all {
-            if !has_all_writes(replica) {
+            if replica.state.needs_repair() {
                 notes.push(format!("{name} is not in sync, so it may lack writes"));
             }
             if schema.is_source(replica.endpoint) {
@@ -261,9 +261,4 @@ impl Migration {
 fn keeps_copy(definition: &ClusterState) -> bool {
     let mut replicas = definition.replicas.values();
     replicas.any(|replica| !replica.location.is_remote())
-}
-
-/// A source that is followed accepts the writes itself.
-fn has_all_writes(replica: &Replica) -> bool {
-    matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed)
 }

@@ -24,16 +24,20 @@ const ALIAS_WAIT: Duration = Duration::from_secs(2);
 
 /// Fails if two URLs name the same database.
 pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
-    for (position, database) in all.iter().enumerate() {
-        if all[..position]
-            .iter()
-            .any(|other| other.name == database.name)
-        {
-            let message = format!("{} is given twice", database.name);
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        }
-    }
-    Ok(())
+    let names: Vec<_> = all.iter().map(|database| Some(&database.name)).collect();
+    let Some([first, _]) = first_repeat(&names) else {
+        return Ok(());
+    };
+    let message = format!("{} is given twice", all[first].name);
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+}
+
+/// The positions of the first two known values that are equal.
+fn first_repeat<T: PartialEq>(values: &[Option<T>]) -> Option<[usize; 2]> {
+    values.iter().enumerate().find_map(|(second, value)| {
+        let first = values[..second].iter().position(|other| other == value)?;
+        value.is_some().then_some([first, second])
+    })
 }
 
 /// Fails if two different URLs reach the same database, as far as the databases answer.
@@ -48,21 +52,12 @@ async fn refuse_aliases(setup: &Setup<'_>) -> Result<()> {
         .into_iter()
         .map(|found| found.ok().flatten())
         .collect();
-    for (position, instance) in instances
-        .iter()
-        .enumerate()
-        .filter(|(_, found)| found.is_some())
-    {
-        if let Some(first) = instances[..position]
-            .iter()
-            .position(|other| other == instance)
-        {
-            let [first, second] = [first, position].map(|at| &all[at].name);
-            let message = format!("{first} and {second} are the same database");
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        }
-    }
-    Ok(())
+    let Some(positions) = first_repeat(&instances) else {
+        return Ok(());
+    };
+    let [first, second] = positions.map(|at| &all[at].name);
+    let message = format!("{first} and {second} are the same database");
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }
 
 /// Fails unless the source belongs to the data directory, or is free and may be taken over.

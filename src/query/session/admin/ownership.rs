@@ -10,7 +10,7 @@ use pyql_catalog::leaving::NOT_CARRIED;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Catalog, Cluster, ReplicaState, User};
+use pyql_catalog::{Catalog, Cluster, User};
 use pyql_expression::binding::Binding;
 use pyql_expression::monitor::Interrupt;
 use pyql_manager::admin::check_user_name;
@@ -277,10 +277,8 @@ impl Administration<'_> {
         let schema = &state.schema;
         let mut notes = catalog.only_in_pyql(id, schema, schema.first_source(), |_| false);
         let replicas = state.replicas.values();
-        let behind = replicas.filter(|replica| {
-            replica.location.is_remote()
-                && !matches!(replica.state, ReplicaState::InSync | ReplicaState::Followed)
-        });
+        let behind =
+            replicas.filter(|replica| replica.location.is_remote() && replica.state.needs_repair());
         notes.extend(behind.map(|replica| {
             let name = replica
                 .place()
