@@ -39,7 +39,7 @@ const CASES: [(&str, &str); 27] = [
     ("BEGIN; DELETE FROM items; ROLLBACK", ""),
     (
         "BEGIN; UPDATE items SET name = 'e' WHERE id = 3; UPDATE items SET name = 'bb' WHERE id = 1; COMMIT",
-        "items DELETE 1, items UPDATE 3 'e' 5, items INSERT 1 'bb' 0",
+        "items UPDATE 3 'e' 5, items UPDATE 1 'bb' 0",
     ),
     ("INSERT INTO parts VALUES (1, 4)", "parts INSERT 1 4"),
     (
@@ -51,7 +51,10 @@ const CASES: [(&str, &str); 27] = [
         "",
     ),
     ("INSERT INTO notes VALUES ('x')", "notes INSERT 'x'"),
-    ("UPDATE notes SET note = 'y'", "notes UPDATE 'y'"),
+    (
+        "UPDATE notes SET note = 'y'",
+        "notes UPDATE old-key: 'x' new-tuple: 'y'",
+    ),
     (
         "ALTER TABLE items ALTER qty TYPE text USING qty * 2, ALTER name TYPE char(2)",
         "",
@@ -68,8 +71,11 @@ const CASES: [(&str, &str); 27] = [
         "ALTER TABLE notes ALTER note TYPE bigint USING note + floor(random())",
         "",
     ),
-    ("UPDATE notes SET note = note + 1", "notes UPDATE 122"),
-    ("DELETE FROM notes", "notes DELETE"),
+    (
+        "UPDATE notes SET note = note + 1",
+        "notes UPDATE old-key: 121 new-tuple: 122",
+    ),
+    ("DELETE FROM notes", "notes DELETE 122"),
     (
         "ALTER TABLE items ALTER more TYPE text USING nullif(more, 7) + floor(random())",
         "",
@@ -90,7 +96,7 @@ const CASES: [(&str, &str); 27] = [
     ),
     (
         "UPDATE parts SET item = 0 WHERE number = 5",
-        "parts UPDATE 5 0",
+        "parts UPDATE old-key: 5 1 new-tuple: 5 0",
     ),
     ("TRUNCATE parts", "parts TRUNCATE (no-flags)"),
 ];
@@ -112,7 +118,6 @@ fn receive(bed: &Testbed, arguments: &[&str]) -> String {
 fn change(line: &str) -> Option<String> {
     let words = line.strip_prefix("table public.")?.split(' ');
     let shown = words
-        .filter(|word| !word.starts_with("_pyql_"))
         .enumerate()
         .map(|(at, word)| match word.split_once("]:") {
             Some((_, value)) => value,

@@ -324,13 +324,13 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
         changed(
             &testbed,
             "undefined",
-            "UPDATE pyql.schema SET content = 'damaged'"
+            "UPDATE pyql.source SET content = 'damaged' WHERE name = 'schema'"
         ),
-        changed(&testbed, "unplaced", "DELETE FROM pyql.position"),
+        changed(&testbed, "unplaced", "DELETE FROM pyql.source WHERE name = 'position'"),
         changed(&testbed, "stateless", "DROP SCHEMA pyql CASCADE"),
-changed(&testbed, "widened", "ALTER TABLE pyql.position ADD x int NOT NULL DEFAULT 0, ADD CHECK (applied < 0) NOT VALID;
-            ALTER TABLE pyql.position ALTER x DROP DEFAULT"),
-changed(&testbed, "narrowed", "ALTER TABLE pyql.position DROP term"),
+changed(&testbed, "widened", "ALTER TABLE pyql.source ADD x int NOT NULL DEFAULT 0, ADD CHECK (number < 0) NOT VALID;
+            ALTER TABLE pyql.source ALTER x DROP DEFAULT"),
+changed(&testbed, "narrowed", "ALTER TABLE pyql.source DROP number"),
     );
     [
         retyped,

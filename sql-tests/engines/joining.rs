@@ -302,6 +302,6 @@ async fn receives(testbed: &Testbed) -> Vec<String> {
         .await
         .expect("it waits for the reader");
     run(&database, "COMMIT").await;
-    becomes(&database, "SELECT to_regclass('pyql.position')", "NULL").await;
+    becomes(&database, "SELECT to_regclass('pyql.source')", "NULL").await;
     wrong
 }

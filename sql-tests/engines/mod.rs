@@ -22,6 +22,7 @@ mod procedures;
 pub(crate) mod pushdown;
 pub(crate) mod read_balancing;
 mod rejoin;
+mod standby;
 mod top_n;
 mod tpch;
 mod user_types;

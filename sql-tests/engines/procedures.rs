@@ -183,8 +183,9 @@ async fn large_entries(client: &Client) -> Vec<String> {
 /// The databases that have left treat [`OBJECTS`] as the data cluster did.
 async fn released(testbed: &Testbed, wrong: &mut Vec<String>) {
     let database = testbed.database("called").await;
-    becomes(&database, "SELECT pg_typeof(credit) FROM users", "amount").await;
+    becomes(&database, "SELECT to_regclass('pyql.source')", "NULL").await;
     let expected = [
+        ("SELECT pg_typeof(credit) FROM users", "amount"),
         (
             "INSERT INTO users VALUES ('Bo', 'a@B') ON CONFLICT (mail) DO NOTHING",
             "",

@@ -283,9 +283,19 @@ async fn tables_outside_public_are_imported() {
 #[ignore = "run by ./test"]
 async fn databases_with_another_layout_are_refused() {
     const REFUSAL: &str = "but this version reads only layout 3";
-    for (engine, table) in [
-        (Engine::Postgres, "pyql.position"),
-        (Engine::Mysql, "_pyql_position"),
+    for (engine, downgrade, position, refusal) in [
+        (
+            Engine::Postgres,
+            "CREATE TABLE pyql.position (id int)",
+            "SELECT number FROM pyql.source WHERE name = 'position'",
+            "was filled by pyql 0.5.0",
+        ),
+        (
+            Engine::Mysql,
+            "UPDATE _pyql_position SET layout = 1",
+            "SELECT layout, applied FROM _pyql_position",
+            REFUSAL,
+        ),
     ] {
         let testbed = Testbed::with(engine).await;
         run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
@@ -295,19 +305,17 @@ async fn databases_with_another_layout_are_refused() {
             .expect("it joins");
         testbed.is_in_sync("shop").await.expect("it is filled");
         drop(agent);
-        let downgrade = format!("UPDATE {table} SET layout = 1");
         testbed
-            .directly("shop", &downgrade)
+            .directly("shop", downgrade)
             .await
             .expect("it has the table");
-        let position = format!("SELECT layout, applied FROM {table}");
-        let before = testbed.directly("shop", &position).await;
+        let before = testbed.directly("shop", position).await;
         let said = testbed.join("shop", &["--replace"]).await.err();
         assert!(
-            said.as_ref().is_some_and(|said| said.contains(REFUSAL)),
+            said.as_ref().is_some_and(|said| said.contains(refusal)),
             "{said:?}"
         );
-        assert_eq!(testbed.directly("shop", &position).await, before);
+        assert_eq!(testbed.directly("shop", position).await, before);
     }
 
     let testbed = Testbed::start().await;

@@ -101,7 +101,8 @@ async fn sequences_of_postgres() {
             }
             directly(url, "BEGIN; SELECT nextval('abandoned')").await;
         }
-        let stored = "SELECT count(*) FROM pyql.sequences WHERE is_called AND last_value = 1";
+        let stored = "SELECT count(*) FROM pyql.source WHERE name LIKE 'position of %' \
+            AND encode(content, 'hex') ~ '01(a9.{18})?c3$'";
         eventually("the last number is logged", async || {
             directly(&mirror, stored).await == "5"
         })
@@ -197,7 +198,7 @@ async fn edited_mirror() {
     directly(&mirror, edit).await;
     let data = format!("--data={}", proxy.data().display());
     for flags in [&[&data, "--dry-run"][..], &[&data, "--dry-run"], &[&data]] {
-        refused(proxy.release(flags), "another program has written");
+        refused(proxy.release(flags), "other programs have written");
     }
 }
 

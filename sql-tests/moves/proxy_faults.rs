@@ -277,7 +277,7 @@ async fn mirror_loses_its_copy() {
         run(&proxy.client().await, &insert(name)).await;
         proxy.kill();
         link.is_cut.store(false, SeqCst);
-        for table in ["items", "pyql.position", "pyql.schema", "pyql.outcomes"] {
+        for table in ["items", "pyql.source", "pyql.source_outcomes"] {
             directly(&mirror, &format!("DROP TABLE {table}")).await;
         }
         proxy.restart().await;

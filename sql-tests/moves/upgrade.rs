@@ -33,6 +33,9 @@ const OIDS: &str = "SELECT 'written'::regclass::oid, 'positive'::regclass::oid";
 const CHANGE_VIEW: &str =
     "DROP VIEW cheap; CREATE VIEW cheap AS SELECT id FROM items WHERE price > 9";
 
+/// What this version says about a PostgreSQL mirror of 0.5.0.
+const OLD_MIRROR: &str = "was filled by pyql 0.5.0";
+
 /// The pause between two writes during the upgrade of a process.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -175,11 +178,29 @@ impl Upgrade {
         if process == Process::Node {
             assert!(self.moved.bed.node.terminate(), "it stops cleanly");
             self.moved.bed.node.restart_after(":");
+        } else if process == Process::Mirror && self.moved.kind == Kind::Postgres {
+            self.replace_mirror().await;
         } else {
             self.start_agent(process, crate::program())
                 .await
                 .expect("it joins again");
         }
+    }
+
+    /// This version refuses a PostgreSQL mirror of 0.5.0, so the mirror is removed and an empty one added.
+    async fn replace_mirror(&mut self) {
+        let refusal = self.start_agent(Process::Mirror, crate::program()).await;
+        assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
+        let previous = self.start_agent(Process::Mirror, &previous_program()).await;
+        previous.expect("the mirror is unchanged");
+        remove_mirror(&self.in_sync().await, &self.mirror_url).await;
+        self.mirror = None;
+        let data = self.moved.bed.directory.path().join("Mirror");
+        std::fs::remove_dir_all(data).expect("the agent has a directory");
+        self.moved.bed.create("second_copy", "").await;
+        self.mirror_url = self.mirror_url.replace("/copy", "/second_copy");
+        let joined = self.start_agent(Process::Mirror, crate::program()).await;
+        joined.expect("an empty database joins");
     }
 
     /// Upgrades a process while the application writes, through pyql or to the followed source.
@@ -284,6 +305,18 @@ impl Upgrade {
     }
 }
 
+/// Removes the PostgreSQL replica that has joined last.
+async fn remove_mirror(client: &Client, url: &str) {
+    let last =
+        "SELECT endpoint FROM pyql.replicas WHERE engine = 'postgres' ORDER BY id DESC LIMIT 1";
+    let endpoint = answer(client, last).await;
+    run(client, &format!("CALL pyql.remove('{endpoint}')")).await;
+    eventually("the mirror is released", async || {
+        directly(url, "SELECT to_regclass('pyql.position') IS NULL").await == "t"
+    })
+    .await;
+}
+
 async fn is_following(client: &Client) -> bool {
     answer(client, PHASE).await != "serving"
 }
@@ -361,6 +394,10 @@ async fn proxy(kind: Kind, has_mirror: bool) {
     run(&client, "INSERT INTO items VALUES (1, 'a', 1)").await;
     let oids = answer(&client, OIDS).await;
 
+    if has_mirror && kind == Kind::Postgres {
+        remove_mirror(&proxy.admin().await, &mirror).await;
+        proxy.databases[1] = format!("--mirror={}", server.create("second_copy").await);
+    }
     proxy.restart().await;
     proxy.await_sync().await;
     let client = proxy.client().await;

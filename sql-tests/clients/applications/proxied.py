@@ -106,7 +106,7 @@ def wait_for_sync(pyql):
 
 
 def position(mirror):
-    return mirror.execute("SELECT applied FROM pyql.position").fetchone()[0]
+    return mirror.execute("SELECT number FROM pyql.source WHERE name = 'position'").fetchone()[0]
 
 
 def exercise(name, program, source, mirror, directory):

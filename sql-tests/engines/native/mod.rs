@@ -23,7 +23,7 @@ tests! {
     #![ignore = "run by ./test"]
     native_mode_gives_the_answers_of_postgresql: same_answers().await,
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
-    mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
+    mirrors_have_indexes_until_a_row_is_refused: extra_indexes().await,
     nodes_know_the_letters_of_the_server: ascii_letters().await,
     citext_has_the_letters_of_the_source: ascii_citext(&["--action", "init", "--no-embedded"]).await,
     citext_has_the_letters_of_the_source_in_embedded_replicas: ascii_citext(&["--action", "init"]).await,
@@ -315,7 +315,7 @@ async fn checks_and_consent() -> Result<Vec<String>, String> {
 
 async fn extra_indexes() -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;
-    let [_source, mirror_agent] = start(&testbed, "shop", SCHEMA).await?;
+    let [_source, mut mirror_agent] = start(&testbed, "shop", SCHEMA).await?;
     let mirror = testbed.database("shop_mirror").await;
     let mut wrong = Vec::new();
     for (client, name) in on_each_replica(&testbed)
@@ -325,14 +325,23 @@ async fn extra_indexes() -> Result<Vec<String>, String> {
     {
         wrong.extend(unused_indexes(client, &testbed.database(name).await).await);
     }
-    let extras = "SELECT count(*), bool_or(indexdef ~ 'UNIQUE|same') FROM pg_indexes \
-        WHERE tablename = 'people' AND indexname ~ '^_pyql_extra'";
-    check(&mirror, &[(extras, "6 f")], &mut wrong).await;
+    let indexes = "SELECT string_agg(indexdef, '; ' ORDER BY indexname) FROM pg_indexes \
+        WHERE tablename = 'people' AND indexname !~ '^_pyql|same'";
+    let of_source = answer(&testbed.database("shop").await, indexes).await;
+    check(&mirror, &[(indexes, &of_source)], &mut wrong).await;
 
     // Without its own index, the source accepts the row.
     let owner = testbed.client("shop").await;
     run(&owner, "CREATE INDEX people_bio ON people (upper(bio))").await;
-    check(&mirror, &[(extras, "7 f")], &mut wrong).await;
+    let pending = "SELECT string_agg(object, ', ') FROM pyql.pending WHERE object ~ '^index'";
+    let untrusted = "index people_same of table public.people";
+    let has_index = "SELECT count(*) FROM pg_indexes WHERE indexname = 'people_bio'";
+    check(
+        &mirror,
+        &[(has_index, "1"), (pending, untrusted)],
+        &mut wrong,
+    )
+    .await;
     let oid = "SELECT 'people'::regclass::oid";
     let table = answer(&mirror, oid).await;
     run(
@@ -345,8 +354,9 @@ async fn extra_indexes() -> Result<Vec<String>, String> {
     run(&owner, long).await;
     becomes(&mirror, "SELECT count(*) FROM people", "15").await;
     // A repair would have made the table anew.
-    check(&mirror, &[(extras, "6 f"), (oid, &table)], &mut wrong).await;
-    assert!(mirror_agent.log.text().contains("dropped an extra index"));
+    let refusing = format!("{untrusted}, index people_bio of table public.people");
+    let expected = [(has_index, "0"), (pending, &refusing), (oid, &table)];
+    check(&mirror, &expected, &mut wrong).await;
 
     let endpoint = answer(
         &owner,
@@ -354,7 +364,10 @@ async fn extra_indexes() -> Result<Vec<String>, String> {
     )
     .await;
     run(&owner, &format!("CALL pyql.remove('{endpoint}')")).await;
-    becomes(&mirror, extras, "0 NULL").await;
+    mirror_agent.says("the released mirror lacks").await?;
+    becomes(&mirror, "SELECT to_regclass('pyql.source')", "NULL").await;
+    let own = "SELECT count(*) FROM pg_indexes WHERE indexname ~ '^_pyql'";
+    check(&mirror, &[(own, "0")], &mut wrong).await;
     Ok(wrong)
 }
 

@@ -290,14 +290,10 @@ pub trait WriteConnection: Send {
         Ok(())
     }
 
-    /// After a failed transaction has ended, drops the indexes that only speed up queries and may
-    /// have refused one of its rows. Returns whether there were any.
-    async fn drop_refusing_indexes(
-        &mut self,
-        _schema: &Schema,
-        _error: &StorageError,
-    ) -> Result<bool> {
-        Ok(false)
+    /// Asks whether to repeat a delivery of which the server has refused a row. A mirror agrees once,
+    /// and then drops the indexes and constraints that refuse its rows.
+    fn repeat_carefully(&mut self) -> bool {
+        false
     }
 
     /// Stores the position and the outcomes, and commits the open transaction.

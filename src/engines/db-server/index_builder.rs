@@ -17,12 +17,10 @@ pub const PROVISIONAL_PREFIX: &str = "_pyql_build_";
 /// An index that a server can build in advance.
 #[derive(Clone)]
 pub struct ProvisionalIndex {
-    /// The name until the schema change is applied. With an extra index, both names and a blank.
+    /// The name until the schema change is applied.
     pub name: String,
-    /// The SQL that builds the index, unless a mirror gets only an extra index.
-    pub statement: Option<String>,
-    /// The SQL for a mirror's extra index, which only speeds up queries.
-    pub extra: Option<String>,
+    /// The SQL that builds the index.
+    pub statement: String,
     /// The estimated number of rows.
     pub rows: u64,
     /// Whether the finished index proves that its expressions and its uniqueness hold for all rows.

@@ -246,18 +246,14 @@ impl IndexBuilder for OnlineBuilder {
         );
         Ok(rows.map(|rows| ProvisionalIndex {
             name: added.provisional,
-            statement: Some(statement),
-            extra: None,
+            statement,
             rows,
             proves_rows: false,
         }))
     }
 
     async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
-        match &index.statement {
-            Some(sql) => self.alter(sql, runtime).await,
-            None => Ok(()),
-        }
+        self.alter(&index.statement, runtime).await
     }
 
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {

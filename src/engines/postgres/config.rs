@@ -36,6 +36,9 @@ pub struct Config {
     pub driver: tokio_postgres::Config,
     /// The part of a source that connections work with.
     pub shard: Shard,
+    /// Whether a mirror gets the functions of the data cluster's owner. The server runs them with the
+    /// privileges of this user, for checks, indexes and generated columns.
+    pub trusts_functions: bool,
     pub(super) tls: ClientTls,
 }
 
@@ -64,6 +67,7 @@ impl Config {
         Ok(Config {
             driver,
             shard: Shard::FIRST,
+            trusts_functions: false,
             tls,
         })
     }

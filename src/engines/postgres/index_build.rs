@@ -15,14 +15,14 @@ use pyql_expression::function::definitions;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::boxed_async;
 use pyql_source::shard::Shard;
+use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::errors::RowFields;
-use super::schema::create_index;
 use super::session::Session;
 use super::values::Parameter;
-use super::{Config, extra_indexes, ownership};
+use super::{Config, ownership, stored};
 
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
 const WAIT_MAX: &str = "10s";
@@ -113,19 +113,28 @@ fn concurrently(create: &str, index: &Index, name: &str) -> Option<String> {
     Some(format!("{start}INDEX CONCURRENTLY {name}{rest}"))
 }
 
+/// Whether a mirror finds the same duplicates as pyql, in whatever form it stores the columns.
+fn is_checked_alike(table: &Table, index: &Index) -> bool {
+    let is_plain = |id: &ColumnId| {
+        let column = table.column(*id);
+        column.is_some_and(|own| {
+            !stored::is_converted(&own.ty) && own.collation.is_none_or(|own| own.is_basic())
+        })
+    };
+    index.predicate.is_none()
+        && index
+            .plain_columns()
+            .is_some_and(|ids| ids.iter().all(is_plain))
+}
+
 impl ConcurrentBuilder {
     async fn connect(&self, runtime: &Runtime) -> Result<Session> {
         let mut session = Session::connect(&self.config, runtime).await?;
         // Names in expressions must mean what they mean to the writer.
-        let path = if self.is_source {
-            "RESET search_path"
-        } else {
-            ""
-        };
         let name = self.config.shard.name("index build");
         let settings = format!(
             "SET application_name = 'pyql {name}'; SET lock_timeout = '{WAIT_MAX}'; \
-             SET default_transaction_read_only = off; {path}"
+             SET default_transaction_read_only = off; RESET search_path"
         );
         session.run(&settings).await?;
         Ok(session)
@@ -138,11 +147,11 @@ impl ConcurrentBuilder {
         planned: &PlannedChange,
         index: &Index,
     ) -> Option<String> {
-        if !self.is_source {
-            return create_index(&planned.changed_table, index);
-        }
+        // Only the mirror's writer knows whether a function of this name is pyql's.
+        let has_calls = index.computed_expressions().any(|sql| sql.has_calls());
+        let is_view = schema.views.contains_key(&planned.table.id);
         if index.constraint && !is_attachable(schema, &planned.table, index)
-            || schema.views.contains_key(&planned.table.id)
+            || if self.is_source { is_view } else { has_calls }
         {
             return None;
         }
@@ -162,10 +171,9 @@ impl IndexBuilder for ConcurrentBuilder {
         let Some(index) = planned.index() else {
             return Ok(None);
         };
-        let create = self.definition(schema, planned, index);
-        if create.is_none() && self.is_source {
+        let Some(create) = self.definition(schema, planned, index) else {
             return Ok(None);
-        }
+        };
         let mut session = self.connect(runtime).await?;
         ownership::queue_proof(&mut session, &planned.table).await?;
         let sql = format!(
@@ -176,43 +184,18 @@ impl IndexBuilder for ConcurrentBuilder {
             return Ok(None);
         };
         let rows = size.field::<i64>(0)?.unsigned_abs();
-        let extra = if self.is_source {
-            None
-        } else {
-            extra_indexes::definition(&mut session, schema, &planned.changed_table, index).await?
-        };
-        let name_for = |sql: &String| provisional_name(&planned.table, sql);
-        // A mirror leaves predicates and some kinds of uniqueness to pyql.
-        let is_whole = |sql: &String| {
-            index.predicate.is_none() && index.unique == sql.starts_with("CREATE UNIQUE")
-        };
-        let statement = create
-            .as_ref()
-            .and_then(|sql| concurrently(sql, index, &name_for(sql)));
-        let found = ProvisionalIndex {
-            name: create
-                .iter()
-                .chain(&extra)
-                .map(name_for)
-                .collect::<Vec<_>>()
-                .join(" "),
-            proves_rows: statement.is_some() && (self.is_source || create.iter().any(is_whole)),
+        let name = provisional_name(&planned.table, &create);
+        let statement = concurrently(&create, index, &name);
+        Ok(statement.map(|statement| ProvisionalIndex {
+            proves_rows: self.is_source || is_checked_alike(&planned.table, index),
+            name,
             statement,
-            extra: extra.map(|sql| format!("CREATE INDEX CONCURRENTLY {} {sql}", name_for(&sql))),
             rows,
-        };
-        Ok((found.statement.is_some() || found.extra.is_some()).then_some(found))
+        }))
     }
 
     async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
-        let mut session = self.connect(runtime).await?;
-        if let Some(sql) = &index.statement {
-            session.run(sql).await?;
-        }
-        match &index.extra {
-            Some(sql) => session.run(sql).await,
-            None => Ok(()),
-        }
+        self.connect(runtime).await?.run(&index.statement).await
     }
 
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {
@@ -225,7 +208,7 @@ impl IndexBuilder for ConcurrentBuilder {
         for row in found {
             let name: String = row.field(0)?;
             let index: String = row.field(1)?;
-            if !names.iter().any(|kept| kept.contains(&name)) {
+            if !names.contains(&name) {
                 session
                     .run(&format!("DROP INDEX CONCURRENTLY IF EXISTS {index}"))
                     .await?;

@@ -88,6 +88,9 @@ impl ColumnLayout {
             Form::Enum(format!("{schema}.{name}"))
         } else if ty.is_citext() && name == "citext" {
             Form::Citext(schema.to_owned())
+        } else if base == Type::Text.oid() && (ty.is_vector() || ty.element().delimiter() != b',') {
+            // A mirror has the text of such a value, which no cast reads.
+            return Ok(None);
         } else if base == expected || is_converted(ty) || matches!(ty, Type::Array(_)) {
             Form::Cast
         } else if *ty == Type::Text {

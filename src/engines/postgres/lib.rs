@@ -1,58 +1,41 @@
 //! PostgreSQL 13 or later as the database of a replica.
 //!
-//! The tables are in schemas of the same names, with native types, and can be read
-//! by other programs. pyql's own data are in the schema `pyql`.
+//! The tables have the user's own definitions, whether the database is a [source](pyql_source) or a
+//! mirror, and both are written by the same code. pyql's own data are in the schema `pyql`.
 //!
 //! Entries are applied as on all [servers](pyql_db_server). Queries that mean the same in
 //! PostgreSQL as in pyql are translated, and pushed down.
 //!
 //! Tables of other programs are left alone unless they have the name of one of
-//! pyql's; see [`name_conflicts`]. A database that keeps its own tables is a [`pyql_source`].
+//! pyql's; see [`name_conflicts`].
 //!
 //! No other crate uses the driver of PostgreSQL. This one knows nothing of nodes or the log.
 
-mod bulk;
-mod change;
 mod collations;
 mod config;
 mod connection;
-mod convert;
-mod copy;
 pub mod database;
+mod ddl;
 mod errors;
 mod existing;
-mod extra_indexes;
-mod fetch;
-mod identity;
 mod index_build;
 mod large_objects;
 mod layout;
+mod locale;
 mod locks;
 mod look_up;
+mod mirror;
 pub mod name_conflicts;
-mod named_objects;
-mod objects;
 mod ownership;
 mod pipeline;
 mod pooler;
-mod position;
 mod privileges;
 mod profile;
 mod pushdown;
-mod reading;
-mod release;
-mod release_collations;
-mod release_names;
-mod release_partitions;
-mod release_types;
-mod release_views;
-mod rows;
 mod running;
-mod schema;
 mod server_table;
 pub mod session;
 mod source;
-mod staged;
 mod statements;
 mod statistics;
 mod stored;
@@ -63,15 +46,12 @@ mod tests;
 mod tls;
 mod translate;
 mod values;
-mod write;
-mod write_fence;
-mod writing;
 
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
-use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection, failed};
+use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
 use tokio_postgres::config::Host;
@@ -79,8 +59,14 @@ use tokio_postgres::config::Host;
 pub use config::Config;
 pub use name_conflicts::describe;
 pub use pooler::refuse_pooler;
-use session::Session;
-pub use write_fence::set_write_to;
+use source::connection::SourceConnection;
+
+/// Stores the location that the write fence of a mirror names in its error.
+pub async fn set_write_to(config: &Config, location: &str, runtime: &Runtime) -> Result<()> {
+    let mut connection = SourceConnection::of_mirror(config, runtime).await?;
+    mirror::refuse_old_form(&mut connection).await?;
+    pyql_source::mirror::set_write_to(&mut connection, location).await
+}
 
 #[pyql_macros::boxed_async]
 impl Server for Config {
@@ -111,12 +97,8 @@ impl Server for Config {
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
-        let mut session = Session::connect(self, runtime).await?;
-        session.become_reader(position::APPLIED).await?;
-        Ok(Box::new(reading::PostgresReader {
-            session,
-            cursor: None,
-        }))
+        let connection = SourceConnection::of_mirror(self, runtime).await?;
+        pyql_source::mirror::reading(Box::new(connection)).await
     }
 
     fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
@@ -127,8 +109,7 @@ impl Server for Config {
     }
 
     async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn WriteConnection>> {
-        let mut session = Session::connect_writer(self, runtime).await?;
-        position::prepare(&mut session, born).await?;
-        Ok(Box::new(session))
+        let connection = SourceConnection::of_mirror(self, runtime).await?;
+        pyql_source::mirror::writing(Box::new(connection), born, runtime).await
     }
 }

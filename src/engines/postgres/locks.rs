@@ -12,7 +12,7 @@ SELECT format('process %s (user %s, %s) on %s', a.pid, a.usename, coalesce(a.sta
     string_agg(DISTINCT l.relation::regclass::text, ', '))
 FROM pg_locks AS l
 JOIN pg_stat_activity AS a ON a.pid = l.pid AND a.datname = current_database()
-JOIN pg_trigger AS t ON t.tgrelid = l.relation AND t.tgname = '_pyql_edit'
+JOIN pg_trigger AS t ON t.tgrelid = l.relation AND t.tgname = '_pyql_guard'
 WHERE l.granted AND a.pid <> pg_backend_pid()
 GROUP BY a.pid, a.usename, a.state, a.xact_start ORDER BY a.xact_start LIMIT 3";
 

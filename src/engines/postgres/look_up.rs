@@ -8,9 +8,8 @@ use pyql_types::{Row, Type, Value};
 use crate::errors::RowFields;
 use crate::layout::{self, ColumnLayout, Form};
 use crate::pushdown::ReaderState;
-use crate::schema::array_type;
 use crate::session::Session;
-use crate::stored::{compared, listed, server_type};
+use crate::stored::{array_type, compared, listed, server_type};
 use crate::values::{Parameter, receive_row};
 
 /// Each search sees a state of its own, and reads its position, too. Returns `None` if one of these

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
-use pyql_catalog::schema::{Namespace, Schema};
-use pyql_db_server::connection::unless_damaged;
+use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::ObjectName;
 use pyql_types::id::ClusterId;
@@ -18,8 +17,9 @@ use pyql_types::name::quote;
 use super::config::Config;
 use super::session::Session;
 use super::values::Parameter;
-use super::{position, privileges};
+use super::{mirror, privileges};
 use crate::errors::RowFields;
+use crate::source::connection::SourceConnection;
 
 /// The schema to which objects are moved when the replica needs their names.
 pub const KEPT_SCHEMA: &str = "pyql_kept";
@@ -83,6 +83,9 @@ pub(super) async fn make_room(
     session
         .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT_SCHEMA}"))
         .await?;
+    if kind == "TABLE" {
+        session.run(&mirror::remove_triggers(&qualified)).await?;
+    }
     free_names(session, schema, oid).await?;
     let mut from = qualified;
     if is_taken {
@@ -114,27 +117,6 @@ pub async fn sizes(
     Ok(sizes)
 }
 
-/// Whether views, foreign keys, columns or functions of other programs use a table or its row type.
-pub(super) async fn has_dependents(
-    session: &mut Session,
-    namespace: Namespace,
-    table: &str,
-) -> Result<bool, StorageError> {
-    let sql = "SELECT EXISTS (SELECT FROM pg_class AS c JOIN pg_type AS t ON t.oid = c.reltype, \
-               LATERAL (VALUES (c.tableoid, c.oid), (t.tableoid, t.oid), (t.tableoid, t.typarray)) AS o (class, id) \
-               JOIN pg_depend AS d ON d.refclassid = o.class AND d.refobjid = o.id \
-               WHERE c.relnamespace = to_regnamespace(quote_ident($2::text)) AND c.relname = $1::text \
-               AND d.deptype = 'n')";
-    let named = Parameter::bytes(table.as_bytes().to_vec());
-    let rows = session
-        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
-        .await?;
-    match rows.first() {
-        Some(row) => Ok(row.field(0)?),
-        None => Ok(false),
-    }
-}
-
 /// Renames the indexes and sequences that move with a table, if objects that were
 /// moved earlier have their names.
 async fn free_names(session: &mut Session, schema: &str, table: i64) -> Result<(), StorageError> {
@@ -161,22 +143,17 @@ async fn free_names(session: &mut Session, schema: &str, table: i64) -> Result<(
 /// The data cluster whose rows a database has, and its schema there; `None` if it is no
 /// replica.
 pub async fn replica(
-    session: &mut Session,
+    config: &Config,
+    runtime: &Runtime,
 ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-    let sql = "SELECT FROM pg_class WHERE relname = 'position' \
-               AND relnamespace = to_regnamespace('pyql')";
-    if session.fetch(sql, Vec::new()).await?.is_empty() {
-        return Ok(None);
-    }
-    position::check_stored_layout(session).await?;
-    match position::load_cluster(session).await? {
-        Some(cluster) => {
-            // The agent must start, so that a damaged replica can be repaired.
-            let schema = unless_damaged(position::load_schema(session).await)?;
-            Ok(Some((cluster, schema.unwrap_or_default())))
-        }
-        None => Ok(None),
-    }
+    replica_in(&mut SourceConnection::of_mirror(config, runtime).await?).await
+}
+
+async fn replica_in(
+    connection: &mut SourceConnection,
+) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
+    mirror::refuse_old_form(connection).await?;
+    pyql_source::mirror::replica(connection).await
 }
 
 /// The data cluster whose rows a database has, and the tables of other programs
@@ -185,10 +162,13 @@ pub async fn describe(
     config: &Config,
     runtime: &Runtime,
 ) -> Result<(Option<ClusterId>, Vec<String>), StorageError> {
-    let mut session = Session::connect(config, runtime).await?;
-    privileges::check(&mut session).await?;
-    let (cluster, schema) = replica(&mut session).await?.unzip();
-    let own = schema.iter().flat_map(|schema| schema.tables.values());
+    let mut connection = SourceConnection::of_mirror(config, runtime).await?;
+    let (cluster, schema) = replica_in(&mut connection).await?.unzip();
+    let session = connection.idle_session();
+    privileges::check(session).await?;
+    let own = schema
+        .iter()
+        .flat_map(|schema| schema.tables.values().chain(schema.view_headings()));
     let own: Vec<String> = own.map(|table| table.flat_name().into_owned()).collect();
     let sql = "SELECT CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname \
                FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace \

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
-use pyql_engine::ownership::{Inventory, LABEL, Mark, ObjectName, ReplicaKind};
+use pyql_engine::ownership::{Inventory, Mark, ObjectName, ReplicaKind};
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::Aspect;
 use pyql_source::shard::Shard;
@@ -13,6 +13,7 @@ use pyql_types::{Row, Type, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::errors::RowFields;
+use super::mirror::LABEL_TRIGGER;
 use super::session::Session;
 use super::values::Parameter;
 
@@ -79,9 +80,12 @@ UNION ALL SELECT (attname, format_type(atttypid, atttypmod))::text FROM pg_attri
 
 /// The condition that the table with this oid has the write fence of a mirror or a source.
 fn is_fenced(oid: &str) -> String {
-    format!(
-        "EXISTS (SELECT FROM pg_trigger WHERE tgrelid = {oid} AND tgname IN ('_pyql_edit', '_pyql_guard'))"
-    )
+    format!("EXISTS (SELECT FROM pg_trigger WHERE tgrelid = {oid} AND tgname = '_pyql_guard')")
+}
+
+/// The condition that a mirror has created the table with this oid.
+fn is_labelled(oid: &str) -> String {
+    format!("EXISTS (SELECT FROM pg_trigger WHERE tgrelid = {oid} AND tgname = '{LABEL_TRIGGER}')")
 }
 
 /// The condition that the session's writes to the table with this oid would fire the action of a
@@ -134,21 +138,22 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
         return Ok(inventory);
     }
     let sql = format!(
-        "{FOUND} SELECT number, {} AND NOT {}, obj_description(of_table, 'pg_class'), \
+        "{FOUND} SELECT number, {} AND NOT {}, {}, \
          EXISTS (SELECT FROM pg_class WHERE oid = of_table AND relkind IN ('r', 'p')), \
          to_regclass('pyql.may_replace') IS NOT NULL FROM found",
         is_fenced("of_table"),
-        is_outside(session.connection.config.shard, "of_table")
+        is_outside(session.connection.config.shard, "of_table"),
+        is_labelled("of_table")
     );
     for row in session.fetch(&sql, parameters(names)).await? {
         let mark = match (
             row.field::<bool>(1)?,
-            row.field::<Option<&str>>(2)?,
+            row.field::<bool>(2)?,
             row.field::<bool>(3)?,
         ) {
             (true, _, _) => Mark::Fenced,
             (_, _, false) => Mark::Unknown,
-            (_, Some(LABEL), _) => Mark::Labelled,
+            (_, true, _) => Mark::Labelled,
             _ => Mark::Foreign,
         };
         let name = names.get((row.field::<i64>(0)? - 1) as usize);
@@ -218,7 +223,7 @@ pub(crate) fn create_proof() -> String {
             IF to_regclass(name) IS NULL THEN RETURN; END IF;
             EXECUTE 'LOCK TABLE ONLY ' || name || ' IN ACCESS SHARE MODE';
             own := to_regclass(name);
-            IF NOT {} AND obj_description(own, 'pg_class') IS DISTINCT FROM '{LABEL}' THEN
+            IF NOT {} AND NOT {} THEN
                 RAISE 'table % has no write fence, so pyql did not import or create it and leaves it untouched. \
                     Rename it directly in the database', name USING ERRCODE = '23000';
             END IF;
@@ -232,6 +237,7 @@ pub(crate) fn create_proof() -> String {
             END IF;
         END $$",
         is_fenced("own"),
+        is_labelled("own"),
         is_fenced("inhrelid"),
         cascades("own")
     )
@@ -267,16 +273,4 @@ pub(crate) async fn queue_proof(session: &mut Session, table: &Table) -> Result<
     session
         .queue("SELECT pyql.expect_own($1)", vec![name])
         .await
-}
-
-/// The statement that removes the labels from the tables and schemas of a mirror that is released.
-pub(crate) fn remove_labels() -> String {
-    format!(
-        "DO $$ DECLARE own record; BEGIN
-        FOR own IN SELECT o.* FROM pg_description, pg_identify_object(classoid, objoid, objsubid) AS o
-            WHERE description = '{LABEL}' AND o.type IN ('table', 'schema')
-        LOOP BEGIN
-            EXECUTE format('COMMENT ON %s %s IS NULL', own.type, own.identity);
-        EXCEPTION WHEN insufficient_privilege THEN END; END LOOP; END $$"
-    )
 }

@@ -43,8 +43,8 @@ const RESTORE: &str = "
 BEGIN
     FOR p IN DELETE FROM pyql.privileges WHERE name = wanted AND privilege ~ '^[A-Z]+$' RETURNING * LOOP
         BEGIN
-            EXECUTE CASE p.privilege WHEN 'OWNER' THEN format('ALTER TABLE %s OWNER TO %I', qualified, p.role)
-                ELSE format('GRANT %s %s ON %s TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
+            EXECUTE CASE p.privilege WHEN 'OWNER' THEN pg_catalog.format('ALTER TABLE %s OWNER TO %I', qualified, p.role)
+                ELSE pg_catalog.format('GRANT %s %s ON %s TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
                     qualified, p.role, CASE WHEN p.grantable THEN 'WITH GRANT OPTION' END) END;
         EXCEPTION WHEN syntax_error_or_access_rule_violation OR feature_not_supported THEN
             RAISE WARNING 'privileges on %: %', wanted, SQLERRM;

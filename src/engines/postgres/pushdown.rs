@@ -46,8 +46,6 @@ pub(super) struct ReaderState {
     /// The query for the applied index, which has no row if another program has written.
     pub(super) applied: Arc<str>,
     pub(super) layouts: Layouts,
-    /// The shard whose tables are read; `None` in a mirror.
-    pub(super) shard: Option<pyql_source::shard::Shard>,
     /// Whether the log says that the database does not qualify for native mode.
     has_warned: bool,
     /// That of the query which was translated last.
@@ -90,20 +88,17 @@ impl Session {
         translate::Server {
             profile: self.profile(),
             layouts: &self.reader.layouts,
-            is_source: self.reader.shard.is_some(),
         }
     }
 
-    /// An adopted table lacks the hidden key, so the server cannot hide its rows by key. It need not
+    /// A table in the server lacks the hidden key, so the server cannot hide its rows by key. It need not
     /// if the transaction has only inserted. The transaction's locks keep that answer valid.
     async fn without_new_hidden_keys<'a>(
         &mut self,
         call: QueryCall<'a>,
     ) -> Result<Cow<'a, [PendingRows]>, StorageError> {
         let mut all = Cow::Borrowed(call.pending);
-        let Some(shard) = self.reader.shard else {
-            return Ok(all);
-        };
+        let shard = self.connection.config.shard;
         for (at, pending) in call.pending.iter().enumerate() {
             let stored = self
                 .reader

@@ -1,20 +1,17 @@
-//! The prepared statements that find and write the rows of entries, in managed and adopted tables.
+//! The prepared statements that find and write the rows of entries.
 //!
 //! Each column's values travel as one array, so a statement's text is the same for any number of rows.
 //! Only a single row has another text, whose plan needs no join and starts much faster.
 //! Functions are qualified, since a source's search path may have a user's function that fits better.
 
-use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::batches;
 use pyql_engine::StorageError;
-use pyql_types::id::ObjectId;
-use pyql_types::name::{joined, quote};
+use pyql_types::name::joined;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, text};
 
 use super::errors::RowFields;
-use super::schema::{array_type, side_table};
 use super::session::Session;
 use super::values::{Parameter, receive};
 use super::{ownership, stored};
@@ -45,15 +42,6 @@ pub(crate) struct ServerType {
 }
 
 impl ServerColumn {
-    fn managed(name: &str, ty: Type) -> ServerColumn {
-        ServerColumn {
-            name: quote(name),
-            ty,
-            converted: None,
-            is_generated: false,
-        }
-    }
-
     /// The values at a position of some rows, as an array.
     fn list(&self, rows: &[Row], position: usize) -> Parameter {
         if self.converted.is_none() {
@@ -115,29 +103,6 @@ impl ServerColumn {
 }
 
 impl ServerTable {
-    /// A table that pyql has created.
-    pub(crate) fn managed(table: &Table) -> ServerTable {
-        let columns = table.columns.iter();
-        ServerTable {
-            name: table.qualified(),
-            columns: columns
-                .map(|column| ServerColumn::managed(&column.name, column.ty.clone()))
-                .collect(),
-            is_fenced: true,
-        }
-    }
-
-    /// The side table of an index, whose key is its first column.
-    pub(crate) fn side(index: ObjectId) -> ServerTable {
-        ServerTable {
-            name: side_table(index),
-            columns: ["entry", "owner"]
-                .map(|name| ServerColumn::managed(name, Type::Bytea))
-                .into(),
-            is_fenced: false,
-        }
-    }
-
     /// The query for at most `$1` rows for each list of values at `positions`, with NULL at `nulls`.
     pub(crate) fn search(
         &self,
@@ -265,7 +230,7 @@ impl ServerTable {
             let column = &self.columns[*position];
             match column.converted {
                 Some(_) => format!("${number}::text[]"),
-                None => format!("${number}::{}", array_type(&column.ty)),
+                None => format!("${number}::{}", stored::array_type(&column.ty)),
             }
         });
         let names = (1..=positions.len()).map(|number| format!("k{number}"));

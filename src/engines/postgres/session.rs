@@ -9,20 +9,16 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{BoxFuture, FutureExt, maybe_done};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::native::ServerProfile;
 use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
-use tokio_postgres::{
-    Client, CopyInSink, Row, RowStream, SimpleQueryMessage, SimpleQueryStream, Statement,
-};
+use tokio_postgres::{Client, Row, SimpleQueryMessage, SimpleQueryStream, Statement};
 
 use super::config::Config;
 use super::connection::{KEEP_ALIVE, WatchedConnection};
-use super::extra_indexes::ExtraWork;
 use super::pushdown::ReaderState;
 use super::statements::Statements;
 use super::values::Parameter;
@@ -33,10 +29,8 @@ const VERSION_MIN: i32 = 130_000;
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// The keys of the advisory locks: of the only endpoint that may write, and of
-/// snapshots, which a change of tables must not overlap.
+/// The keys of the advisory lock of snapshots, which a change of tables must not overlap.
 const LOCK_CLASS: i32 = i32::from_be_bytes(*b"pyql");
-const WRITER_LOCK: i32 = 1;
 const SNAPSHOT_LOCK: i32 = 2;
 
 /// The maximum number of prepared statements of a session that is no reader.
@@ -79,22 +73,9 @@ SET enable_hashjoin = off;
 SET enable_mergejoin = off;
 SET jit = off;";
 
-/// Settings of the session that writes. A power loss may undo its last commits,
-/// which are then delivered again.
-const WRITER_SETTINGS: &str = "
-SET pyql.writer = on;
-SET lock_timeout = '2s';
-SET synchronous_commit = off;";
-
-/// Statements with one of these words use tables, side tables or cursors that a schema
-/// change may replace. The server adapts all others by itself.
-const CHANGING: [&str; 5] = [
-    "public.",
-    "\".\"",
-    "pyql.unique_",
-    "pyql_rows_",
-    "pyql_import",
-];
+/// Statements with one of these words use tables or cursors that a schema change may replace. The
+/// server adapts all others by itself.
+const CHANGING: [&str; 3] = ["public.", "\".\"", "pyql_import"];
 
 /// The approximate number of bytes that may still be in transit when the server has sent its last
 /// row.
@@ -108,7 +89,6 @@ pub struct Session {
     pub(super) limits_files: bool,
     pub(super) statements: Statements,
     pub(super) reader: ReaderState,
-    pub(super) extra_work: ExtraWork,
     queue: Vec<QueuedStatement>,
 }
 
@@ -136,7 +116,6 @@ impl Session {
                 limits_files: false,
                 statements: Statements::new(STATEMENTS_MAX),
                 reader: ReaderState::default(),
-                extra_work: ExtraWork::default(),
                 queue: Vec::new(),
             };
             session
@@ -170,28 +149,6 @@ impl Session {
     /// The version and the locale that the database had when this connection was opened.
     pub fn profile(&self) -> &ServerProfile {
         &self.profile
-    }
-
-    /// Connects for writing. Fails if another session of pyql writes to the
-    /// database.
-    pub(super) async fn connect_writer(
-        config: &Config,
-        runtime: &Runtime,
-    ) -> Result<Session, StorageError> {
-        let mut session = Session::connect(config, runtime).await?;
-        session.run(WRITER_SETTINGS).await?;
-        // Triggers and foreign keys that users have added would change other
-        // rows. Not every user may switch them off.
-        let triggers = "SET session_replication_role = replica";
-        if let Err(error) = session.run(triggers).await {
-            tracing::warn!(%error, "triggers of the replica's tables stay enabled");
-        }
-        let lock = format!("SELECT pg_try_advisory_lock({LOCK_CLASS}, {WRITER_LOCK})");
-        let locked = session.fetch(&lock, Vec::new()).await?;
-        match locked.first().map(|row| row.try_get(0)) {
-            Some(Ok(true)) => Ok(session),
-            _ => Err(StorageError::other_writer()),
-        }
     }
 
     /// Opens a snapshot that lasts until the end of the transaction. Changes of
@@ -276,27 +233,6 @@ impl Session {
         self.ask(sql, |client| client.batch_execute(sql)).await
     }
 
-    /// Creates an object without which a mirror is only slower. If the server refuses it, the log
-    /// says so and the open transaction goes on.
-    pub(super) async fn run_optional(
-        &mut self,
-        object: &str,
-        sql: &str,
-    ) -> Result<(), StorageError> {
-        self.send().await?;
-        match self
-            .run(&format!("SAVEPOINT optional; {sql}; RELEASE optional"))
-            .await
-        {
-            Err(error) if !matches!(error, StorageError::Locked { .. }) => {
-                self.run("ROLLBACK TO optional; RELEASE optional").await?;
-                tracing::warn!(%error, "the mirror lacks {object}");
-                Ok(())
-            }
-            done => done,
-        }
-    }
-
     /// Returns the prepared statement with this text.
     pub(super) async fn prepared(&mut self, sql: &str) -> Result<Statement, StorageError> {
         if let Some(Some(statement)) = self.statements.get(sql) {
@@ -367,18 +303,6 @@ impl Session {
         results.pop().ok_or_else(|| gone("a result"))
     }
 
-    /// Runs a query after the queued statements. The server sends
-    /// more rows while the first ones are used.
-    pub(super) async fn stream(
-        &mut self,
-        sql: &str,
-        parameters: Vec<Parameter>,
-    ) -> Result<RowStream, StorageError> {
-        self.send().await?;
-        self.ask(sql, |client| client.query_raw(sql, parameters))
-            .await
-    }
-
     /// Runs statements without parameters, and returns the number of rows that they have written.
     pub(super) async fn write(&mut self, sql: &str) -> Result<u64, StorageError> {
         let mut written = 0;
@@ -409,12 +333,6 @@ impl Session {
     /// Waits for rows to be received or sent, unless the connection falls silent.
     pub(super) async fn wait<T>(&self, rows: impl Future<Output = T>) -> Result<T, StorageError> {
         self.connection.wait(SOCKET_BYTES, rows).await
-    }
-
-    /// Begins a COPY FROM STDIN after the queued statements.
-    pub(super) async fn copy_in(&mut self, sql: &str) -> Result<CopyInSink<Bytes>, StorageError> {
-        self.send().await?;
-        self.ask(sql, |client| client.copy_in(sql)).await
     }
 
     /// Sends a statement and waits for its answer.

@@ -1,15 +1,12 @@
 //! How arrays and the types that a data cluster defines are stored, passed and compared.
 //!
-//! Arrays are native. Defined types are stored as text: the server's own enums could not use a
-//! label in the transaction that adds it, and would have other oids in each database.
-//! Vectors are stored as `real[]`, which needs no extension and which pgvector converts quickly.
+//! Arrays travel as they are, defined types as text, and vectors as `real[]`, which pgvector converts
+//! quickly. A mirror that lacks a type also stores its values as text.
 
 use std::sync::{Arc, LazyLock};
 
 use pyql_base::error::Result;
-use pyql_catalog::schema::Table;
 use pyql_expression::function::string::quote_literal;
-use pyql_types::name::quote;
 use pyql_types::packed::Kind;
 use pyql_types::packed::vector::Vector;
 use pyql_types::settings::Io;
@@ -62,11 +59,6 @@ fn as_texts(array: &Array, ty: &Type) -> Value {
         dimensions: array.dimensions.clone(),
         values: values.map(|value| printed(value, ty.element())).collect(),
     }))
-}
-
-/// The text of a literal of the [`server_type`].
-pub(super) fn literal_text(value: &Value, ty: &Type) -> String {
-    text::to_text(&printed_as_stored(value, ty), &Type::Text, Io::stored())
 }
 
 /// Appends a value as the server stores it, with one of the functions of [`binary`].
@@ -180,13 +172,24 @@ pub(super) fn sorted(value: &str, ty: &Type) -> String {
     )
 }
 
-/// The sort keys of a table's primary key.
-pub(super) fn key_order(table: &Table) -> String {
-    let key = table
-        .key_positions()
-        .into_iter()
-        .map(|position| &table.columns[position]);
-    key.map(|column| sorted(&quote(&column.name), &column.ty))
-        .collect::<Vec<_>>()
-        .join(", ")
+/// The type of an array of these values.
+pub(super) fn array_type(ty: &Type) -> String {
+    if is_listed_as_text(ty) {
+        "text[]".to_owned()
+    } else {
+        format!("{}[]", ty.without_modifier())
+    }
+}
+
+/// The declared type of a column.
+pub(super) fn column_type(ty: &Type) -> String {
+    match ty.element() {
+        // Versions before 15 refuse such scales.
+        Type::Numeric(Some((precision, scale))) if !(0..=*precision as i16).contains(scale) => {
+            ty.without_modifier().to_string()
+        }
+        element if element.is_defined() => column_type(&server_type(ty)),
+        element if element.is_string() => format!("{ty} COLLATE \"C\""),
+        _ => ty.to_string(),
+    }
 }

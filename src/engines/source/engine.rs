@@ -9,7 +9,7 @@ use pyql_catalog::collation::Collation;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{Result, Schemas};
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_db_server::query::Pushdown;
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
 use crate::layout::{Layouts, StoredColumn, Syntax};
+use crate::mirror::Mirror;
 use crate::statement::{Statement, Text, expect_written, texts};
 
 /// The address of a database.
@@ -268,6 +269,11 @@ pub trait Catalog: Send {
     /// from the database leaves out what that lacks.
     async fn creation(&mut self, schema: &Schema) -> Result<Creation>;
 
+    /// The same session, if it is one of a [mirror](crate::mirror).
+    fn mirror(&mut self) -> Option<&mut dyn Mirror> {
+        None
+    }
+
     /// Translates a schema change. The inner error names what the database cannot do.
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>>;
 }
@@ -482,7 +488,23 @@ pub trait Capture: Send {
     }
 }
 
-impl SchemaStep<'_> {
+impl<'a> SchemaStep<'a> {
+    pub(crate) fn new(
+        change: &'a SchemaChange,
+        schemas: Schemas<'a>,
+        last: &'a Arc<Schema>,
+        end: &'a Arc<Schema>,
+    ) -> SchemaStep<'a> {
+        SchemaStep {
+            change,
+            first: schemas.first,
+            before: schemas.before,
+            after: schemas.after,
+            last,
+            end,
+        }
+    }
+
     /// Whether a database without schemas and roles needs no statement for the change.
     pub fn stays_in_cluster(&self) -> bool {
         // Only the copies of a materialized view's rows are stored.

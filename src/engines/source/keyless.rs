@@ -13,6 +13,7 @@ use pyql_types::id::TableId;
 use pyql_types::name::joined;
 use pyql_types::{Row, Type, Value};
 
+use crate::conversion::RowConversion;
 use crate::engine::Queries;
 use crate::layout::Syntax;
 use crate::state::{bytes, columns, integer};
@@ -178,7 +179,7 @@ pub(crate) async fn add(
 pub(crate) async fn rewrite(
     connection: &mut dyn Queries,
     table: TableId,
-    convert: impl Fn(&mut Row) -> Result<()>,
+    conversion: &mut RowConversion,
 ) -> Result<()> {
     let mut after = i64::MIN + 1;
     loop {
@@ -192,12 +193,11 @@ pub(crate) async fn rewrite(
         while let page = next(connection).await?
             && !page.is_empty()
         {
-            for mut row in page {
+            for row in page {
                 after = split(&row).0;
-                convert(&mut row)?;
                 changes.extend([
                     KeylessChange::Remove(table, after),
-                    KeylessChange::Put(table, row),
+                    KeylessChange::Put(table, conversion.convert(&row)?),
                 ]);
             }
         }

@@ -9,6 +9,8 @@
 //! - [`refill`] creates the tables of an emptied source again;
 //! - `in_place` makes the tables a replica while the write fence is closed, and `arrival` adds more.
 //!
+//! A PostgreSQL [`mirror`] is written and read by the same code.
+//!
 //! pyql's own tables are in [`state`]. An engine provides its SQL through [`engine`] and [`layout`].
 //! Several data clusters can each have a [`shard`] of one database; [`shard_tables`] keeps their tables apart.
 //!
@@ -17,6 +19,7 @@
 mod arrival;
 pub mod capture;
 pub mod compare;
+pub mod conversion;
 mod counters;
 mod drift;
 pub mod engine;
@@ -26,6 +29,7 @@ mod in_place;
 mod keyless;
 pub mod layout;
 pub mod lineage;
+pub mod mirror;
 mod ownership;
 pub mod refill;
 pub mod service;

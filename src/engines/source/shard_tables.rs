@@ -102,7 +102,8 @@ pub async fn read(connection: &mut dyn Queries) -> Result<Vec<Holding>> {
         });
         let (name, tables) = listed.unzip();
         let is_claimed = (tables.is_some() || shard == Shard::FIRST)
-            && state::exists(connection, shard, "source").await?;
+            && state::exists(connection, shard, "source").await?
+            && (shard != Shard::FIRST || !crate::mirror::is_mirror(connection).await?);
         if tables.is_some() || is_claimed {
             found.push(Holding {
                 shard,

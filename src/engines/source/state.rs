@@ -1,4 +1,4 @@
-//! pyql's own tables in a source. They are in the schema `pyql`, or their names begin with `_pyql_`.
+//! pyql's own tables in a source or a [mirror](crate::mirror). They are in the schema `pyql`, or their names begin with `_pyql_`.
 //! Each [shard](Shard) has its own.
 //!
 //! | table | contents |
@@ -32,6 +32,8 @@ use crate::shard::Shard;
 /// The names of the entries that do not depend on the engine.
 pub(crate) mod entry {
     pub(crate) const CLAIM: &str = "claim";
+    /// Takes the place of [`CLAIM`] in a mirror, and has its data cluster once that is known.
+    pub(crate) const MIRROR: &str = "mirror";
     /// Its number is the highest that a step has had.
     pub(crate) const SWITCH: &str = "switch";
     /// Exists while the tables are a replica. Its number is the applied index.
@@ -70,6 +72,12 @@ pub(crate) mod entry {
 }
 
 pub(crate) const IDENTITY_COLUMNS: &str = "id integer PRIMARY KEY, uuid varchar(36) NOT NULL";
+
+pub(crate) const GUARD_COLUMNS: &str = "id integer PRIMARY KEY, is_closed boolean NOT NULL, refuses boolean NOT NULL, write_to text NOT NULL";
+
+/// The `id` of a mirror's row in the table `guard`. A mirror stays in sync while that row lets other
+/// programs write, until one of them does.
+pub(crate) const MIRROR_GUARD: u8 = 1;
 
 /// The table that only a source with a change stream gets.
 pub const HEARTBEAT: &str = "heartbeat";
@@ -125,7 +133,34 @@ pub async fn number(connection: &mut dyn Queries, sql: &str) -> Result<Option<i6
     row.map(|row| integer(row, 0)).transpose()
 }
 
-/// Creates the tables anew. The claim comes last, so that it implies the rest.
+/// Creates the tables that are missing, except for the one with the database's identity.
+pub(crate) async fn create_tables(connection: &mut dyn Queries) -> Result<()> {
+    let bytes = connection.syntax().bytes_type;
+    let definitions = [
+        format!(
+            "table_id bigint, row_key bigint, hash bigint NOT NULL, content {bytes} NOT NULL, \
+                 PRIMARY KEY (table_id, row_key), UNIQUE (table_id, hash, row_key)"
+        ),
+        format!("log_index bigint PRIMARY KEY, content {bytes} NOT NULL"),
+        "editor bigint PRIMARY KEY".to_owned(),
+        GUARD_COLUMNS.to_owned(),
+        format!("name varchar(32) PRIMARY KEY, number bigint NOT NULL, content {bytes} NOT NULL"),
+    ];
+    for (name, parts) in TABLES.into_iter().zip(definitions) {
+        create_table(connection, name, &parts).await?;
+    }
+    Ok(())
+}
+
+async fn create_table(connection: &mut dyn Queries, name: &str, parts: &str) -> Result<()> {
+    let syntax = connection.syntax();
+    let name = syntax.own(name);
+    let options = syntax.table_options;
+    let sql = format!("CREATE TABLE IF NOT EXISTS {name} ({parts}) {options}");
+    connection.run(&sql).await.map(drop)
+}
+
+/// Creates the tables of a source anew. The claim comes last, so that it implies the rest.
 pub(crate) async fn create(
     connection: &mut dyn Queries,
     claim: Claim,
@@ -133,25 +168,9 @@ pub(crate) async fn create(
     write_to: &str,
 ) -> Result<()> {
     drop_all(connection).await?;
+    create_tables(connection).await?;
+    create_table(connection, "identity", IDENTITY_COLUMNS).await?;
     let syntax = connection.syntax();
-    let bytes = syntax.bytes_type;
-    let definitions = [
-        format!("table_id bigint, row_key bigint, hash bigint NOT NULL, content {bytes} NOT NULL, \
-                 PRIMARY KEY (table_id, row_key), UNIQUE (table_id, hash, row_key)"),
-        format!("log_index bigint PRIMARY KEY, content {bytes} NOT NULL"),
-        "editor bigint PRIMARY KEY".to_owned(),
-        "id integer PRIMARY KEY, is_closed boolean NOT NULL, refuses boolean NOT NULL, write_to text NOT NULL".to_owned(),
-        format!("name varchar(32) PRIMARY KEY, number bigint NOT NULL, content {bytes} NOT NULL"),
-        IDENTITY_COLUMNS.to_owned(),
-    ];
-    for (name, parts) in TABLES.into_iter().chain(["identity"]).zip(definitions) {
-        let sql = format!(
-            "CREATE TABLE IF NOT EXISTS {} ({parts}) {}",
-            syntax.own(name),
-            syntax.table_options
-        );
-        connection.run(&sql).await?;
-    }
     let identity = syntax.own("identity");
     let fence = syntax.own("guard");
     let sql = [
@@ -319,7 +338,11 @@ async fn get_of<T: DeserializeOwned>(
     let rows = connection
         .fetch(&sql, &columns([Type::Int8, Type::Bytea]))
         .await?;
-    let read = |row: &Row| Ok((integer(row, 0)?, unpack(bytes(row, 1)?)?));
+    let read = |row: &Row| {
+        let content = unpack(bytes(row, 1)?);
+        let content = content.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+        Ok((integer(row, 0)?, content))
+    };
     rows.first().map(read).transpose()
 }
 
@@ -338,7 +361,8 @@ pub async fn put<T: Serialize + Sync>(
     connection.run(&sql).await.map(drop)
 }
 
-pub(crate) fn put_statements<T: Serialize>(
+/// The statements that store an entry in the open transaction.
+pub fn put_statements<T: Serialize>(
     syntax: &Syntax,
     name: &str,
     number: u64,
@@ -380,7 +404,7 @@ pub fn position_query(syntax: &Syntax, column: &str) -> String {
     let [source, edits, fence] = ["source", "edits", "guard"].map(|name| syntax.own(name));
     format!(
         "SELECT {column} FROM {source} WHERE name = '{}' AND NOT EXISTS (SELECT 1 FROM {edits}) \
-         AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)",
+         AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND (refuses OR id = {MIRROR_GUARD}))",
         entry::POSITION
     )
 }
@@ -390,6 +414,7 @@ pub(crate) fn fence_query(syntax: &Syntax) -> String {
     let fence = syntax.own("guard");
     let edits = syntax.own("edits");
     format!(
-        "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 WHEN is_closed AND refuses THEN 0 ELSE 1 END FROM {fence}"
+        "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 \
+         WHEN is_closed AND (refuses OR id = {MIRROR_GUARD}) THEN 0 ELSE 1 END FROM {fence}"
     )
 }

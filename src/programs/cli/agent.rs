@@ -83,6 +83,10 @@ pub(super) struct Agent {
     /// Stop this agent before you restore a backup into its database
     #[arg(long, env = "PYQL_REFILL", help_heading = "Replication")]
     refill: bool,
+    /// Gives a PostgreSQL mirror the functions of the database's owner, with the views, indexes and
+    /// checks that call them. The server runs these functions with the privileges of the agent's user
+    #[arg(long, env = "PYQL_TRUST_FUNCTIONS", help_heading = "Replication")]
+    trust_functions: bool,
     /// How far pyql may fall behind a PostgreSQL source's write-ahead log. Beyond this size, the
     /// replication slot is dropped and all tables are imported again
     #[arg(long, env = "PYQL_RETAINED_MAX", value_name = "SIZE", default_value = "10GB",
@@ -384,6 +388,7 @@ impl Agent {
             options: AgentOptions {
                 allows_unguarded: self.allow_unguarded,
                 refills: self.refill,
+                trusts_functions: self.trust_functions,
                 retained_bytes_max: self.retained_max as u64,
             },
         };

@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{EngineKind, Replica};
 use pyql_endpoint::{QueryRows, ReadLevel, RowStream};
+use pyql_executor::layout::has_side_table;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_parser::command::Isolation;
@@ -354,7 +356,7 @@ async fn autocommit(
     // A point write is logged without being evaluated here. So it must need no check by the leader,
     // and its result must fit the record from which a retry is answered.
     if !call.read_only
-        && !needs_leader_checks(call)
+        && !needs_leader_checks(cluster, call)
         && !call.plan.uses_temporary()
         && (call.uncommitted.is_none() || !returns_many_values(call.plan))
         && let Some(point) = caller.recognise(&call.plan.statement)?
@@ -379,17 +381,19 @@ async fn autocommit(
     write_and_commit(cluster, call).await
 }
 
-/// Whether a source keeps a write from being decided by the replicas: it is refused, or the source
-/// does not have all of the unique indexes.
-fn needs_leader_checks(call: &PlanCall<'_>) -> bool {
+/// Whether the replicas cannot decide a write: a source refuses it, or a unique index needs a side table,
+/// which sources and PostgreSQL mirrors lack.
+fn needs_leader_checks(cluster: &DataCluster, call: &PlanCall<'_>) -> bool {
     let schema = &call.schema;
     let tables = call.plan.tables.iter().filter_map(|id| schema.table(*id));
-    let mut uniques = tables
-        .flat_map(|table| &table.indexes)
-        .filter(|index| index.unique);
-    schema.source.is_some()
-        && (schema.is_closed()
-            || uniques.any(|index| index.predicate.is_some() || index.plain_columns().is_none()))
+    let has_postgres = || {
+        let is_postgres = |replica: &Replica| replica.location.engine() == EngineKind::Postgres;
+        let definition = cluster.definition();
+        definition.is_ok_and(|definition| definition.replicas.values().any(is_postgres))
+    };
+    schema.source.is_some() && schema.is_closed()
+        || tables.flat_map(|table| &table.indexes).any(has_side_table)
+            && (schema.source.is_some() || has_postgres())
 }
 
 fn write_and_commit<'a>(

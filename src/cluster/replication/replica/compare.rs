@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use pyql_catalog::{ClusterState, ReplicaState};
 use pyql_endpoint::{Fault, HashRequest, HashSubject, TableHash};
 use pyql_raft::command::Command;
-use pyql_types::Row;
 use pyql_types::id::{Incarnation, Index, ReplicaId, TableId};
+use pyql_types::{Row, Value};
 
 use super::agreed::{AgreedChunk, AgreedHashes};
 use super::results::{Reporter, minority};
@@ -183,14 +183,13 @@ impl ChunkComparer<'_> {
         replica.is_some_and(|replica| cluster.schema.is_managed_in(replica.endpoint, table))
     }
 
-    /// Whether a source takes part in a comparison. Its indexes have the order of the data cluster
-    /// only for integers, and each later chunk of another table would sort all of it.
+    /// Whether a source takes part in a comparison. Its indexes may not have texts in the order of the
+    /// data cluster, so each later chunk of such a table can sort all of it. The background comparison
+    /// pauses accordingly, but a new copy must not wait for that.
     fn is_hashed_in_place(self, chunk: &ChunkComparison<'_>) -> bool {
-        let is_ordered = |key: &Row| {
-            key.iter()
-                .all(|value| matches!(value, pyql_types::Value::Int(_)))
-        };
-        chunk.subject != HashSubject::Outcomes && chunk.after.is_none_or(is_ordered)
+        let has_text = |key: &Row| key.iter().any(|value| matches!(value, Value::Text(_)));
+        let is_slow = chunk.copy.is_some() && chunk.after.is_some_and(has_text);
+        chunk.subject != HashSubject::Outcomes && !is_slow
     }
 
     /// The replicas that can be compared now.

@@ -268,16 +268,11 @@ impl Writer {
         self.refusal = None;
         let mut done = self.apply_batch(batch, announce).await;
 
-        // A mirror must take every row, so an extra index that refuses a row has to go.
-        // Each round drops at least one index.
-        while let Err(error) = &done
-            && (error.data_error().is_some() || matches!(error, StorageError::Transaction { .. }))
-            && !self.session.may_refuse()
+        // A mirror must take every row, so an index or a constraint that refuses a row has to go.
+        while done.as_ref().is_err_and(is_refusal)
+            && self.session.repeat_carefully()
             && self.recover_position().await.is_ok()
-            && self
-                .session
-                .drop_refusing_indexes(&self.schema, error)
-                .await?
+            && !self.is_damaged
         {
             self.state = State::InDoubt;
             done = self.apply_batch(batch, announce).await;
@@ -749,6 +744,11 @@ impl Writer {
         self.state = State::Ready;
         Ok(())
     }
+}
+
+/// Whether the server has answered a statement with an error, other than for a lock.
+fn is_refusal(error: &StorageError) -> bool {
+    error.is_rejection() && !matches!(error, StorageError::Locked { .. })
 }
 
 /// The tables whose definitions differ.

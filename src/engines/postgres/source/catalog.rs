@@ -15,17 +15,16 @@ use pyql_source::engine::{
 };
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
+use pyql_source::mirror::Mirror;
 use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::alter::roles::ServerRoles;
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT, NAMES};
-use super::{
-    alter, intervals, layouts, other_users, publications, remainder, requirements, settings,
-};
-use crate::ownership;
+use super::{intervals, layouts, other_users, publications, remainder, requirements, settings};
+use crate::ddl::roles::ServerRoles;
+use crate::{ddl, ownership};
 
 /// The number of sequences that one query reads.
 const COUNTERS_MAX: usize = 200;
@@ -90,7 +89,7 @@ impl Catalog for SourceConnection {
 
     /// A new label of an enum cannot be used before its commit.
     async fn anticipate(&mut self, statement: &str) -> Result<()> {
-        if statement.starts_with("ALTER TYPE ") && statement.contains(alter::types::ADD_LABEL) {
+        if statement.starts_with("ALTER TYPE ") && statement.contains(ddl::types::ADD_LABEL) {
             // This fails if the type is not committed either. The transaction then adds the label.
             let _ = SourceConnection::open(&self.config, &self.runtime)
                 .await?
@@ -195,11 +194,15 @@ impl Catalog for SourceConnection {
 
     async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
         let roles = ServerRoles::read(self).await?;
-        Ok(alter::creation::creation(schema, &roles))
+        Ok(ddl::creation::creation(schema, &roles))
+    }
+
+    fn mirror(&mut self) -> Option<&mut dyn Mirror> {
+        if self.is_mirror { Some(self) } else { None }
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
-        for check in super::alter::locale_checks(step) {
+        for check in ddl::locale_checks(step) {
             if self.list(&check).await?.is_empty() {
                 return Ok(Err("a collation that the server lacks".to_owned()));
             }
@@ -237,12 +240,12 @@ impl Catalog for SourceConnection {
                     .to_owned(),
             ));
         }
-        let roles = if alter::needs_roles(step) {
+        let roles = if ddl::needs_roles(step) {
             ServerRoles::read(self).await?
         } else {
             ServerRoles::default()
         };
-        let mut translated = alter::translate(step, &roles);
+        let mut translated = ddl::translate(step, &roles);
         if let Ok(alteration) = &mut translated
             && matches!(
                 step.change,

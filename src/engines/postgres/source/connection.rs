@@ -1,4 +1,4 @@
-//! A session of a source. Values travel as text, whatever their types are.
+//! A session of a source or a mirror. Values travel as text, whatever their types are.
 
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
@@ -20,6 +20,7 @@ use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
 use super::exchange::{self, KnownTypes};
 use crate::Config;
 use crate::errors::storage_error;
+use crate::mirror::Account;
 use crate::session::Session;
 
 /// The settings on which the text of values depends.
@@ -67,7 +68,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "pyql.",
     bytes_type: "bytea",
-    mirror_type: Some(crate::schema::column_type),
+    mirror_type: Some(crate::stored::column_type),
     table_options: "",
     begin_read: "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY",
     begin_write: "BEGIN",
@@ -88,7 +89,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     },
 };
 
-pub(super) fn text(text: &str) -> String {
+pub(crate) fn text(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
@@ -118,10 +119,13 @@ pub(super) fn decode(text: &str, column: &StoredColumn) -> Result<Value> {
     })
 }
 
-pub(super) struct SourceConnection {
-    pub(super) session: Session,
-    pub(super) config: Config,
+pub(crate) struct SourceConnection {
+    pub(crate) session: Session,
+    pub(crate) config: Config,
     pub(super) runtime: Runtime,
+    pub(super) is_mirror: bool,
+    /// What a mirror has done to its definitions in the open transaction.
+    pub(crate) account: Option<Box<Account>>,
     query: Option<OpenQuery>,
     types: KnownTypes,
     exchanges: u64,
@@ -134,21 +138,33 @@ struct OpenQuery {
 }
 
 impl SourceConnection {
-    pub(super) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
+    pub(crate) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut session = Session::connect(config, runtime).await?;
         session.run(&format!("{FORMATS}; {SETTINGS}")).await?;
         Ok(SourceConnection {
             session,
             config: config.clone(),
             runtime: runtime.clone(),
+            is_mirror: false,
+            account: None,
             query: None,
             types: KnownTypes::default(),
             exchanges: 0,
         })
     }
 
+    /// As in a restore or in logical replication, only pyql's DDL has a search path. No function in the
+    /// database can then take the place of a built-in one.
+    pub(crate) async fn of_mirror(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
+        let mut connection = SourceConnection::open(config, runtime).await?;
+        connection.run("SET search_path = pg_catalog").await?;
+        connection.is_mirror = true;
+        connection.types.is_mirror = true;
+        Ok(connection)
+    }
+
     /// Runs a query, and returns its values as texts, which are empty for NULL.
-    pub(super) async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+    pub(crate) async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
         let columns = pyql_source::state::columns([const { pyql_types::Type::Text }; N]);
         let rows = self.fetch(sql, &columns).await?;
         let text = |value: &Value| {
@@ -165,13 +181,13 @@ impl SourceConnection {
     }
 
     /// The session, without the rows that are left of an open query.
-    pub(super) fn idle_session(&mut self) -> &mut Session {
+    pub(crate) fn idle_session(&mut self) -> &mut Session {
         self.query = None;
         &mut self.session
     }
 
     /// Runs a query with one column.
-    pub(super) async fn list(&mut self, sql: &str) -> Result<Vec<String>> {
+    pub(crate) async fn list(&mut self, sql: &str) -> Result<Vec<String>> {
         Ok(self
             .texts(sql)
             .await?

@@ -21,7 +21,7 @@ use super::capture::IDENTITIES;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
 use super::{access, closure, large_objects, opaque, outlines};
-use crate::release_collations::{LOCALE, locale};
+use crate::locale::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
 #[derive(Clone, Copy)]

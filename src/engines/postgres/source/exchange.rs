@@ -1,4 +1,4 @@
-//! Runs the statements of a source's writer as [prepared statements](crate::server_table).
+//! Runs the statements of the writer as [prepared statements](crate::server_table).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,7 +32,10 @@ const TABLES_MAX: usize = 4096;
 
 /// The server's types for the columns of the tables that were written, by the names of these.
 #[derive(Default)]
-pub(super) struct KnownTypes(HashMap<String, TableTypes>);
+pub(super) struct KnownTypes {
+    tables: HashMap<String, TableTypes>,
+    pub(super) is_mirror: bool,
+}
 
 struct TableTypes {
     columns: Arc<[StoredColumn]>,
@@ -43,22 +46,22 @@ struct TableTypes {
 impl KnownTypes {
     /// Asks the server unless the table is known. No statement may be queued.
     async fn table(&mut self, session: &mut Session, target: &Target) -> Result<ServerTable> {
-        let known = self.0.get(&target.name);
+        let known = self.tables.get(&target.name);
         if known.is_some_and(|known| !Arc::ptr_eq(&known.columns, &target.columns))
-            || self.0.len() > TABLES_MAX
+            || self.tables.len() > TABLES_MAX
         {
-            self.0.clear();
+            self.tables.clear();
             session.forget_statements();
         }
-        let converted = if let Some(known) = self.0.get(&target.name) {
+        let converted = if let Some(known) = self.tables.get(&target.name) {
             known.converted.clone()
         } else {
-            let converted = conversions(session, target).await?;
+            let converted = conversions(session, target, self.is_mirror).await?;
             let types = TableTypes {
                 columns: target.columns.clone(),
                 converted: converted.clone(),
             };
-            self.0.insert(target.name.clone(), types);
+            self.tables.insert(target.name.clone(), types);
             converted
         };
         let columns = target
@@ -81,7 +84,11 @@ impl KnownTypes {
 
 /// Finds the types without domains and modifiers. A cast to those could cut a value, or make a
 /// search fail; the assignment to the column checks them.
-async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<ServerType>>> {
+async fn conversions(
+    session: &mut Session,
+    target: &Target,
+    is_mirror: bool,
+) -> Result<Vec<Option<ServerType>>> {
     let sql = format!(
         "SELECT found.ty::oid, pg_catalog.format_type(found.ty, -1), \
          coalesce((SELECT {EQUALITY} FROM pg_type t WHERE t.oid = found.ty), '=') FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
@@ -98,7 +105,8 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
     let rows = session.fetch(&sql, Vec::new()).await?;
     let mut converted = Vec::new();
     for (row, column) in rows.iter().zip(target.columns.iter()) {
-        let is_same = is_binary(&column.ty)
+        // A mirror may store a citext as text, which is then compared without its case.
+        let is_same = (is_binary(&column.ty) || is_mirror && column.ty.is_citext())
             && row.field::<u32>(0)? == crate::stored::server_type(&column.ty).oid();
         let ty = ServerType {
             name: row.field(1)?,
@@ -109,7 +117,7 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
     Ok(converted)
 }
 
-/// Whether values of a type travel as they do for a mirror.
+/// Whether values of a type travel in the binary format.
 fn is_binary(ty: &Type) -> bool {
     ty.is_integer()
         || ty.is_vector()

@@ -1,4 +1,4 @@
-//! The write fence of a PostgreSQL source: a trigger on each table and partition.
+//! The write fence of a PostgreSQL source or mirror: a trigger on each table and partition.
 //!
 //! It fires once for each statement, also TRUNCATE, and holds an advisory lock until the end of the
 //! transaction. Closing the write fence takes that one lock, so it waits for the open writers without the
@@ -25,7 +25,10 @@ use super::large_objects;
 use super::publications;
 use super::requirements::may_silence_triggers;
 use crate::ownership::{self, FUNCTION, is_fence_of};
-use crate::write_fence::IS_OUTSIDER;
+
+/// Any role can set `pyql.writer`, so that only counts for those who control pyql's own objects.
+pub(crate) const IS_OUTSIDER: &str =
+    "NOT pg_catalog.has_schema_privilege('pyql'::text, 'CREATE'::text)";
 
 /// The entry with the statements that bring back the triggers which were set aside.
 const SET_ASIDE: &str = "triggers";
@@ -86,6 +89,21 @@ FROM used JOIN pg_sequence ON seqrelid = sequence JOIN pg_attribute ON (attrelid
 WHERE NOT seqcycle AND has_sequence_privilege(seqrelid, 'UPDATE') AND has_sequence_privilege(seqrelid, 'SELECT')
     AND typoutput::text IN ('int2out', 'int4out', 'int8out', 'numeric_out')";
 
+/// The statements that fence the table with this qualified name.
+pub(crate) fn create_trigger(table: &str, shard: Shard) -> String {
+    let [pass, function] = ["on", FUNCTION].map(|name| shard.name(name));
+    format!(
+        "CREATE TRIGGER {NAME} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
+         WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM '{pass}' OR {IS_OUTSIDER}) \
+         EXECUTE FUNCTION pyql.{function}(); {}",
+        enable_trigger(table)
+    )
+}
+
+fn enable_trigger(table: &str) -> String {
+    format!("ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {NAME}")
+}
+
 /// The quoted names of the source's tables. Materialized views cannot be written.
 fn tables(schema: &Schema) -> impl Iterator<Item = String> {
     let own = schema.tables.values();
@@ -133,7 +151,7 @@ impl WriteFence for SourceConnection {
             .await?;
         }
         shard_tables::leave(self).await?;
-        let in_use = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = 'pyql' AND tablename ~ '(identity|source|position)$'";
+        let in_use = "SELECT 1 FROM pg_catalog.pg_tables WHERE schemaname = 'pyql' AND tablename ~ '(identity|source)$'";
         if state::number(self, in_use).await?.is_none() {
             publications::restore(self).await?;
         }
@@ -145,20 +163,14 @@ impl WriteFence for SourceConnection {
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let is_own = is_fence_of(self.config.shard);
-        let [pass, function] = ["on", FUNCTION].map(|name| self.config.shard.name(name));
         let found = self
             .texts::<3>(&format!("{TRIGGERS} WHERE {is_own}"))
             .await?;
         let missing = tables(schema).filter_map(|table| {
-            let enable = format!("ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {NAME}");
             let sql = match found.iter().find(|trigger| trigger[0] == table) {
                 Some([.., enabled]) if enabled == "A" => return None,
-                Some(_) => enable,
-                None => format!(
-                    "CREATE TRIGGER {NAME} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
-                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM '{pass}' OR {IS_OUTSIDER}) \
-                     EXECUTE FUNCTION pyql.{function}(); {enable}"
-                ),
+                Some(_) => enable_trigger(&table),
+                None => create_trigger(&table, self.config.shard),
             };
             Some(locking(&table, &sql))
         });
@@ -245,7 +257,8 @@ impl WriteFence for SourceConnection {
         {
             self.run(&crate::stored::CREATE_CASE_FUNCTIONS).await?;
         }
-        if is_silent {
+        // A mirror has only the triggers that its owner has added.
+        if is_silent || self.is_mirror {
             return Ok(());
         }
         let sql = format!(

@@ -12,15 +12,22 @@ use pyql_types::Type;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::SourceConnection;
+use crate::mirror::staging;
 
 /// The columns of all tables: with the type, the category of its base type, and whether texts sort by
 /// their bytes. A domain's base type stands for it, since old rows may violate a NOT VALID check.
-fn columns_query() -> String {
+fn columns_query(is_mirror: bool) -> String {
+    // A mirror goes on after the restore of a dump, in which the user's types have other oids.
+    let ty = if is_mirror {
+        "typnamespace::regnamespace, typname"
+    } else {
+        "atttypid"
+    };
     format!("
     SELECT nspname, relname, attname,
         CASE typtype WHEN 'd' THEN format_type(typbasetype, typtypmod) ELSE format_type(atttypid, atttypmod) END,
         typcategory, attgenerated,
-        attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated),
+        attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, {ty}, atttypmod, attgenerated),
         attidentity, {EQUALITY}
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
@@ -36,7 +43,8 @@ pub(super) const EQUALITY: &str = "(SELECT 'OPERATOR(' || pronamespace::regnames
 type ListedColumn = [String; 10];
 
 pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
-    let listed = connection.texts::<10>(&columns_query()).await?;
+    let is_mirror = connection.is_mirror;
+    let listed = connection.texts::<10>(&columns_query(is_mirror)).await?;
     let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
     for column in &listed {
         by_table
@@ -49,12 +57,19 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
         .values()
         .filter(|table| stores_rows(schema, table.id))
         .filter_map(|table| {
-            let own = by_table.get(&(table.namespace.name(), &table.name))?;
+            let staged = is_mirror.then(|| staging::stand_in(table)).flatten();
+            let (own, name) = match &staged {
+                Some(copy) => (by_table.get(&("pyql", copy))?, format!("pyql.{copy}")),
+                None => (
+                    by_table.get(&(table.namespace.name(), &table.name))?,
+                    table.qualified(),
+                ),
+            };
             let columns = table.visible().map(|(_, column)| {
-                Some(stored(
-                    column,
-                    own.iter().find(|row| row[2] == column.name)?,
-                ))
+                let listed = own.iter().find(|row| row[2] == column.name)?;
+                let found = stored(column, listed);
+                let is_plain = is_mirror && listed[3] == "text" && column.ty.element().is_defined();
+                Some(if is_plain { as_text(found) } else { found })
             });
             let unknown = own.iter().find(|row| {
                 !row[2].is_empty() && row[5].is_empty() && table.column_named(&row[2]).is_none()
@@ -62,7 +77,7 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
             let layout = Layout {
                 unknown_column: unknown.map(|row| row[2].clone()),
                 table: table.clone(),
-                name: table.qualified(),
+                name,
                 has_transactions: true,
                 defaulted: Vec::new(),
                 columns: columns.collect::<Option<_>>()?,
@@ -77,6 +92,17 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
             Some((table.id, Arc::new(layout)))
         });
     Ok(layouts.collect())
+}
+
+/// Completes a column in which a mirror stores the values of a user-defined type as their texts.
+fn as_text(column: StoredColumn) -> StoredColumn {
+    let compared = |value| crate::stored::compared(value, &column.ty);
+    StoredColumn {
+        matched: (column.ty.is_citext())
+            .then(|| format!("{} = {}", compared(PLAIN), compared(SEARCHED))),
+        sorted: crate::stored::sorted(PLAIN, &column.ty),
+        ..column
+    }
 }
 
 fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {

@@ -5,14 +5,13 @@
 
 mod access;
 mod added;
-mod alter;
 mod capture;
 mod catalog;
 mod closure;
-mod connection;
+pub(crate) mod connection;
 mod definitions;
 mod exchange;
-mod fence;
+pub(crate) mod fence;
 mod intervals;
 mod large_objects;
 mod layouts;

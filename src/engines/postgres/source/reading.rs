@@ -1,4 +1,4 @@
-//! Lets a session of a source run queries as the session of a mirror does.
+//! Lets a session run the queries of clients.
 
 use pyql_db_server::connection::Result;
 use pyql_db_server::query::Pushdown;
@@ -12,7 +12,6 @@ use super::connection::SourceConnection;
 #[boxed_async]
 impl Reading for SourceConnection {
     async fn become_reader(&mut self) -> Result<()> {
-        self.session.reader.shard = Some(self.config.shard);
         let applied = position_query(self.syntax(), "number");
         self.idle_session().become_reader(&applied).await
     }

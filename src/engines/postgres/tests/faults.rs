@@ -133,7 +133,7 @@ async fn an_ordinary_user_is_enough() {
 async fn a_moved_position_is_found() {
     let mut pair = Pair::new(TABLES).await;
     assert_eq!(pair.writer.check().await, Ok(()));
-    let moved = "UPDATE pyql.position SET applied = applied - 1";
+    let moved = "DELETE FROM pyql.source WHERE name = 'position'";
     pair.server.run(&pair.config, moved).await;
     let found = pair.writer.check().await;
     assert!(matches!(found, Err(StorageError::Tampered(_))), "{found:?}");

@@ -36,7 +36,7 @@ impl<'a> Translator<'a> {
         if stored.form == Form::Converted && !self.is_returned(expression) {
             return refuse("a column whose type the import has converted");
         }
-        let sql = stored.value(&self.prefix(relation), &expression.ty);
+        let sql = stored.value(&prefix(relation), &expression.ty);
         if self.target.is_native {
             // The other replicas have the text that the server prints with the default settings.
             if stored.form != Form::Same
@@ -67,15 +67,6 @@ impl<'a> Translator<'a> {
             (Form::Same, None) => sql,
             _ => collated(sql, &expression.ty),
         })
-    }
-
-    /// What precedes the name of a table's column.
-    pub(super) fn prefix(&self, relation: RelationId) -> String {
-        if self.is_for_index {
-            String::new()
-        } else {
-            format!("r{}.", relation.0)
-        }
     }
 
     /// The relation and the layout, if the expression is a column that the server has.
@@ -253,4 +244,9 @@ pub(super) fn in_collation(sql: String, collation: Option<&str>) -> String {
         Some(collation) => format!("({sql} COLLATE {collation})"),
         None => sql,
     }
+}
+
+/// What precedes the name of a table's column.
+pub(super) fn prefix(relation: RelationId) -> String {
+    format!("r{}.", relation.0)
 }

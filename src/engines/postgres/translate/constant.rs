@@ -4,7 +4,6 @@ use pyql_base::limits::scope;
 use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::portable::is_portable;
-use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{Function, Intrinsic, Volatility};
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::settings::Io;
@@ -86,12 +85,6 @@ impl Translator<'_> {
                 Ok(built_in) => Ok(format!("'pg_catalog.{}'::{name}", built_in.name())),
                 Err(_) => refuse("a user's text search configuration"),
             };
-        }
-        if self.is_for_index {
-            return Ok(format!(
-                "{}::{name}",
-                quote_literal(&stored::literal_text(&value, ty))
-            ));
         }
         let mut bytes = Vec::new();
         stored::send(&value, ty, binary::send, &mut bytes);

@@ -25,9 +25,8 @@ use std::sync::Arc;
 use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Table;
 use pyql_db_server::query::{PushdownQuery, QueryCall, Untranslatable};
-use pyql_expression::context::{Context, FOLDING_UNITS};
-use pyql_expression::expression::Expression;
-use pyql_expression::query::{Query, RelationId};
+use pyql_expression::context::FOLDING_UNITS;
+use pyql_expression::query::RelationId;
 use pyql_types::{Type, Value};
 
 use crate::layout::Layouts;
@@ -39,7 +38,6 @@ use types::{Target, is_stored, refuse};
 pub(super) struct Server<'a> {
     pub(super) profile: &'a ServerProfile,
     pub(super) layouts: &'a Layouts,
-    pub(super) is_source: bool,
 }
 
 /// Translates a query. Also returns the settings that it needs, each as `name = value`.
@@ -75,38 +73,10 @@ pub(super) fn translate(
     Ok((query, translator.settings))
 }
 
-/// Translates a key or the predicate of an index on a table, so that translated queries match it.
-pub(super) fn indexed(
-    expression: &Expression,
-    relation: RelationId,
-    table: &Arc<Table>,
-    context: &Context,
-    server: Server<'_>,
-) -> Result<String, Untranslatable> {
-    let query = Query::nothing();
-    let call = QueryCall {
-        query: &query,
-        parameters: &[],
-        pending: &[],
-        schema: &context.schema,
-        context,
-    };
-    let mut translator = Translator::new(call, server);
-    translator.tables.insert(relation, table.clone());
-    translator.is_for_index = true;
-    if translator.target.is_native {
-        translator.argument(expression)
-    } else {
-        translator.expression(expression)
-    }
-}
-
 struct Translator<'a> {
     call: QueryCall<'a>,
     target: Target<'a>,
     server: Server<'a>,
-    /// Whether values are literals and columns have no alias, as CREATE INDEX needs them.
-    is_for_index: bool,
     key_columns: KeyColumns,
     /// The settings that the query needs.
     settings: Vec<String>,
@@ -134,7 +104,6 @@ impl<'a> Translator<'a> {
                 settings: &call.context.settings,
                 is_native: call.schema.native.is_on(),
             },
-            is_for_index: false,
             tables: HashMap::new(),
             key_columns: KeyColumns::default(),
             settings: Vec::new(),

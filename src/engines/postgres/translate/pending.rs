@@ -4,6 +4,7 @@
 //! uses the table's indexes for conditions, joins and ORDER BY, but only if the condition on the keys
 //! is outside the union, the arrays are behind OFFSET, and both sides have the same types.
 
+use crate::translate::column::prefix;
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Column, Table};
@@ -29,7 +30,7 @@ impl<'a> Translator<'a> {
         let mut sent = Vec::new();
         let mut lists = Vec::new();
         for (at, column) in table.columns.iter().enumerate() {
-            if column.hidden && self.server.is_source && self.layout_of(table, column).is_err() {
+            if column.hidden && self.layout_of(table, column).is_err() {
                 continue;
             }
             let stored = self.layout_of(table, column)?;
@@ -100,7 +101,7 @@ impl<'a> Translator<'a> {
                     .iter()
                     .filter(|column| *column.ty.element() != Type::Json);
                 let stored = columns.filter_map(|column| self.layout_of(table, column).ok());
-                all.extend(stored.map(|layout| self.prefix(*relation) + &layout.name));
+                all.extend(stored.map(|layout| prefix(*relation) + &layout.name));
             }
         }
         all.sort_unstable();

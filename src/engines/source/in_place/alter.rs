@@ -9,11 +9,10 @@ use std::sync::Arc;
 use pyql_base::error::Error;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Result, Schemas, failed};
+use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
-use pyql_engine::expression::TypeConversion;
 use pyql_engine::ownership::Footprint;
 use pyql_engine::source::message::{KeylessChange, SourceError, is_reimport};
 use pyql_types::id::{SchemaVersion, TableId};
@@ -22,10 +21,12 @@ use serde::{Deserialize, Serialize};
 
 use super::drops::WaitingDrops;
 use super::tables::Tables;
+use crate::conversion::RowConversion;
 use crate::engine::{Alteration, Connection, SchemaStep};
 use crate::fingerprint::{ENCODING, stored_shapes};
 use crate::keyless;
 use crate::layout::is_keyless;
+use crate::mirror::mirror_of;
 use crate::ownership;
 use crate::state::{self, entry};
 use crate::suspend::altered_tables;
@@ -188,10 +189,25 @@ pub(super) struct SchemaEntry {
     pub(super) is_reimport: bool,
     /// The table and position of a generated column that the last change has added. The server has
     /// computed its values at once, but for the log they are NULL until the step's rows are written.
-    unfilled: Option<(TableId, usize)>,
+    pub(super) unfilled: Option<(TableId, usize)>,
 }
 
 impl SchemaEntry {
+    /// A change may be translated with regard to the schema at the end of its step.
+    pub(super) fn of_steps(before: &Schema, steps: &[DdlBatch<'_>]) -> Result<SchemaEntry> {
+        let mut lasts = VecDeque::new();
+        let mut schema = Arc::new(before.clone());
+        for step in steps {
+            schema = Arc::new(schema.apply(step.changes).map_err(failed)?);
+            lasts.extend(step.changes.iter().map(|_| schema.clone()));
+        }
+        Ok(SchemaEntry {
+            version: before.version,
+            lasts,
+            ..SchemaEntry::default()
+        })
+    }
+
     pub(super) async fn begin(
         tables: &mut Tables,
         before: &Schema,
@@ -208,14 +224,6 @@ impl SchemaEntry {
                 is_reimport: true,
                 ..SchemaEntry::default()
             });
-        }
-
-        // A change may be translated with regard to the schema at the end of its step.
-        let mut lasts = VecDeque::new();
-        let mut schema = Arc::new(before.clone());
-        for step in steps {
-            schema = Arc::new(schema.apply(step.changes).map_err(failed)?);
-            lasts.extend(step.changes.iter().map(|_| schema.clone()));
         }
 
         // A journal for the same version means that an earlier attempt at this entry was
@@ -238,11 +246,9 @@ impl SchemaEntry {
         }
 
         Ok(SchemaEntry {
-            version: before.version,
-            lasts,
             interrupted,
             has_committed: interrupted.is_some(),
-            ..SchemaEntry::default()
+            ..SchemaEntry::of_steps(before, steps)?
         })
     }
 
@@ -278,25 +284,40 @@ impl SchemaEntry {
         self.done += 1;
     }
 
+    /// Returns the schemas after the step of the next change, and at the end of the entry.
+    fn advance(&mut self, after: &Arc<Schema>) -> [Arc<Schema>; 2] {
+        let last = self.lasts.pop_front().unwrap_or_else(|| after.clone());
+        let end = self.lasts.back().unwrap_or(&last).clone();
+        [last, end]
+    }
+
+    /// Like [`SchemaEntry::change`], in a mirror.
+    pub(super) async fn change_mirror(
+        &mut self,
+        tables: &mut Tables,
+        change: &SchemaChange,
+        schemas: Schemas<'_>,
+    ) -> Result<()> {
+        let [last, end] = &self.advance(schemas.after);
+        let step = SchemaStep::new(change, schemas, last, end);
+        let next = self.lasts.front();
+        let ends_step = next.is_none_or(|next| !Arc::ptr_eq(next, last));
+        change_copies(tables, step).await?;
+        let mirror = mirror_of(&mut *tables.connection)?;
+        mirror.change(step, ends_step).await?;
+        self.unfilled = unfilled_column(change, schemas.after);
+        tables.use_schema(schemas.after);
+        Ok(())
+    }
+
     pub(super) async fn change(
         &mut self,
         tables: &mut Tables,
         change: &SchemaChange,
         schemas: Schemas<'_>,
     ) -> Result<()> {
-        let last = &self
-            .lasts
-            .pop_front()
-            .unwrap_or_else(|| schemas.after.clone());
-        let end = &self.lasts.back().unwrap_or(last).clone();
-        let step = SchemaStep {
-            change,
-            first: schemas.first,
-            before: schemas.before,
-            after: schemas.after,
-            last,
-            end,
-        };
+        let [last, end] = &self.advance(schemas.after);
+        let step = SchemaStep::new(change, schemas, last, end);
 
         // After a reimport the user's tables have the change already, and only pyql's copies of
         // rows are left. A change that an interrupted attempt has made must not be made twice.
@@ -536,32 +557,13 @@ async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> 
         SchemaChange::DropTable(_) | SchemaChange::AddPrimaryKey { .. } => {
             keyless::change(connection, &[KeylessChange::Clear(table.id)]).await
         }
-        SchemaChange::AddColumn { fill, .. } => {
-            keyless::rewrite(connection, table.id, |row: &mut Row| {
-                row.insert(row.len() - 1, Value::clone(fill));
-                Ok(())
-            })
-            .await
-        }
-        SchemaChange::SetType {
-            column, ty, using, ..
-        } if !step.change.only_widens(step.before) => {
-            let position = table.position(*column).unwrap_or_default();
-            let conversion =
-                TypeConversion::parse(using, table, step.before, ty).map_err(failed)?;
-            keyless::rewrite(connection, table.id, |row: &mut Row| {
-                row[position] = conversion.of(row).map_err(failed)?;
-                Ok(())
-            })
-            .await
-        }
-        SchemaChange::DropColumn { column, .. } => {
-            let position = table.position(*column).unwrap_or_default();
-            keyless::rewrite(connection, table.id, |row: &mut Row| {
-                row.remove(position);
-                Ok(())
-            })
-            .await
+        SchemaChange::SetType { .. } if step.change.only_widens(step.before) => Ok(()),
+        SchemaChange::AddColumn { .. }
+        | SchemaChange::SetType { .. }
+        | SchemaChange::DropColumn { .. } => {
+            let new = table_of(step.after, table.id)?;
+            let mut conversion = RowConversion::new(step.change, step.before, table, new)?;
+            keyless::rewrite(connection, table.id, &mut conversion).await
         }
         _ => Ok(()),
     }

@@ -69,13 +69,14 @@ pub(super) struct Batch {
     queued_bytes: usize,
     /// The applied index that the source must have, until the second queued statement has shown it.
     unconfirmed: Option<Index>,
+    is_mirror: bool,
     old: HashMap<TableId, HashMap<Vec<u8>, Row>>,
     old_bytes: usize,
 }
 
 impl Batch {
     /// Queues the beginning of a transaction in a fenced source that has this applied index.
-    pub(super) fn begin(syntax: &Syntax, applied: Index) -> Batch {
+    pub(super) fn begin(syntax: &Syntax, applied: Index, is_mirror: bool) -> Batch {
         // The lock keeps out a second writer, and makes a cutback wait. SQLite locks the whole file.
         let lock = if syntax.engine == EngineKind::Sqlite {
             ""
@@ -94,6 +95,7 @@ impl Batch {
                 Statement::Number(position),
             ],
             unconfirmed: Some(applied),
+            is_mirror,
             ..Batch::default()
         }
     }
@@ -153,8 +155,12 @@ impl Batch {
             if found.is_some_and(Value::is_null) {
                 state::expect_fenced(connection).await?;
             }
-            if found != Some(&Value::Int(applied.0 as i64)) {
-                return Err(StorageError::failed("the position in the source has moved"));
+            match found {
+                Some(Value::Int(number)) if *number == applied.0 as i64 => {}
+                _ if self.is_mirror => {
+                    return Err(StorageError::tampered("the position in the database moved"));
+                }
+                _ => return Err(StorageError::failed("the position in the source has moved")),
             }
         }
         Ok(results.into_iter().skip(queued).collect())

@@ -17,6 +17,9 @@ use crate::layout::{Layout, StoredColumn};
 /// The number of rows that one query asks for. For more, the whole table is read.
 pub(super) const SEARCHED_MAX: usize = 100;
 
+/// The number of rows from which one scan is cheaper than searches.
+pub(super) const SCAN_ROWS_MIN: usize = 1000;
+
 /// Returns the address of a separate stored row for each row, or `None` if there is no such row.
 /// Addresses are empty in an engine that has none.
 pub(super) async fn addresses(

@@ -9,13 +9,14 @@
 //!
 //! The tables that the source has not brought are in `managed`.
 //!
-//! Queries are pushed down by the code that the engine has for its mirrors.
+//! A PostgreSQL mirror has the same writer and reader, see `mirror`.
 
 mod alter;
 mod batch;
 mod drops;
 mod locate;
 mod managed;
+mod mirror;
 mod read_back;
 mod reader;
 mod referenced;
@@ -42,6 +43,8 @@ use pyql_types::id::Index;
 
 pub(crate) use self::alter::accept;
 pub(crate) use self::managed::ReadableTables;
+pub(crate) use self::mirror::MirrorWriter;
+pub(crate) use self::reader::Reader;
 pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
 use crate::engine::{Connection, Engine};
@@ -88,7 +91,7 @@ impl Server for InPlace {
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
         let mut connection = self.engine.connect(runtime).await?;
         connection.become_reader().await?;
-        Ok(Box::new(reader::Reader::new(
+        Ok(Box::new(Reader::new(
             connection,
             self.database,
             self.layouts.clone(),

@@ -14,16 +14,13 @@ use pyql_types::Row;
 use pyql_types::encode::row_hash;
 use pyql_types::write::RowHash;
 
-use super::locate::{SEARCHED_MAX, addresses};
+use super::locate::{SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
 use super::rows::{self, RowChanges, differs_at};
 use super::tables::Search;
 use super::writer::Writer;
 use crate::engine::Queries;
 use crate::layout::{Assignment, Layout, StoredColumn, Syntax, is_keyless};
 use crate::statement::{Action, Statement, Text, texts};
-
-/// The number of rows without a key from which one scan is cheaper than searches.
-const SCAN_ROWS_MIN: usize = 1000;
 
 fn is_computed(column: &StoredColumn) -> bool {
     column.assignment == Assignment::Never

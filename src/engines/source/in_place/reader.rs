@@ -24,14 +24,14 @@ use crate::engine::Connection;
 use crate::layout::{Layouts, PLAIN};
 use crate::state;
 
-pub(super) struct Reader {
+pub(crate) struct Reader {
     tables: Tables,
     /// Whether [`QueryConnection::rows_where`] has rows left.
     is_searching: bool,
 }
 
 impl Reader {
-    pub(super) fn new(
+    pub(crate) fn new(
         connection: Box<dyn Connection>,
         database: uuid::Uuid,
         cache: Arc<LayoutCache>,
@@ -183,9 +183,7 @@ impl QueryConnection for Reader {
     }
 
     async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>> {
-        let (Some(layout), Among::Values { descending }) =
-            (self.tables.keyed_layout(table).await?, search.among)
-        else {
+        let Some(layout) = self.tables.keyed_layout(table).await? else {
             return Ok(None);
         };
         let syntax = self.tables.connection.syntax();
@@ -200,14 +198,17 @@ impl QueryConnection for Reader {
         else {
             return Ok(None);
         };
-        let sql = format!(
-            "{} WHERE NOT ({}){filter} ORDER BY {} {} LIMIT 1 OFFSET {}",
-            layout.select(),
-            column.is_null.replace(PLAIN, &column.name),
-            sorted.replace(PLAIN, &column.name),
-            if descending { "DESC" } else { "ASC" },
-            search.offset
-        );
+        let is_null = column.is_null.replace(PLAIN, &column.name);
+        let among = match search.among {
+            Among::Nulls => format!("{is_null}{filter}"),
+            Among::Values { descending } => format!(
+                "NOT ({is_null}){filter} ORDER BY {} {}",
+                sorted.replace(PLAIN, &column.name),
+                if descending { "DESC" } else { "ASC" }
+            ),
+        };
+        let offset = search.offset;
+        let sql = format!("{} WHERE {among} LIMIT 1 OFFSET {offset}", layout.select());
         let row = self
             .tables
             .connection
@@ -216,7 +217,7 @@ impl QueryConnection for Reader {
             .pop();
         Ok(row
             .map(|mut row| row.swap_remove(search.position))
-            .filter(|value| !value.is_null()))
+            .filter(|value| value.is_null() == matches!(search.among, Among::Nulls)))
     }
 
     async fn scan<'a>(
@@ -258,7 +259,10 @@ impl QueryConnection for Reader {
     }
 
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {
-        Ok(vec![false; tables.len()])
+        match self.tables.connection.mirror() {
+            Some(mirror) => mirror.are_small(tables).await,
+            None => Ok(vec![false; tables.len()]),
+        }
     }
 
     async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {

@@ -52,15 +52,7 @@ impl Writer {
             on_progress(rows);
         }
 
-        // A repeated delivery is answered from the stored outcomes, so they are a part of the copy.
-        let mut after = Index(0);
-        while let outcomes = copy.outcomes(after)?
-            && let Some((last, _)) = outcomes.last()
-        {
-            after = *last;
-            self.queue_outcomes(outcomes).await?;
-            self.flush().await?;
-        }
+        self.copy_outcomes(copy).await?;
 
         // The position commits with the rows, so that a crash leaves either the old replica or the
         // new.
@@ -75,6 +67,19 @@ impl Writer {
         // The survey may have changed the layouts, although the schema is the same.
         *self.reader_layouts.lock() = None;
         self.finish_changes().await
+    }
+
+    /// A repeated delivery is answered from the stored outcomes, so they are a part of a copy.
+    pub(super) async fn copy_outcomes(&mut self, copy: &mut dyn CopyReader) -> Result<()> {
+        let mut after = Index(0);
+        while let outcomes = copy.outcomes(after)?
+            && let Some((last, _)) = outcomes.last()
+        {
+            after = *last;
+            self.queue_outcomes(outcomes).await?;
+            self.flush().await?;
+        }
+        Ok(())
     }
 
     /// Begins the transaction, and deletes what the copy replaces.

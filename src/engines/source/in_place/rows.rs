@@ -13,7 +13,7 @@ use pyql_engine::{Reason, StorageError};
 use pyql_types::Row;
 use pyql_types::encode::row_hash;
 
-use super::locate::{SEARCHED_MAX, addresses};
+use super::locate::{SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
 use crate::compare::key_text;
 use crate::engine::Queries;
 use crate::layout::{Assignment, Layout, PLAIN, is_keyless};
@@ -143,12 +143,28 @@ impl TableWriter<'_> {
     async fn send(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
         let mut lengths: Vec<_> = batches(new).iter().rev().map(|batch| batch.len()).collect();
         let mut start = 0;
+        // A row keeps its address until it is written itself, so one scan can find them all.
+        let is_located = !matches!(action, Action::Insert)
+            && is_keyless(&self.layout.table)
+            && old.len() >= SCAN_ROWS_MIN;
+        let located = if is_located {
+            Some(self.conditions(old).await?)
+        } else {
+            None
+        };
         while let Some(length) = lengths.pop() {
             if length > 1 {
                 self.connection.run("SAVEPOINT batch").await?;
             }
             let end = start + length;
-            match self.run(action, &old[start..end], &new[start..end]).await {
+            let done = match &located {
+                Some(conditions) => {
+                    self.change(action, &new[start..end], &conditions[start..end])
+                        .await
+                }
+                None => self.run(action, &old[start..end], &new[start..end]).await,
+            };
+            match done {
                 Ok(()) => start = end,
                 Err(error) if length == 1 => {
                     let error = self.explain_miss(action, &old[start], error).await?;
@@ -182,24 +198,29 @@ impl TableWriter<'_> {
     }
 
     async fn run(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
-        let syntax = self.connection.syntax();
         let layout = self.layout;
-        let table = target(layout, false);
         if matches!(action, Action::Insert) || has_exact_key(layout) {
-            let statement = Statement::Rows(table, action.clone(), new.to_vec());
+            let statement = Statement::Rows(target(layout, false), action.clone(), new.to_vec());
             return self.connection.exchange(&[statement]).await.map(drop);
         }
         for (old, new) in old.chunks(SEARCHED_MAX).zip(new.chunks(SEARCHED_MAX)) {
             let conditions = self.conditions(old).await?;
-            let changes = new
-                .iter()
-                .zip(&conditions)
-                .map(|(row, condition)| table.change(syntax, action, row, condition));
-            let texts = combined("", "; ", changes)?;
-            for text in texts {
-                if let Text::Write(sql, rows) = text {
-                    expect_written(self.connection.run(&sql).await?, rows)?;
-                }
+            self.change(action, new, &conditions).await?;
+        }
+        Ok(())
+    }
+
+    /// Updates or deletes rows, each of which has its condition.
+    async fn change(&mut self, action: &Action, rows: &[Row], conditions: &[String]) -> Result<()> {
+        let syntax = self.connection.syntax();
+        let table = target(self.layout, false);
+        let changes = rows
+            .iter()
+            .zip(conditions)
+            .map(|(row, condition)| table.change(syntax, action, row, condition));
+        for text in combined("", "; ", changes)? {
+            if let Text::Write(sql, rows) = text {
+                expect_written(self.connection.run(&sql).await?, rows)?;
             }
         }
         Ok(())

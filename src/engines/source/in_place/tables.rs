@@ -15,6 +15,7 @@ use super::managed::Store;
 use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::{Layout, Layouts, is_keyless, layout_of, stores_rows};
+use crate::mirror::as_tables;
 use crate::state;
 use crate::statement::{Action, Statement};
 
@@ -37,6 +38,10 @@ pub(super) struct Tables {
     pub(super) connection: Box<dyn Connection>,
     /// The uuid of the source.
     pub(super) database: uuid::Uuid,
+    pub(super) is_mirror: bool,
+    /// The schema of the log.
+    pub(super) logged: Arc<Schema>,
+    /// The same schema, which a mirror stores [as tables](as_tables).
     pub(super) schema: Arc<Schema>,
     /// The part of the schema that the source has adopted.
     pub(super) adopted: Arc<Schema>,
@@ -62,12 +67,14 @@ pub(super) struct Search<'a> {
 
 impl Tables {
     pub(super) fn new(
-        connection: Box<dyn Connection>,
+        mut connection: Box<dyn Connection>,
         database: uuid::Uuid,
         cache: Option<Arc<LayoutCache>>,
     ) -> Tables {
         Tables {
             store: Store::new(connection.syntax()),
+            is_mirror: connection.mirror().is_some(),
+            logged: Arc::default(),
             connection,
             database,
             adopted: Arc::default(),
@@ -80,11 +87,17 @@ impl Tables {
     }
 
     pub(super) fn use_schema(&mut self, schema: &Arc<Schema>) {
-        (self.schema, self.layouts) = (schema.clone(), None);
-        self.adopted = if schema.is_shared() {
-            Arc::new(schema.adopted_by(self.database))
+        self.logged = schema.clone();
+        self.layouts = None;
+        self.schema = if self.is_mirror {
+            as_tables(schema)
         } else {
             schema.clone()
+        };
+        self.adopted = if self.schema.is_shared() {
+            Arc::new(schema.adopted_by(self.database))
+        } else {
+            self.schema.clone()
         };
     }
 

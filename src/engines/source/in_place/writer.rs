@@ -55,18 +55,18 @@ pub(super) struct Writer {
     is_unfinished: bool,
     runtime: Runtime,
     may_repair: Arc<AtomicBool>,
-    altering: SchemaEntry,
+    pub(super) altering: SchemaEntry,
     /// The oids of the objects that the open schema entry has defined.
     redefined: BTreeSet<u32>,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
     /// The shapes that the open schema entry must keep, so that the next check fails.
-    lost_shapes: BTreeMap<TableId, u64>,
+    pub(super) lost_shapes: BTreeMap<TableId, u64>,
     /// The foreign keys of the tables that were not imported, as of the last such check.
     outside_keys: Vec<ForeignKey>,
     own: OwnTables,
     sequences: SequenceEntries,
-    batch: Batch,
+    pub(super) batch: Batch,
     undo: UndoLog,
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
@@ -146,8 +146,10 @@ impl Writer {
         }
 
         // The owner may also have added foreign keys or changed readable tables, which is no
-        // failure.
-        self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
+        // failure. A mirror takes its rows despite such keys.
+        if !self.tables.is_mirror {
+            self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
+        }
         self.readable
             .check(&mut *self.tables.connection, &self.tables.store)
             .await?;
@@ -161,6 +163,9 @@ impl Writer {
     }
 
     async fn record_versions(&mut self) -> Result<()> {
+        if self.tables.is_mirror {
+            return Ok(());
+        }
         let redefined = std::mem::take(&mut self.redefined);
         drift::record(
             &mut *self.tables.connection,
@@ -457,14 +462,16 @@ impl Writer {
     /// The statements that store a schema, with the shapes that the tables have now.
     pub(super) async fn storing(&mut self, schema: &Schema) -> Result<String> {
         let database = self.tables.database;
-        shard_tables::follow(self.connection(), &arrival::held(schema, database)).await?;
+        if !self.tables.is_mirror {
+            shard_tables::follow(self.connection(), &arrival::held(schema, database)).await?;
+        }
         let syntax = self.connection().syntax();
-        let checked = unaltered(self.connection(), &schema.adopted_by(database)).await?;
+        self.tables.use_schema(&Arc::new(schema.clone()));
+        let checked = unaltered(&mut *self.tables.connection, &self.tables.adopted).await?;
         let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
         for (id, lost) in std::mem::take(&mut self.lost_shapes) {
             shapes.entry(id).and_modify(|shape| *shape = lost);
         }
-        self.tables.use_schema(&Arc::new(schema.clone()));
         let shapes = shape_statements(syntax, &shapes)?;
         Ok(format!(
             "{}; {shapes}",
@@ -529,9 +536,10 @@ impl WriteConnection for Writer {
         self.sequences = SequenceEntries::load(self.connection()).await?;
         self.readable = ReadableTables::load(self.connection()).await?;
         let syntax = self.connection().syntax();
-        self.readable.want(syntax, &schema, self.tables.database);
-        self.is_unfinished = true;
         self.tables.use_schema(&schema);
+        self.readable
+            .want(syntax, &self.tables.schema, self.tables.database);
+        self.is_unfinished = true;
         self.undo.undo(&mut self.tables, position.applied).await?;
         self.survey(false).await?;
         self.redefined.clear();
@@ -614,7 +622,8 @@ impl WriteConnection for Writer {
         (self.altering, self.can_roll_back) = (SchemaEntry::default(), true);
         self.check_shapes().await?;
         self.finish_changes().await?;
-        self.batch = Batch::begin(self.connection().syntax(), applied);
+        let is_mirror = self.tables.is_mirror;
+        self.batch = Batch::begin(self.connection().syntax(), applied, is_mirror);
         self.undo = UndoLog::begin(applied);
         Ok(())
     }

@@ -95,6 +95,8 @@ pub struct AgentOptions {
     pub allows_unguarded: bool,
     /// Whether a source that has lost all its rows gets them back without a command.
     pub refills: bool,
+    /// Whether a PostgreSQL mirror gets and runs the functions of the data cluster's owner.
+    pub trusts_functions: bool,
     /// The bytes of its log that a source's server may keep for the change stream.
     pub retained_bytes_max: u64,
 }
@@ -104,6 +106,7 @@ impl Default for AgentOptions {
         AgentOptions {
             allows_unguarded: false,
             refills: false,
+            trusts_functions: false,
             retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
         }
     }
@@ -115,11 +118,14 @@ impl AgentReplica {
     #[boxed_async]
     pub async fn start(
         runtime: &Runtime,
-        database: Box<dyn UserDatabase>,
+        mut database: Box<dyn UserDatabase>,
         uuid: uuid::Uuid,
         directory: PathBuf,
         options: AgentOptions,
     ) -> ErrorResult<Arc<AgentReplica>> {
+        if options.trusts_functions {
+            database.trust_functions();
+        }
         let disk = runtime.disk();
         let chunks = chunks(&directory);
         let removed = disk.remove_directory(&chunks);

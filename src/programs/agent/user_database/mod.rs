@@ -37,6 +37,9 @@ pub trait UserDatabase: Send + Sync {
         runtime: &Runtime,
     ) -> Result<OpenReplica, Fault>;
 
+    /// Lets a mirror have the functions of the data cluster's owner. Only PostgreSQL can run them.
+    fn trust_functions(&mut self) {}
+
     /// The data cluster whose rows the database has, and the tables of other
     /// programs. Changes nothing.
     async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError>;

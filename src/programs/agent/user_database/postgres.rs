@@ -41,6 +41,10 @@ impl UserDatabase for PostgresServer {
         ))
     }
 
+    fn trust_functions(&mut self) {
+        self.0.trusts_functions = true;
+    }
+
     async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError> {
         pyql_postgres::describe(&self.0, runtime).await
     }
@@ -54,14 +58,14 @@ impl UserDatabase for PostgresServer {
     }
 
     async fn set_write_to(&self, location: &str, runtime: &Runtime) -> Result<(), StorageError> {
-        pyql_postgres::set_write_to(&mut Session::connect(&self.0, runtime).await?, location).await
+        pyql_postgres::set_write_to(&self.0, location, runtime).await
     }
 
     async fn replica_schema(
         &self,
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        name_conflicts::replica(&mut Session::connect(&self.0, runtime).await?).await
+        name_conflicts::replica(&self.0, runtime).await
     }
 
     /// Whoever may create the tables may also create their triggers.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_lines;
+use pyql_catalog::EngineKind;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::Scope;
@@ -179,6 +180,15 @@ async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, 
     if let Some(user) = source.location.login()?.user {
         report.notes.push(format!(
             "role {user} can log in at once, as the owner of the pyql database"
+        ));
+    }
+    let is_postgres = |mirror: &&Database| mirror.engine.engine() == EngineKind::Postgres;
+    if let Some(mirror) = setup.mirrors.iter().find(is_postgres)
+        && !examined.schema.routines.is_empty()
+    {
+        report.notes.push(format!(
+            "{} gets the functions of the database's owner, and runs them for checks and indexes as the user in its URL",
+            mirror.name
         ));
     }
     let text = findings(source.engine.engine(), &examined.schema, &report);

@@ -153,7 +153,11 @@ impl Database {
                 tls: node.tls.clone(),
                 data: data.clone(),
                 login: LocalLogin::Refused,
-                options: AgentOptions::default(),
+                // The source runs the same functions, with credentials of the same operator.
+                options: AgentOptions {
+                    trusts_functions: true,
+                    ..AgentOptions::default()
+                },
                 consent: setup.accepted.clone(),
             };
             match RunningAgent::start(config, runtime).await {

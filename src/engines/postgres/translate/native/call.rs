@@ -1,5 +1,6 @@
 //! Translates calls in native mode. Every function is sent that needs neither a session nor a catalog.
 
+use crate::translate::column::prefix;
 use pyql_catalog::collation::Collation;
 use pyql_expression::collated::{as_call, as_server_key};
 use pyql_expression::evaluate::walk;
@@ -205,7 +206,7 @@ impl Translator<'_> {
         }
         // Without conversions in between, the expression matches the indexes of a source.
         let sql = match (self.stored(value), &value.kind) {
-            (Some((relation, stored)), _) => self.prefix(relation) + &stored.name,
+            (Some((relation, stored)), _) => prefix(relation) + &stored.name,
             (
                 _,
                 Kind::Call {

@@ -1,5 +1,6 @@
 //! Translates comparisons in native mode, in the forms for which the server finds its indexes.
 
+use crate::translate::column::prefix;
 use std::sync::Arc;
 
 use pyql_expression::collated::as_server_key;
@@ -100,7 +101,7 @@ impl Translator<'_> {
     ) -> Translated {
         let brackets = if quantifier.is_empty() { "" } else { "[]" };
         if let Some((relation, stored)) = self.stored(left) {
-            let own = self.prefix(relation) + &stored.name;
+            let own = prefix(relation) + &stored.name;
             match &stored.form {
                 Form::Citext(schema) => {
                     let right = format!("CAST({right} AS {schema}.citext{brackets})");

@@ -4,6 +4,7 @@
 //! its bytes. On the server the key is the text itself, so its collation must be followed through
 //! subqueries to the place that compares it.
 
+use crate::translate::column::prefix;
 use std::collections::HashMap;
 
 use pyql_catalog::collation::Collation;
@@ -83,7 +84,7 @@ impl Translator<'_> {
         if !collation.is_basic() && expected != Some(&self.server.profile.libraries) {
             return refuse("a replica with another version of ICU or the C library");
         }
-        let name = collations::name(collation, schema, self.server.is_source);
+        let name = collations::name(collation, schema);
         name.map_or_else(|| refuse("a collation that the replica lacks"), Ok)
     }
 
@@ -123,7 +124,7 @@ impl Translator<'_> {
         if let Some((relation, stored)) = self.stored(key)
             && matches!(stored.form, Form::Enum(_))
         {
-            return Ok(self.prefix(relation) + &stored.name);
+            return Ok(prefix(relation) + &stored.name);
         }
         if key.ty.kind() == Some(packed::Kind::Ltree) {
             return self.argument(key);

@@ -67,7 +67,6 @@ fn translated_for(
             ..Default::default()
         },
         layouts: &crate::layout::of_mirror(schema),
-        is_source: false,
     };
     translate(call, server).map(|translation| translation.0)
 }
@@ -230,7 +229,7 @@ async fn failures_are_told_apart() {
         let found = failure(verbatim(sql)).await;
         assert!(matches!(found, QueryFailure::Untranslatable(_)), "{sql}");
     }
-    let write = verbatim("DELETE FROM pyql.outcomes RETURNING ''::text");
+    let write = verbatim("DELETE FROM pyql.source_outcomes RETURNING ''::text");
     assert!(matches!(failure(write).await, QueryFailure::Database(_)));
 }
 

@@ -10,16 +10,15 @@ mod store;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Result, Schemas, failed};
+use pyql_db_server::connection::{Result, Schemas};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
-use pyql_engine::expression::TypeConversion;
 use pyql_engine::source::message::KeylessChange;
-use pyql_types::{Row, Value};
 use uuid::Uuid;
 
 pub(crate) use self::readable::ReadableTables;
 pub(super) use self::store::Store;
+use crate::conversion::RowConversion;
 use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::{is_keyless, layout_of, stores_rows};
@@ -63,55 +62,24 @@ impl ManagedChange<'_> {
 
         // Only a change of the columns or of the key affects the encoded rows. After any other
         // change, at most the index entries differ.
-        let mut converted = None;
-        let mut added = Value::Null;
-        match change {
-            SchemaChange::SetType {
-                column, ty, using, ..
-            } if !change.only_widens(before) => {
-                let conversion = TypeConversion::parse(using, old, before, ty).map_err(failed)?;
-                converted = Some((*column, conversion));
-            }
-            SchemaChange::AddColumn { fill, .. } => added = fill.clone(),
-            SchemaChange::DropColumn { .. }
+        let converts = match change {
+            SchemaChange::SetType { .. } => !change.only_widens(before),
+            SchemaChange::AddColumn { .. }
+            | SchemaChange::DropColumn { .. }
             | SchemaChange::AddPrimaryKey { .. }
-            | SchemaChange::DropPrimaryKey { .. } => {}
-            _ => {
-                return self
-                    .store
-                    .reindex(self.connection, old, new)
-                    .await
-                    .map(|()| false);
-            }
-        }
-
-        // Columns are matched by id, since their positions may have moved.
-        let positions: Vec<_> = new
-            .columns
-            .iter()
-            .map(|column| old.position(column.id))
-            .collect();
-        let mut number = 0;
-        let mut convert = |row: &Row| -> Result<Row> {
-            // All replicas number the rows in the order of the old key.
-            number += 1;
-            let mut values = Row::new();
-            for (column, position) in new.columns.iter().zip(&positions) {
-                values.push(match (&converted, position) {
-                    (Some((id, conversion)), _) if *id == column.id => {
-                        conversion.of(row).map_err(failed)?
-                    }
-                    (_, Some(at)) => row[*at].clone(),
-                    _ if column.hidden => Value::Int(number),
-                    _ => added.clone(),
-                });
-            }
-            Ok(values)
+            | SchemaChange::DropPrimaryKey { .. } => true,
+            _ => false,
         };
-        self.store
-            .rewrite(self.connection, old, new, &mut convert)
-            .await?;
-        Ok(true)
+        let store = self.store;
+        if converts {
+            let mut conversion = RowConversion::new(change, before, old, new)?;
+            store
+                .rewrite(self.connection, old, new, &mut conversion)
+                .await?;
+        } else {
+            store.reindex(self.connection, old, new).await?;
+        }
+        Ok(converts)
     }
 
     async fn change_owners(&mut self, before: &Schema, after: &Schema) -> Result<()> {

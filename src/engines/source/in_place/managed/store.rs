@@ -14,6 +14,7 @@ use pyql_types::id::TableId;
 use pyql_types::name::joined;
 use pyql_types::{Row, Type, Value, ordered};
 
+use crate::conversion::RowConversion;
 use crate::engine::Connection;
 use crate::layout::{StoredColumn, Syntax};
 use crate::state;
@@ -379,7 +380,7 @@ impl Store {
         connection: &mut dyn Connection,
         old: &Table,
         new: &Table,
-        convert: &mut (dyn FnMut(&Row) -> Result<Row> + Send),
+        conversion: &mut RowConversion,
     ) -> Result<()> {
         const ASIDE: i64 = 0;
         let sql = format!(
@@ -391,7 +392,7 @@ impl Store {
         let mut pages = Pages::after(None);
         while let Some(mut rows) = self.page_under(connection, ASIDE, old, &mut pages).await? {
             for row in &mut rows {
-                *row = convert(row)?;
+                *row = conversion.convert(row)?;
             }
             self.insert(connection, new, &rows).await?;
         }

@@ -1,0 +1,251 @@
+//! Creates the parts that are due, or finds out why they have to wait.
+
+use std::sync::Arc;
+
+use pyql_base::error::SqlState;
+use pyql_binder::{constant_context, is_declared_immutable};
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_engine::{ErrorCode, StorageError};
+use pyql_expression::binding::{Binding, table_expression};
+use pyql_source::engine::Translation;
+use pyql_types::id::ObjectId;
+
+use super::account::Retry;
+use super::{Editor, keys, reason_of};
+use crate::ddl::creation::{Generator, describe};
+use crate::ddl::parts::{Part, Phase};
+use crate::errors::has_class;
+use crate::privileges;
+
+/// Why a part is pending, and when it is tried again.
+type Obstacle = (String, Retry);
+
+impl Editor<'_> {
+    /// Creates all that is due, when the transaction has written its rows.
+    pub(super) async fn complete(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        self.account.resume(Retry::AtEnd);
+        self.create_due(schema, |_| true).await?;
+        for sql in std::mem::take(&mut self.account.leftovers) {
+            // It stays if the owner's objects need it.
+            let _ = self.attempt(&sql, schema).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the due types, functions and collations that a new column may need. `last` is the schema at
+    /// the end of the step.
+    pub(super) async fn create_types(&mut self, schema: &Arc<Schema>, last: &Schema) -> Result<()> {
+        // A sequence may yet become that of an identity, and a routine may yet get another owner.
+        self.create_due(schema, |part| match part {
+            Part::Sequence(_) => false,
+            Part::Routine(id) => is_owners(id, last),
+            _ => part.phase(schema) == Phase::Types,
+        })
+        .await
+    }
+
+    /// Creates some of the due parts. A part may need a later one, so those that fail are tried again
+    /// while any succeeds.
+    pub(super) async fn create_due(
+        &mut self,
+        schema: &Arc<Schema>,
+        is_wanted: impl Fn(Part) -> bool,
+    ) -> Result<()> {
+        let roles = self.account.server.roles.clone();
+        let generator = Generator::new(schema, &roles);
+        let mut has_progress = true;
+        while std::mem::take(&mut has_progress) {
+            self.account.resume(Retry::Soon);
+            for part in self.account.due_parts(schema) {
+                if is_wanted(part) && self.account.is_due(part) {
+                    match self.create(part, schema, &generator).await? {
+                        None => has_progress = true,
+                        Some((reason, retry)) => self.account.set_pending(part, reason, retry),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn create(
+        &mut self,
+        part: Part,
+        schema: &Arc<Schema>,
+        generator: &Generator<'_>,
+    ) -> Result<Option<Obstacle>> {
+        let sql = match self.statement(part, schema, generator).await? {
+            Ok(sql) => sql,
+            Err(reason) => {
+                self.withdraw(part, schema, generator).await?;
+                return Ok(Some((reason, Retry::Never)));
+            }
+        };
+        if let Some(obstacle) = self.obstacle(part, schema).filter(|_| !sql.is_empty()) {
+            return Ok(Some(obstacle));
+        }
+        if matches!(part, Part::ColumnType(..) | Part::Collation(..)) {
+            self.discard_dependents(part, schema).await?;
+        }
+        let mut done = self.attempt(&sql, schema).await?;
+        if done.as_ref().is_err_and(is_duplicate) {
+            if matches!(part, Part::Namespace(_) | Part::Extension(_)) {
+                self.account.set_borrowed(part);
+                return Ok(None);
+            }
+            if self.account.server.may_replace && self.move_aside(part, schema).await? {
+                done = self.attempt(&sql, schema).await?;
+            }
+        }
+        let Err(error) = done else {
+            self.account.set_created(part);
+            return Ok(None);
+        };
+        self.withdraw(part, schema, generator).await?;
+        // Only an attempt that has failed for a missing object is cheap to repeat.
+        let lacks_object = [*b"3F", *b"42", *b"55"]
+            .iter()
+            .any(|class| has_class(&error, *class));
+        let is_cheap = lacks_object && part.phase(schema) != Phase::Tables;
+        let retry = if is_cheap { Retry::Soon } else { Retry::AtEnd };
+        Ok(Some((reason_of(&error), retry)))
+    }
+
+    /// Makes sure that an object whose privileges are pending allows no more than it does in pyql.
+    async fn withdraw(
+        &mut self,
+        part: Part,
+        schema: &Schema,
+        generator: &Generator<'_>,
+    ) -> Result<()> {
+        if let (Part::Access(_), Some(object)) = (part, part.holder(schema))
+            && self.account.owns(object)
+        {
+            self.attempt(&generator.drop(part), schema).await??;
+        }
+        Ok(())
+    }
+
+    /// The SQL that creates a part in this mirror.
+    async fn statement(
+        &mut self,
+        part: Part,
+        schema: &Arc<Schema>,
+        generator: &Generator<'_>,
+    ) -> Result<Translation<String>> {
+        let table = part.table().and_then(|id| schema.table(id));
+        let is_running = !self.account.is_released;
+        Ok(match (part, table) {
+            (Part::LookupIndex(_, id), Some(table)) if is_running => {
+                Ok(keys::create_lookup_index(table, id, &self.account).unwrap_or_default())
+            }
+            (Part::RowIdentity(_), Some(table)) if is_running => Ok(keys::identify_rows(table)),
+            (Part::ColumnType(_, id) | Part::Collation(_, id), Some(table)) => {
+                self.retype(table, id, schema).await?
+            }
+            (Part::Table(_) | Part::PartitionKey(_) | Part::Generated(..), _) => {
+                Err("the server cannot add it to a table that exists".to_owned())
+            }
+            (Part::Sequence(id), _) => generator.create(part).map(|sql| {
+                let sequence = schema.sequences.get(&id);
+                let restore = sequence.map(|own| privileges::restore(own.namespace, &own.name));
+                format!("{sql}; {}", restore.unwrap_or_default())
+            }),
+            _ => generator.create(part),
+        })
+    }
+
+    /// Why the server must not get a part now.
+    pub(super) fn obstacle(&self, part: Part, schema: &Arc<Schema>) -> Option<Obstacle> {
+        let account = &self.account;
+        if let Some(need) = part
+            .needs(schema)
+            .into_iter()
+            .find(|need| !account.has(*need))
+        {
+            return Some((format!("it needs {}", describe(need, schema)), Retry::Soon));
+        }
+        if account.is_released {
+            return None;
+        }
+        let fires_always = |table, id| {
+            let mut triggers = schema.triggers_of(table).iter();
+            triggers.any(|own| own.id == id && matches!(own.enabled, 'A' | 'R'))
+        };
+        let reason = match part {
+            Part::Routine(_) if !self.connection.config.trusts_functions => {
+                "the agent does not trust functions"
+            }
+            Part::Routine(id) if !is_owners(id, schema) => {
+                "it belongs to another user than the owner of the database"
+            }
+            Part::Check(..) | Part::DomainCheck(..) if !is_pure(part, schema) => {
+                "it calls a function that is not immutable"
+            }
+            Part::Trigger(table, id) if fires_always(table, id) => {
+                "it would fire for pyql's writes"
+            }
+            Part::Trigger(..) | Part::ForeignKey(..) if !account.server.is_silent => {
+                "the agent's user may not set session_replication_role"
+            }
+            Part::Attachment(id) if schema.inherits_from(id).is_some() => {
+                "pyql reads and writes each table by itself"
+            }
+            Part::Durability(_) => "a mirror keeps its rows after a crash, and can be published",
+            Part::DefaultGrants(_) => "they would apply to the objects that pyql creates",
+            Part::Remark(_) | Part::Access(_)
+                if part
+                    .holder(schema)
+                    .is_some_and(|own| account.is_borrowed(own)) =>
+            {
+                "the database had the object before it joined"
+            }
+            _ => return None,
+        };
+        Some((reason.to_owned(), Retry::Never))
+    }
+}
+
+/// Whether a routine belongs to the owner of the data cluster. The server would run it with the
+/// privileges of the agent, for checks, indexes and generated columns.
+fn is_owners(routine: ObjectId, schema: &Schema) -> bool {
+    matches!(
+        schema.privileges_of(routine.0).owner,
+        None | Some(Role::DatabaseOwner)
+    )
+}
+
+/// Whether a check depends only on its row. Any other could have an effect in the server, with the
+/// privileges of the agent.
+fn is_pure(check: Part, schema: &Arc<Schema>) -> bool {
+    let table = match check {
+        Part::DomainCheck(domain, _) => schema.types.get(&domain).map(|own| own.value_table()),
+        _ => check.table().and_then(|id| schema.table(id)).cloned(),
+    };
+    let context = constant_context(schema);
+    let binding = Binding {
+        schema,
+        system: &context.system,
+        context: &context,
+    };
+    check.expressions(schema).into_iter().all(|sql| {
+        let bound = table
+            .as_ref()
+            .map(|table| table_expression(sql, table, &binding));
+        bound.is_some_and(|bound| {
+            bound.is_ok_and(|(expression, _)| is_declared_immutable(&expression, schema))
+        })
+    })
+}
+
+fn is_duplicate(error: &StorageError) -> bool {
+    let states = [
+        SqlState::DUPLICATE_FUNCTION,
+        SqlState::DUPLICATE_OBJECT,
+        SqlState::DUPLICATE_SCHEMA,
+        SqlState::DUPLICATE_TABLE,
+    ];
+    matches!(error.code(), Some(ErrorCode::Postgres(state)) if states.contains(&state))
+}

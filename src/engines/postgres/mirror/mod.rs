@@ -1,0 +1,231 @@
+//! The definitions of a [mirror](pyql_source::mirror).
+//!
+//! A mirror has the user's own definitions as far as its server can take them, and it never refuses a
+//! schema change. So it keeps account of each [part](Part) of the schema:
+//! - a new part is *due*, and is created at the end of its step;
+//! - a part that changes is altered as in a source, or else dropped and due again;
+//! - a part that cannot be created is *pending*. The table `pyql.pending` lists it, and the release
+//!   creates it. Only tables and their columns are never pending: they fall back to a plain form.
+
+mod account;
+mod change;
+mod column_changes;
+mod columns;
+mod copy;
+mod creating;
+mod dropping;
+mod keys;
+mod own_tables;
+mod rebuild;
+mod refusal;
+mod release;
+mod sequences;
+pub(crate) mod staging;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{Result, SMALL_BYTES};
+use pyql_engine::StorageError;
+use pyql_engine::apply::DdlBatch;
+use pyql_macros::boxed_async;
+use pyql_source::engine::{Queries, SchemaStep};
+use pyql_source::mirror::{Mirror, as_tables};
+use pyql_types::id::TableId;
+
+pub(crate) use self::account::Account;
+pub(crate) use self::own_tables::{LABEL_TRIGGER, refuse_old_form, remove_triggers};
+use crate::ddl::objects;
+use crate::ddl::parts::Part;
+use crate::errors::RowFields;
+use crate::source::connection::SourceConnection;
+use crate::values::Parameter;
+use crate::{locks, ownership, statistics};
+
+/// Changes the definitions of a mirror in an open transaction.
+struct Editor<'a> {
+    connection: &'a mut SourceConnection,
+    account: Box<Account>,
+    /// The parts whose dependents are being dropped. Dependencies can form a cycle.
+    dropping: BTreeSet<Part>,
+}
+
+impl<'a> Editor<'a> {
+    /// Continues with the account of the open transaction, or reads it.
+    async fn open(connection: &'a mut SourceConnection) -> Result<Editor<'a>> {
+        let account = match connection.account.take() {
+            Some(account) => account,
+            None => Box::new(Account::read(connection).await?),
+        };
+        Ok(Editor {
+            connection,
+            account,
+            dropping: BTreeSet::new(),
+        })
+    }
+
+    /// Keeps the account for the next call in the same transaction.
+    fn suspend(self) {
+        self.connection.account = Some(self.account);
+    }
+
+    async fn run(&mut self, sql: &str) -> Result<()> {
+        self.connection.run(sql).await.map(drop)
+    }
+
+    /// Runs statements with the names of a schema. If the server refuses one, they are all undone, and
+    /// its error is the inner one.
+    async fn attempt(&mut self, sql: &str, schema: &Schema) -> Result<Result<()>> {
+        if sql.is_empty() {
+            return Ok(Ok(()));
+        }
+        // A syntax error would keep a savepoint in the same text from being set.
+        self.run("SAVEPOINT attempt").await?;
+        let settings = objects::settings(schema);
+        let sql = format!("{settings}; {sql}; SET LOCAL search_path = pg_catalog; RELEASE attempt");
+        match self.run(&sql).await {
+            Err(error) if is_refusal(&error) => {
+                self.run("ROLLBACK TO attempt; RELEASE attempt").await?;
+                Ok(Err(error))
+            }
+            done => done.map(Ok),
+        }
+    }
+
+    /// Whether a partition gets the changes of its columns from its parent in the server.
+    fn is_attached(&self, table: TableId, schema: &Schema) -> bool {
+        schema.partition_parent(table).is_some() && self.account.has(Part::Attachment(table))
+    }
+}
+
+/// Whether an error is about a statement itself. After any other, a later attempt may succeed.
+fn is_refusal(error: &StorageError) -> bool {
+    const OF_SERVER: [&[u8]; 7] = [b"08", b"25", b"40", b"53", b"57", b"58", b"XX"];
+    let is_of_server = |state: &[u8]| OF_SERVER.iter().any(|class| state.starts_with(class));
+    // A missing file of an extension has the class of I/O errors.
+    !matches!(error, StorageError::Locked { .. })
+        && (error.failure()).is_some_and(|own| !is_of_server(&own.state) || own.state == *b"58P01")
+}
+
+/// The server's message without its details, which may quote rows.
+fn reason_of(error: &StorageError) -> String {
+    let failure = error.failure();
+    failure.map_or_else(|| error.to_string(), |failure| failure.message.clone())
+}
+
+#[boxed_async]
+impl Mirror for SourceConnection {
+    async fn lock(&mut self) -> Result<()> {
+        own_tables::lock(self).await
+    }
+
+    async fn restore_own_tables(&mut self) -> Result<()> {
+        own_tables::restore(self).await
+    }
+
+    async fn complete_own_tables(&mut self) -> Result<()> {
+        own_tables::complete(self).await
+    }
+
+    fn forget_transaction(&mut self) {
+        self.account = None;
+    }
+
+    async fn begin_changes(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        change::check_ownership(self.idle_session(), before, steps).await
+    }
+
+    async fn change(&mut self, step: SchemaStep<'_>, ends_step: bool) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.follow(step, ends_step).await?;
+        editor.suspend();
+        Ok(())
+    }
+
+    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.begin_copy(old, new).await?;
+        editor.suspend();
+        Ok(())
+    }
+
+    async fn give_way(
+        &mut self,
+        table: &Table,
+        schema: &Arc<Schema>,
+        refusal: &StorageError,
+    ) -> Result<bool> {
+        let mut editor = Editor::open(self).await?;
+        editor.account.learn(schema);
+        let has_dropped = editor.give_way(table, &as_tables(schema), refusal).await?;
+        editor.suspend();
+        Ok(has_dropped)
+    }
+
+    async fn finish(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.account.learn(schema);
+        let tables = &as_tables(schema);
+        editor.complete(tables).await?;
+        editor.account.store(editor.connection, tables).await
+    }
+
+    async fn truncate(&mut self, table: &Table) -> Result<()> {
+        // An older snapshot would see the truncated table as empty.
+        self.idle_session().exclude_snapshots().await?;
+        // The server refuses this for a table to which a foreign key refers.
+        let truncate = format!("TRUNCATE ONLY {}", table.qualified());
+        let block = format!("BEGIN {truncate}; EXCEPTION WHEN feature_not_supported THEN END;");
+        let sql = format!("{}; {}", ownership::proof(table), crate::ddl::block(&block));
+        self.run(&sql).await.map(drop)
+    }
+
+    async fn analyze(&mut self, table: &Table) -> Result<()> {
+        statistics::refresh(self.idle_session(), table).await
+    }
+
+    async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {
+        let sql = "SELECT WHERE pg_catalog.pg_relation_size($1::text::regclass) <= $2::int8";
+        let session = self.idle_session();
+        for table in tables {
+            let name = Parameter::bytes(table.qualified().into_bytes());
+            let parameters = vec![name, Parameter::integer(SMALL_BYTES)];
+            session.queue(sql, parameters).await?;
+        }
+        let results = session.send().await?;
+        Ok(results.iter().map(|rows| !rows.is_empty()).collect())
+    }
+
+    async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()> {
+        self.run("BEGIN").await?;
+        self.plan_for_scans().await?;
+        Editor::open(self).await?.release(schema, values).await?;
+        self.run("COMMIT").await.map(drop)
+    }
+
+    async fn log_ends(&mut self) -> Result<(i64, i64)> {
+        let sql = "SELECT pg_catalog.pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::int8, \
+                   pg_catalog.pg_wal_lsn_diff(pg_current_wal_flush_lsn(), '0/0')::int8";
+        let rows = self.idle_session().fetch(sql, Vec::new()).await?;
+        let row = rows.first();
+        let row = row.ok_or_else(|| StorageError::failed("the server's log has no end"))?;
+        Ok((end_of_records(row.field(0)?), row.field(1)?))
+    }
+
+    async fn lock_holders(&mut self) -> Result<Vec<String>> {
+        locks::holders(self.idle_session()).await
+    }
+}
+
+/// The end of the last record before a position in the server's log. A position
+/// in the header of a page is reported when the record before it fills its page.
+fn end_of_records(position: i64) -> i64 {
+    const PAGE_BYTES: i64 = 8192;
+    const HEADER_BYTES_MAX: i64 = 40;
+    match position % PAGE_BYTES {
+        header @ 0..=HEADER_BYTES_MAX => position - header,
+        _ => position,
+    }
+}

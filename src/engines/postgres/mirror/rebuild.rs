@@ -1,0 +1,177 @@
+//! Replaces a table by a new one with the rows that pyql computes.
+//!
+//! This follows a change that the server refuses, as for a view of the database's owner, or that it
+//! makes with other results. Objects of the owner keep the old table, which is moved aside.
+
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{Result, table_of};
+use pyql_engine::StorageError;
+use pyql_source::conversion::RowConversion;
+use pyql_source::engine::{Catalog, Queries};
+use pyql_source::layout::Layout;
+use pyql_source::statement::{Action, Statement, Target};
+use pyql_types::encode::row_hash;
+use pyql_types::id::TableId;
+use pyql_types::name::quote;
+use pyql_types::{Row, Value};
+
+use super::Editor;
+use crate::ddl::parts::{self, Part};
+use crate::privileges;
+
+/// The name of a new table until it takes the place of the old one.
+pub(crate) const INTERIM: &str = "_pyql_rebuilt";
+
+/// The number of rows that are converted at a time.
+const PAGE_ROWS: usize = 500;
+
+/// Converts rows that lack their hidden keys.
+pub(super) struct Conversion {
+    rows: RowConversion,
+    /// The number of all columns before the change, and of the visible ones after it.
+    widths: [usize; 2],
+}
+
+impl Conversion {
+    pub(super) fn new(
+        change: &SchemaChange,
+        id: TableId,
+        [before, after]: [&Arc<Schema>; 2],
+    ) -> Result<Conversion> {
+        let old = table_of(before, id)?;
+        let new = table_of(after, id)?;
+        Ok(Conversion {
+            rows: RowConversion::new(change, before, old, new)?,
+            widths: [old.columns.len(), new.visible().count()],
+        })
+    }
+
+    fn of(&mut self, mut row: Row) -> Result<Row> {
+        row.resize(self.widths[0], Value::Int(0));
+        let mut row = self.rows.convert(&row)?;
+        row.truncate(self.widths[1]);
+        Ok(row)
+    }
+}
+
+impl Editor<'_> {
+    /// Replaces a table of the schema `before` by that of the schema `after`. All its other parts are then due.
+    pub(super) async fn rebuild(
+        &mut self,
+        id: TableId,
+        change: &SchemaChange,
+        [before, after]: [&Arc<Schema>; 2],
+    ) -> Result<()> {
+        let old = table_of(before, id)?;
+        let new = table_of(after, id)?;
+        tracing::info!(table = %new.flat_name(), "the mirror replaces a table that it cannot alter");
+        self.create_types(after, after).await?;
+        let interim = Table {
+            name: INTERIM.to_owned(),
+            ..Table::clone(new)
+        };
+        // Subscribers must not get the rows again.
+        let has_rows = !after.is_partitioned(id);
+        let kind = if has_rows { "UNLOGGED TABLE" } else { "TABLE" };
+        let omissions = self.create_bare(&interim, kind, after, after).await?;
+        let name = interim.qualified();
+        if has_rows {
+            let conversion = Conversion::new(change, id, [before, after])?;
+            self.copy_rows(old, &interim, conversion).await?;
+            self.run(&format!("ALTER TABLE {name} SET LOGGED")).await?;
+        }
+        self.retire(old, before).await?;
+        self.run(&format!(
+            "ALTER TABLE {name} RENAME TO {}",
+            quote(&new.name)
+        ))
+        .await?;
+        for part in parts::of_object(id.0, after) {
+            self.account.set_due(part);
+        }
+        self.take_table(new, omissions).await
+    }
+
+    /// Drops a table or moves it aside, for a successor.
+    pub(super) async fn retire(&mut self, table: &Table, schema: &Arc<Schema>) -> Result<()> {
+        self.strip(table, schema).await?;
+        self.discard(Part::Table(table.id), schema).await.map(drop)
+    }
+
+    /// Discards pyql's parts that depend on a table, and saves for its successor the privileges that the
+    /// mirror's owner has granted.
+    pub(super) async fn strip(&mut self, table: &Table, schema: &Arc<Schema>) -> Result<()> {
+        self.discard(Part::Access(table.id.0), schema).await?;
+        let session = self.connection.idle_session();
+        privileges::save(session, table.namespace.name(), &table.name).await?;
+        session.send().await?;
+        self.discard_dependents(Part::Table(table.id), schema).await
+    }
+
+    async fn copy_rows(
+        &mut self,
+        from: &Table,
+        to: &Table,
+        mut conversion: Conversion,
+    ) -> Result<()> {
+        let from = self.layout(from).await?;
+        let to = self.layout(to).await?;
+        let target = Target {
+            name: to.name.clone(),
+            columns: to.columns.clone(),
+            key: Vec::new(),
+            defaulted: Vec::new(),
+            is_fenced: false,
+        };
+        let select = from.select();
+        self.run(&format!("DECLARE rebuilt NO SCROLL CURSOR FOR {select}"))
+            .await?;
+        let fetch = format!("FETCH {PAGE_ROWS} FROM rebuilt");
+        while let rows = self.connection.fetch(&fetch, &from.columns).await?
+            && !rows.is_empty()
+        {
+            let rows = rows.into_iter().map(|row| conversion.of(row));
+            let rows = rows.collect::<Result<_>>()?;
+            let insert = Statement::Rows(target.clone(), Action::Insert, rows);
+            self.connection.exchange(&[insert]).await?;
+        }
+        self.run("CLOSE rebuilt").await
+    }
+
+    /// Adds up the hashes of a table's rows, or of what a conversion makes of them.
+    pub(super) async fn sum(
+        &mut self,
+        table: &Table,
+        mut conversion: Option<Conversion>,
+    ) -> Result<u128> {
+        let layout = self.layout(table).await?;
+        self.connection
+            .open(&layout.select(), &layout.columns)
+            .await?;
+        let mut sum = 0u128;
+        while let rows = self.connection.next().await?
+            && !rows.is_empty()
+        {
+            for mut row in rows {
+                if let Some(conversion) = &mut conversion {
+                    row = conversion.of(row)?;
+                }
+                sum = sum.wrapping_add(row_hash(&row).0);
+            }
+        }
+        Ok(sum)
+    }
+
+    async fn layout(&mut self, table: &Table) -> Result<Arc<Layout>> {
+        let mut alone = Schema::empty();
+        alone.tables.insert(table.id, Arc::new(table.clone()));
+        let layout = self.connection.layouts(&alone).await?.remove(&table.id);
+        layout.ok_or_else(|| {
+            let name = table.flat_name();
+            StorageError::tampered(format!("table {name} or one of its columns is missing"))
+        })
+    }
+}

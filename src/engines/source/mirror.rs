@@ -1,0 +1,206 @@
+//! A mirror that has the user's own definitions, and is written by the same code as a source.
+//!
+//! Such a mirror has [pyql's own tables](crate::state) and the write fence of a source, but no claim.
+//! It never decides: what its server refuses, an engine leaves out as *pending*. Only PostgreSQL's DDL
+//! is strong enough for this form.
+
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{QueryConnection, Result, WriteConnection, unless_damaged};
+use pyql_engine::StorageError;
+use pyql_engine::apply::DdlBatch;
+use pyql_engine::position::LogPosition;
+use pyql_macros::boxed_async;
+use pyql_types::Value;
+use pyql_types::id::{ClusterId, Index};
+
+use crate::engine::{Connection, Queries, SchemaStep};
+use crate::in_place::{MirrorWriter, Reader};
+use crate::shard::Shard;
+use crate::state::{self, MIRROR_GUARD, entry};
+
+/// What an engine does for a mirror besides reading and writing rows. The methods that change
+/// definitions need an open transaction, in which [`Mirror::finish`] must follow them.
+#[boxed_async]
+pub trait Mirror: Send {
+    /// Makes the session the only one that writes. Fails if there is another.
+    async fn lock(&mut self) -> Result<()>;
+
+    /// Undoes what other programs have done to the definitions of pyql's own tables. A table that
+    /// lacks a column is dropped, and so counts as lost.
+    async fn restore_own_tables(&mut self) -> Result<()>;
+
+    /// Creates the engine's own tables and triggers, if they are missing.
+    async fn complete_own_tables(&mut self) -> Result<()>;
+
+    /// Discards what the session has kept of a transaction that has ended.
+    fn forget_transaction(&mut self);
+
+    /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
+    async fn begin_changes(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()>;
+
+    /// Follows a schema change. If it `ends_step`, rows may be written next.
+    async fn change(&mut self, step: SchemaStep<'_>, ends_step: bool) -> Result<()>;
+
+    /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy.
+    async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;
+
+    /// Drops the indexes or constraints that may have refused a row, and returns whether there were any.
+    async fn give_way(
+        &mut self,
+        table: &Table,
+        schema: &Arc<Schema>,
+        refusal: &StorageError,
+    ) -> Result<bool>;
+
+    /// Creates what has waited for the rows, and records what is pending.
+    async fn finish(&mut self, schema: &Arc<Schema>) -> Result<()>;
+
+    /// Empties a table, if the server has a faster way than DELETE.
+    async fn truncate(&mut self, table: &Table) -> Result<()>;
+
+    /// Updates the optimizer's statistics of a table that has got many rows.
+    async fn analyze(&mut self, table: &Table) -> Result<()>;
+
+    /// See [`QueryConnection::are_small`].
+    async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>>;
+
+    /// Creates what is pending, and removes all of pyql's own objects, in a transaction of its own.
+    async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()>;
+
+    /// See [`WriteConnection::log_ends`].
+    async fn log_ends(&mut self) -> Result<(i64, i64)>;
+
+    /// See [`WriteConnection::lock_holders`].
+    async fn lock_holders(&mut self) -> Result<Vec<String>>;
+}
+
+/// The schema as a mirror stores it. The mirror has the rows of all tables, also of those that an
+/// import hides, and it keeps those of a materialized view in an ordinary table.
+pub fn as_tables(schema: &Arc<Schema>) -> Arc<Schema> {
+    if schema.source.is_none() && !schema.views.values().any(|view| view.is_materialized()) {
+        return schema.clone();
+    }
+    let mut tables = Schema::clone(schema);
+    tables.source = None;
+    tables.views.retain(|_, view| !view.is_materialized());
+    Arc::new(tables)
+}
+
+pub(crate) fn mirror_of(connection: &mut dyn Connection) -> Result<&mut dyn Mirror> {
+    let mirror = connection.mirror();
+    mirror.ok_or_else(|| StorageError::failed("the database is no mirror"))
+}
+
+/// Makes a connection one that reads the mirror.
+pub async fn reading(mut connection: Box<dyn Connection>) -> Result<Box<dyn QueryConnection>> {
+    connection.become_reader().await?;
+    let reader = Reader::new(connection, uuid::Uuid::nil(), Arc::default());
+    Ok(Box::new(reader))
+}
+
+/// See [`pyql_db_server::connection::Server::writing`].
+pub async fn writing(
+    mut connection: Box<dyn Connection>,
+    born: Index,
+    runtime: &Runtime,
+) -> Result<Box<dyn WriteConnection>> {
+    mirror_of(&mut *connection)?.lock().await?;
+    let begin = connection.syntax().begin_write;
+    connection.run(begin).await?;
+    connection.enter().await?;
+    mirror_of(&mut *connection)?.restore_own_tables().await?;
+    create_guard(&mut *connection).await?;
+    state::create_tables(&mut *connection).await?;
+    add_missing_entries(&mut *connection, born).await?;
+    mirror_of(&mut *connection)?.complete_own_tables().await?;
+    connection.run("COMMIT").await?;
+    Ok(Box::new(MirrorWriter::new(connection, runtime)))
+}
+
+async fn add_missing_entries(connection: &mut dyn Queries, born: Index) -> Result<()> {
+    let syntax = connection.syntax();
+    let position = LogPosition {
+        applied: born,
+        ..LogPosition::default()
+    };
+    let entries = [
+        (
+            &[entry::MIRROR][..],
+            state::put_statements(syntax, entry::MIRROR, 0, &None::<ClusterId>)?,
+        ),
+        (
+            &[entry::POSITION],
+            state::put_statements(syntax, entry::POSITION, born.0, &position)?,
+        ),
+        (
+            &[entry::SCHEMA, entry::SHARED_SCHEMA],
+            state::put_statements(syntax, entry::SCHEMA, 0, &Schema::empty())?,
+        ),
+    ];
+    for (names, statements) in entries {
+        let table = syntax.own("source");
+        let names = names.join("', '");
+        let sql = format!("SELECT 1 FROM {table} WHERE name IN ('{names}')");
+        if state::number(connection, &sql).await?.is_none() {
+            connection.run(&statements).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the closed write fence, unless it exists.
+async fn create_guard(connection: &mut dyn Queries) -> Result<()> {
+    let guard = connection.syntax().own("guard");
+    let sql = format!(
+        "CREATE TABLE IF NOT EXISTS {guard} ({}); DELETE FROM {guard} WHERE id <> {MIRROR_GUARD}; \
+         INSERT INTO {guard} SELECT {MIRROR_GUARD}, true, true, 'the nodes of its pyql data cluster' \
+         WHERE NOT EXISTS (SELECT 1 FROM {guard})",
+        state::GUARD_COLUMNS
+    );
+    connection.run(&sql).await.map(drop)
+}
+
+/// Stores the location that the write fence names in its error.
+pub async fn set_write_to(connection: &mut dyn Connection, location: &str) -> Result<()> {
+    // The fence of a source is not a mirror's to change.
+    if state::claim_of(connection).await?.is_some() {
+        return Ok(());
+    }
+    let syntax = connection.syntax();
+    connection.run("CREATE SCHEMA IF NOT EXISTS pyql").await?;
+    create_guard(connection).await?;
+    let location = syntax.constant(&Value::text(location));
+    let update = format!("UPDATE {} SET write_to = {location}", syntax.own("guard"));
+    connection.run(&update).await.map(drop)
+}
+
+/// Whether pyql's own tables are those of a mirror.
+pub(crate) async fn is_mirror(connection: &mut dyn Queries) -> Result<bool> {
+    let table = connection.syntax().own_of(Shard::FIRST, "source");
+    let sql = format!("SELECT 1 FROM {table} WHERE name = '{}'", entry::MIRROR);
+    Ok(state::number(connection, &sql).await?.is_some())
+}
+
+/// The data cluster whose rows a mirror has; `None` in a new mirror.
+pub(crate) async fn cluster(connection: &mut dyn Queries) -> Result<Option<ClusterId>> {
+    let stored = state::get::<Option<ClusterId>>(connection, entry::MIRROR).await;
+    Ok(unless_damaged(stored)?.flatten().and_then(|entry| entry.1))
+}
+
+/// The data cluster whose rows a database has, and its schema there; `None` if it is no mirror.
+pub async fn replica(connection: &mut dyn Queries) -> Result<Option<(ClusterId, Arc<Schema>)>> {
+    let shard = connection.syntax().shard;
+    if !state::exists(connection, shard, "source").await? {
+        return Ok(None);
+    }
+    let Some(cluster) = cluster(connection).await? else {
+        return Ok(None);
+    };
+    // The agent must start, so that a damaged replica can be repaired.
+    let schema = unless_damaged(state::schema(connection).await)?;
+    Ok(Some((cluster, schema.flatten().unwrap_or_default())))
+}
