@@ -25,7 +25,8 @@ const SCHEMA: &str = "
 const MIGRATION: &str = "
     ALTER TABLE orders ADD note text DEFAULT 'none'; ALTER TABLE orders RENAME note TO remark;
     ALTER TABLE orders ALTER remark TYPE int USING length(remark) + floor(random()), ALTER remark DROP DEFAULT;
-    UPDATE orders SET net = net + remark; ALTER TABLE orders DROP remark;
+    UPDATE orders SET net = net + remark; ALTER TABLE orders ALTER remark TYPE text USING gen_random_uuid();
+    ALTER TABLE orders DROP remark;
     ALTER TYPE state RENAME TO status; ALTER TYPE status RENAME TO state;
     DROP INDEX orders_person_idx; CREATE INDEX ON orders (person)";
 
@@ -105,9 +106,14 @@ async fn mirror_runs_only_the_functions_that_its_operator_trusts() {
         CREATE TABLE t (id int PRIMARY KEY, a int GENERATED ALWAYS AS (own(id)) STORED,
             CONSTRAINT by_own CHECK (own(id) > 0), CONSTRAINT by_other CHECK (other(id) > 0),
             CONSTRAINT by_time CHECK (now() > '2000-01-01'));
+        CREATE VIEW secrets AS SELECT * FROM pg_catalog.PG_AUTHID;
+        CREATE TABLE keyless (n int); INSERT INTO keyless VALUES (1), (1);
+        ALTER TABLE keyless ADD a int GENERATED ALWAYS AS (other(n)) STORED;
         INSERT INTO t VALUES (1)";
     const CHECKS: &str = "SELECT string_agg(conname, ' ' ORDER BY conname) FROM pg_constraint WHERE conrelid = 't'::regclass AND contype = 'c'";
     let never = "check by_other of table public.t, ";
+    let keyless = "expression of column a of table public.keyless";
+    let view = "view public.secrets";
     let cases: [(_, &[&str], _, _); 2] = [
         (
             "careful",
@@ -115,14 +121,16 @@ async fn mirror_runs_only_the_functions_that_its_operator_trusts() {
             "NULL",
             format!(
                 "{never}check by_own of table public.t, check by_time of table public.t, \
-                expression of column a of table public.t, function public.other, function public.own"
+                {keyless}, expression of column a of table public.t, function public.other, function public.own, {view}"
             ),
         ),
         (
             "trusting",
             &["--trust-functions"],
             "by_own",
-            format!("{never}check by_time of table public.t, function public.other"),
+            format!(
+                "{never}check by_time of table public.t, {keyless}, function public.other, {view}"
+            ),
         ),
     ];
     let bed = Testbed::start().await;
@@ -135,7 +143,12 @@ async fn mirror_runs_only_the_functions_that_its_operator_trusts() {
         assert_in_sync(&bed, name).await;
         let client = bed.client(name).await;
         run(&client, CODE).await;
-        let running = [(CHECKS, checks), (PENDING, &pending), ("TABLE t", "1 2")];
+        let running = [
+            (CHECKS, checks),
+            (PENDING, &pending),
+            ("TABLE t", "1 2"),
+            ("SELECT sum(a) FROM keyless", "6"),
+        ];
         check(&mirror, &running, &mut wrong).await;
 
         remove_mirror(&client, &mirror).await;

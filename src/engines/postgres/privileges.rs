@@ -9,8 +9,8 @@ use super::session::Session;
 use super::values::Parameter;
 use crate::errors::RowFields;
 
-/// Creates the table of saved privileges, including `OWNER`, by the name of their table or
-/// sequence.
+/// Creates the table of saved privileges, by the name of their table or sequence. `OWNER` counts as one,
+/// and so does `SECURED`: a table that has lost its policies must show no rows rather than all.
 pub(super) const CREATE: &str = "
 CREATE SCHEMA IF NOT EXISTS pyql;
 CREATE TABLE IF NOT EXISTS pyql.privileges (
@@ -24,13 +24,17 @@ CREATE TABLE IF NOT EXISTS pyql.privileges (
 
 const SAVE: &str = "
 WITH saved AS (
-    SELECT c.oid, CASE $2::text WHEN 'public' THEN '' ELSE $2::text || '.' END || c.relname AS name, c.relowner, c.relacl FROM pg_class AS t
-    JOIN pg_class AS c ON c.relkind IN ('r', 'S') AND c.oid = ANY (t.oid || ARRAY(SELECT objid FROM pg_depend
+    SELECT c.oid, CASE $2::text WHEN 'public' THEN '' ELSE $2::text || '.' END || c.relname AS name,
+        c.relowner, c.relacl, c.relrowsecurity FROM pg_class AS t
+    JOIN pg_class AS c ON c.relkind IN ('r', 'p', 'S') AND c.oid = ANY (t.oid || ARRAY(SELECT objid FROM pg_depend
         WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = t.oid))
+        AND (c.oid = t.oid OR c.relkind = 'S')
     WHERE t.relnamespace = to_regnamespace(quote_ident($2::text)) AND t.relname = $1::text
 ), earlier AS (DELETE FROM pyql.privileges WHERE name IN (SELECT name FROM saved))
 INSERT INTO pyql.privileges (name, privilege, column_name, role, grantable)
 SELECT name, 'OWNER', NULL::text, pg_get_userbyid(relowner)::text, false FROM saved
+UNION ALL
+SELECT name, 'SECURED', NULL, '', false FROM saved WHERE relrowsecurity AND EXISTS (SELECT FROM pg_policy WHERE polrelid = saved.oid)
 UNION ALL
 SELECT name, g.privilege_type, l.column_name,
     CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee)::text END, g.is_grantable
@@ -44,6 +48,7 @@ BEGIN
     FOR p IN DELETE FROM pyql.privileges WHERE name = wanted AND privilege ~ '^[A-Z]+$' RETURNING * LOOP
         BEGIN
             EXECUTE CASE p.privilege WHEN 'OWNER' THEN pg_catalog.format('ALTER TABLE %s OWNER TO %I', qualified, p.role)
+                WHEN 'SECURED' THEN pg_catalog.format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', qualified)
                 ELSE pg_catalog.format('GRANT %s %s ON %s TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
                     qualified, p.role, CASE WHEN p.grantable THEN 'WITH GRANT OPTION' END) END;
         EXCEPTION WHEN syntax_error_or_access_rule_violation OR feature_not_supported THEN

@@ -75,7 +75,7 @@ SET jit = off;";
 
 /// Statements with one of these words use tables or cursors that a schema change may replace. The
 /// server adapts all others by itself.
-const CHANGING: [&str; 3] = ["public.", "\".\"", "pyql_import"];
+const CHANGING: [&str; 4] = ["public.", "\".\"", "pyql_import", "pyql.staged_"];
 
 /// The approximate number of bytes that may still be in transit when the server has sent its last
 /// row.

@@ -7,7 +7,7 @@ pub(crate) mod named_objects;
 pub(crate) mod objects;
 mod partitions;
 pub(crate) mod parts;
-mod privileges;
+pub(crate) mod privileges;
 pub(crate) mod properties;
 pub(crate) mod roles;
 pub(crate) mod table;

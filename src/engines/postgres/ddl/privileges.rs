@@ -224,7 +224,11 @@ pub(super) fn withdrawal(
         .privileges
         .contains_key(&oid)
         .then(|| Securable::find(oid, schema, context));
-    let Some((kind, on, _)) = securable.flatten().and_then(|object| object.granted) else {
+    let Some(Securable {
+        altered,
+        granted: Some((kind, on, _)),
+    }) = securable.flatten()
+    else {
         return Vec::new();
     };
     let mut holders: BTreeSet<_> = access.privileges.holders().collect();
@@ -242,6 +246,14 @@ pub(super) fn withdrawal(
     if let Some(table) = schema.table(TableId(oid)) {
         let policies = access.privileges.policies.iter();
         statements.extend(policies.map(|policy| drop_policy(policy, table)));
+        // The server's owner may have given other roles access.
+        if access.privileges.has_row_security {
+            statements.push(format!("ALTER {altered} ENABLE ROW LEVEL SECURITY"));
+        }
+    }
+    let sequence = schema.sequences.get(&ObjectId(oid));
+    if access.privileges.owner.is_some() && sequence.is_none_or(|own| own.owner.is_none()) {
+        statements.push(format!("ALTER {altered} OWNER TO CURRENT_USER"));
     }
     statements
 }
@@ -482,6 +494,11 @@ pub(super) fn catch_up(
         translate(oid, step, (server, context), out)?;
     }
     Ok(())
+}
+
+/// See [`Access::is_ready`].
+pub(crate) fn is_ready(oid: u32, schema: &Schema, server: &ServerRoles) -> bool {
+    Access::of(oid, schema, server).is_ready()
 }
 
 /// Whether the server's owner of an object is the counterpart of its owner in pyql.

@@ -255,7 +255,8 @@ impl Editor<'_> {
         let before = step.before;
         let part = Part::Namespace(new.oid());
         let Some(old) = parts::namespace(new.oid(), before) else {
-            return Ok(());
+            // The same step may move objects there.
+            return self.create_due(step.after, |own| own == part).await;
         };
         if self.account.owns(part) && self.translate(step).await? {
             return Ok(());
@@ -321,7 +322,7 @@ impl Editor<'_> {
                     .await?;
             }
             let statements = types::alter_without_checks(old, new, &context);
-            let may_alter = self.account.has(part) && self.obstacle(part, after).is_none();
+            let may_alter = self.account.owns(part) && self.obstacle(part, after).is_none();
             if may_alter {
                 for statement in &statements {
                     self.connection.anticipate(statement).await?;
@@ -382,7 +383,9 @@ impl Editor<'_> {
         {
             self.renew(object, before).await?;
         }
-        if !(self.account.owns(object) && self.account.has(part) && self.translate(step).await?) {
+        let may_alter =
+            self.account.owns(object) && self.account.has(part) && !self.lacks_roles(part, after);
+        if !(may_alter && self.translate(step).await?) {
             self.renew(part, before).await?;
         }
         Ok(())
@@ -509,11 +512,8 @@ fn outdated(step: SchemaStep<'_>) -> Vec<Part> {
         }
         Change::PutPartitioning { table, .. } => {
             let parents = before.table_above(*table).zip(after.table_above(*table));
-            let moved = parents.filter(|(old, new)| old != new);
-            moved
-                .map(|_| Part::Attachment(*table))
-                .into_iter()
-                .collect()
+            let is_moved = parents.is_some_and(|(old, new)| old != new);
+            Vec::from_iter(is_moved.then_some(Part::Attachment(*table)))
         }
         _ => Vec::new(),
     }

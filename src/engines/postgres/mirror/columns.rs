@@ -91,7 +91,9 @@ impl Editor<'_> {
         schema: &Arc<Schema>,
         last: &Arc<Schema>,
     ) -> Result<()> {
-        let omissions = self.create_bare(table, "TABLE", schema, last).await?;
+        let omissions = self
+            .create_bare(table, "TABLE", Form::DECLARED, [schema, last])
+            .await?;
         self.take_table(table, omissions).await
     }
 
@@ -126,20 +128,21 @@ impl Editor<'_> {
         }
     }
 
-    /// Creates a table with as much of its definition as the server takes. `kind` has the words after
-    /// CREATE, and `last` the partition key.
+    /// Creates a table in the form `fullest`, or in a plainer one if the server refuses that. `kind` has
+    /// the words after CREATE, and `last` the partition key.
     pub(super) async fn create_bare(
         &mut self,
         table: &Table,
         kind: &str,
-        schema: &Arc<Schema>,
-        last: &Arc<Schema>,
+        fullest: Form<'_>,
+        [schema, last]: [&Arc<Schema>; 2],
     ) -> Result<Omissions> {
         use Plainness::{Bare, Computed, Declared, Unpartitioned};
         let context = constant_context(schema);
-        let mut refusal = String::new();
+        let mut refusal = fullest.1.to_owned();
         let mut done = Ok(Omissions::new());
-        for plainness in [Declared, Computed, Unpartitioned, Bare] {
+        let all = [Declared, Computed, Unpartitioned, Bare].into_iter();
+        for plainness in all.filter(|own| *own >= fullest.0) {
             let form = Form(plainness, &refusal);
             let mut omissions = Omissions::new();
             let mut stored = table.clone();
@@ -153,11 +156,9 @@ impl Editor<'_> {
                 .reason_from(Unpartitioned)
                 .or_else(|| self.missing_need(key, last));
             let partitioning = obstacle.is_none().then_some(last);
-            omissions.extend(
-                obstacle
-                    .filter(|_| last.is_partitioned(table.id))
-                    .map(|reason| (key, reason)),
-            );
+            if last.is_partitioned(table.id) {
+                omissions.extend(obstacle.map(|reason| (key, reason)));
+            }
             let sql = table::create_bare(&stored, kind, partitioning, &context);
             done = self.attempt(&sql, schema).await?.map(|()| omissions);
             match &done {
@@ -190,7 +191,9 @@ impl Editor<'_> {
         let type_obstacle = bare
             .clone()
             .or_else(|| self.type_obstacle(table, column, schema));
-        if let Some(reason) = type_obstacle.filter(|_| plain.declared() != column.declared()) {
+        if plain.declared() != column.declared()
+            && let Some(reason) = type_obstacle
+        {
             omissions.push((Part::ColumnType(table.id, column.id), reason));
             stored = plain;
         } else if is_collatable(&column.ty)

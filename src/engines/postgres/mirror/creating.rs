@@ -1,11 +1,13 @@
 //! Creates the parts that are due, or finds out why they have to wait.
 
+use crate::ddl::privileges::is_ready;
 use std::sync::Arc;
 
 use pyql_base::error::SqlState;
 use pyql_binder::{constant_context, is_declared_immutable};
 use pyql_catalog::privilege::Role;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{FIRST_USER_OID, Schema};
+use pyql_catalog::stored_sql::{Fragment, StoredSql};
 use pyql_db_server::connection::Result;
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_expression::binding::{Binding, table_expression};
@@ -21,6 +23,8 @@ use crate::privileges;
 
 /// Why a part is pending, and when it is tried again.
 type Obstacle = (String, Retry);
+
+const LACKS_ROLES: &str = "the server lacks its owner, or a role of a restrictive policy";
 
 impl Editor<'_> {
     /// Creates all that is due, when the transaction has written its rows.
@@ -83,7 +87,10 @@ impl Editor<'_> {
                 return Ok(Some((reason, Retry::Never)));
             }
         };
-        if let Some(obstacle) = self.obstacle(part, schema).filter(|_| !sql.is_empty()) {
+        if !sql.is_empty()
+            && let Some(obstacle) = self.obstacle(part, schema)
+        {
+            self.withdraw(part, schema, generator).await?;
             return Ok(Some(obstacle));
         }
         if matches!(part, Part::ColumnType(..) | Part::Collation(..)) {
@@ -100,8 +107,14 @@ impl Editor<'_> {
             }
         }
         let Err(error) = done else {
-            self.account.set_created(part);
-            return Ok(None);
+            if is_opaque(part, schema) {
+                self.account.set_borrowed(part);
+            } else {
+                self.account.set_created(part);
+            }
+            // A released mirror gets what it can have of these privileges, and the rest is reported.
+            let is_partial = !sql.is_empty() && self.lacks_roles(part, schema);
+            return Ok(is_partial.then(|| (LACKS_ROLES.to_owned(), Retry::Never)));
         };
         self.withdraw(part, schema, generator).await?;
         // Only an attempt that has failed for a missing object is cheap to repeat.
@@ -157,6 +170,13 @@ impl Editor<'_> {
         })
     }
 
+    /// Whether a part is the privileges of an object, and the server has only some of the roles that they need.
+    pub(super) fn lacks_roles(&self, part: Part, schema: &Schema) -> bool {
+        let roles = &self.account.server.roles;
+        let has_roles = roles.of_mirror.as_ref().is_some_and(|all| !all.is_empty());
+        has_roles && matches!(part, Part::Access(oid) if !is_ready(oid, schema, roles))
+    }
+
     /// Why the server must not get a part now.
     pub(super) fn obstacle(&self, part: Part, schema: &Arc<Schema>) -> Option<Obstacle> {
         let account = &self.account;
@@ -184,6 +204,9 @@ impl Editor<'_> {
             Part::Check(..) | Part::DomainCheck(..) if !is_pure(part, schema) => {
                 "it calls a function that is not immutable"
             }
+            Part::View(_) if reads_catalog(part, schema) => {
+                "it would show the server's catalog with the privileges of the agent"
+            }
             Part::Trigger(table, id) if fires_always(table, id) => {
                 "it would fire for pyql's writes"
             }
@@ -202,6 +225,7 @@ impl Editor<'_> {
             {
                 "the database had the object before it joined"
             }
+            Part::Access(_) if self.lacks_roles(part, schema) => LACKS_ROLES,
             _ => return None,
         };
         Some((reason.to_owned(), Retry::Never))
@@ -238,6 +262,33 @@ fn is_pure(check: Part, schema: &Arc<Schema>) -> bool {
             bound.is_ok_and(|(expression, _)| is_declared_immutable(&expression, schema))
         })
     })
+}
+
+/// Whether a part is a type that only the server defines.
+fn is_opaque(part: Part, schema: &Schema) -> bool {
+    matches!(part, Part::Type(id) if schema.types.get(&id).is_some_and(|own| own.ty().is_opaque()))
+}
+
+/// Whether a view may read a table or view of `pg_catalog`, whose names all begin with `pg_`.
+fn reads_catalog(view: Part, schema: &Schema) -> bool {
+    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let names_relation = |text: &str| {
+        text.match_indices("pg_").any(|(at, _)| {
+            let is_start = !text[..at].ends_with(is_in_name);
+            is_start
+                && !text[at..]
+                    .trim_start_matches(is_in_name)
+                    .starts_with(['(', '.'])
+        })
+    };
+    let queries = view.expressions(schema).into_iter();
+    queries
+        .flat_map(StoredSql::fragments)
+        .any(|fragment| match fragment {
+            Fragment::Text(text) => names_relation(&text.to_lowercase()),
+            Fragment::Relation(oid) => *oid < FIRST_USER_OID,
+            _ => false,
+        })
 }
 
 fn is_duplicate(error: &StorageError) -> bool {

@@ -180,6 +180,10 @@ impl Editor<'_> {
                     dependents.extend(keys.map(|key| Part::ForeignKey(table.id, key.id)));
                 }
             }
+            // A table that is moved aside must not stay a partition.
+            Part::Table(id) if schema.partition_parent(id).is_some() => {
+                dependents.push(Part::Attachment(id));
+            }
             // A partition cannot change what it has inherited.
             _ if part.origin(schema).is_some() => {
                 dependents.extend(part.table().map(Part::Attachment))

@@ -3,6 +3,7 @@
 use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Column, Table};
 use pyql_expression::function::string::quote_literal;
+use pyql_source::layout::is_keyless;
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::name::{joined, quote};
 
@@ -24,7 +25,8 @@ pub(super) fn create_lookup_index(
 ) -> Option<String> {
     let index = table.indexes.iter().find(|index| index.id == id);
     let ids: Vec<ColumnId> = match index {
-        Some(index) => index.plain_columns().filter(|_| index.is_plain_tree())?,
+        Some(index) if index.is_plain_tree() => index.plain_columns()?,
+        Some(_) => return None,
         None => table.primary_key()?,
     };
     let columns: Vec<_> = ids.iter().filter_map(|id| table.column(*id)).collect();
@@ -81,13 +83,14 @@ pub(super) fn identify_rows(table: &Table) -> String {
     ))
 }
 
-/// Undoes [`identify_rows`] for a table that has no primary key.
+/// Undoes [`identify_rows`]. With a primary key, FULL was the choice of the mirror's owner.
 pub(super) fn reset_identity(table: &Table) -> String {
     let of = table.qualified();
     let oid = format!("{}::regclass", quote_literal(&of));
+    let has_key = !is_keyless(table);
     block(&format!(
-        "IF (SELECT relreplident = 'f' FROM pg_class WHERE oid = {oid}) \
-         AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = {oid} AND indisprimary AND indimmediate) \
+        "IF (SELECT relreplident = 'f' FROM pg_class WHERE oid = {oid}) AND NOT ({has_key} \
+         AND EXISTS (SELECT FROM pg_index WHERE indrelid = {oid} AND indisprimary AND indimmediate)) \
          THEN ALTER TABLE {of} REPLICA IDENTITY DEFAULT; END IF;"
     ))
 }

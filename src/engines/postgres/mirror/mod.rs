@@ -84,7 +84,8 @@ impl<'a> Editor<'a> {
         // A syntax error would keep a savepoint in the same text from being set.
         self.run("SAVEPOINT attempt").await?;
         let settings = objects::settings(schema);
-        let sql = format!("{settings}; {sql}; SET LOCAL search_path = pg_catalog; RELEASE attempt");
+        let path = self.connection.mirror_path();
+        let sql = format!("{settings}; {sql}; SET LOCAL search_path = {path}; RELEASE attempt");
         match self.run(&sql).await {
             Err(error) if is_refusal(&error) => {
                 self.run("ROLLBACK TO attempt; RELEASE attempt").await?;
@@ -134,6 +135,8 @@ impl Mirror for SourceConnection {
     }
 
     async fn begin_changes(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        // The server alters no table whose deferred checks are outstanding.
+        self.run("SET CONSTRAINTS ALL IMMEDIATE").await?;
         change::check_ownership(self.idle_session(), before, steps).await
     }
 

@@ -18,7 +18,8 @@ use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 
-use super::Editor;
+use super::columns::{Form, Omissions, Plainness};
+use super::{Editor, is_refusal, reason_of};
 use crate::ddl::parts::{self, Part};
 use crate::privileges;
 
@@ -73,16 +74,17 @@ impl Editor<'_> {
             name: INTERIM.to_owned(),
             ..Table::clone(new)
         };
-        // Subscribers must not get the rows again.
-        let has_rows = !after.is_partitioned(id);
-        let kind = if has_rows { "UNLOGGED TABLE" } else { "TABLE" };
-        let omissions = self.create_bare(&interim, kind, after, after).await?;
         let name = interim.qualified();
-        if has_rows {
-            let conversion = Conversion::new(change, id, [before, after])?;
-            self.copy_rows(old, &interim, conversion).await?;
+        let omissions = if after.is_partitioned(id) {
+            self.create_bare(&interim, "TABLE", Form::DECLARED, [after, after])
+                .await?
+        } else {
+            let omissions = self
+                .fill_successor(&interim, change, [before, after])
+                .await?;
             self.run(&format!("ALTER TABLE {name} SET LOGGED")).await?;
-        }
+            omissions
+        };
         self.retire(old, before).await?;
         self.run(&format!(
             "ALTER TABLE {name} RENAME TO {}",
@@ -95,9 +97,45 @@ impl Editor<'_> {
         self.take_table(new, omissions).await
     }
 
+    /// Creates a table in the fullest form in which it holds exactly the converted rows. It is unlogged, so
+    /// that subscribers do not get the rows again.
+    async fn fill_successor(
+        &mut self,
+        successor: &Table,
+        change: &SchemaChange,
+        [before, after]: [&Arc<Schema>; 2],
+    ) -> Result<Omissions> {
+        let old = table_of(before, successor.id)?;
+        let mut refusal = String::new();
+        for plainness in [Plainness::Declared, Plainness::Computed, Plainness::Bare] {
+            self.run("SAVEPOINT successor").await?;
+            let form = Form(plainness, &refusal);
+            let omissions = self
+                .create_bare(successor, "UNLOGGED TABLE", form, [after, after])
+                .await?;
+            let conversion = Conversion::new(change, old.id, [before, after])?;
+            let computes = plainness == Plainness::Declared
+                && successor.columns.iter().any(|own| own.generated.is_some());
+            refusal = match self.copy_rows(old, successor, conversion).await {
+                Ok(sum) if !computes || self.sum(successor, None).await? == sum => {
+                    self.run("RELEASE successor").await?;
+                    return Ok(omissions);
+                }
+                Ok(_) => "the server computes other values than pyql".to_owned(),
+                Err(error) if is_refusal(&error) => reason_of(&error),
+                Err(error) => return Err(error),
+            };
+            self.run("ROLLBACK TO successor; RELEASE successor").await?;
+        }
+        Err(StorageError::failed(refusal))
+    }
+
     /// Drops a table or moves it aside, for a successor.
     pub(super) async fn retire(&mut self, table: &Table, schema: &Arc<Schema>) -> Result<()> {
         self.strip(table, schema).await?;
+        for sequence in schema.sequences_of(table.id).filter(|own| !own.hidden) {
+            self.discard(Part::Sequence(sequence.id), schema).await?;
+        }
         self.discard(Part::Table(table.id), schema).await.map(drop)
     }
 
@@ -111,12 +149,13 @@ impl Editor<'_> {
         self.discard_dependents(Part::Table(table.id), schema).await
     }
 
+    /// Returns the [sum](Self::sum) of the rows that it has sent.
     async fn copy_rows(
         &mut self,
         from: &Table,
         to: &Table,
         mut conversion: Conversion,
-    ) -> Result<()> {
+    ) -> Result<u128> {
         let from = self.layout(from).await?;
         let to = self.layout(to).await?;
         let target = Target {
@@ -130,15 +169,20 @@ impl Editor<'_> {
         self.run(&format!("DECLARE rebuilt NO SCROLL CURSOR FOR {select}"))
             .await?;
         let fetch = format!("FETCH {PAGE_ROWS} FROM rebuilt");
+        let mut sum = 0u128;
         while let rows = self.connection.fetch(&fetch, &from.columns).await?
             && !rows.is_empty()
         {
             let rows = rows.into_iter().map(|row| conversion.of(row));
-            let rows = rows.collect::<Result<_>>()?;
+            let rows: Vec<_> = rows.collect::<Result<_>>()?;
+            sum = rows
+                .iter()
+                .fold(sum, |sum, row| sum.wrapping_add(row_hash(row).0));
             let insert = Statement::Rows(target.clone(), Action::Insert, rows);
             self.connection.exchange(&[insert]).await?;
         }
-        self.run("CLOSE rebuilt").await
+        self.run("CLOSE rebuilt").await?;
+        Ok(sum)
     }
 
     /// Adds up the hashes of a table's rows, or of what a conversion makes of them.

@@ -3,6 +3,7 @@
 //! The dropped parts are due. After the rows are written, the server takes back those that hold for
 //! them, and the others stay pending.
 
+use super::account::Retry;
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
@@ -24,9 +25,12 @@ impl Editor<'_> {
         schema: &Arc<Schema>,
         refusal: &StorageError,
     ) -> Result<bool> {
-        let Some(failure) = refusal.failure().filter(|_| is_refusal(refusal)) else {
+        let Some(failure) = refusal.failure() else {
             return Ok(false);
         };
+        if !is_refusal(refusal) {
+            return Ok(false);
+        }
         for mut suspects in suspects(table, schema, failure) {
             suspects.retain(|part| self.account.has(*part));
             let mut has_dropped = false;
@@ -39,6 +43,10 @@ impl Editor<'_> {
                         reason,
                         "dropped from the mirror, since it may have refused a row"
                     );
+                    // Such a part could be created again, and would then refuse the next row.
+                    if failure.state.starts_with(b"42") {
+                        self.account.set_pending(part, reason, Retry::Never);
+                    }
                     has_dropped = true;
                 }
             }

@@ -63,7 +63,15 @@ impl Editor<'_> {
         for sequence in schema.sequences.values() {
             if !sequence.hidden && self.account.has(Part::Sequence(sequence.id)) {
                 let sql = sequences::set_position(sequence, values, schema);
-                self.attempt(&sql.unwrap_or_default(), schema).await??;
+                if let Err(error) = self.attempt(&sql.unwrap_or_default(), schema).await? {
+                    let object = describe(Part::Sequence(sequence.id), schema);
+                    let reason = reason_of(&error);
+                    tracing::warn!(
+                        object,
+                        reason,
+                        "the released mirror lacks a sequence's position"
+                    );
+                }
             }
         }
         self.account.prune(schema);
@@ -217,7 +225,9 @@ impl Editor<'_> {
         let id = table.id;
         let name = table.qualified();
         let interim = table.namespace.qualify(INTERIM);
-        let key = key_text(id, &constant_context(schema)).filter(|_| has_key);
+        let key = has_key
+            .then(|| key_text(id, &constant_context(schema)))
+            .flatten();
         let by = key.map_or_else(String::new, |key| format!("PARTITION BY {key}"));
         let create = format!("CREATE TABLE {interim} (LIKE {name} INCLUDING GENERATED) {by}");
         if let Err(error) = self.attempt(&create, schema).await? {

@@ -39,7 +39,8 @@ pub(super) fn create(table: &Table, ty: &str) -> String {
     let body = format!("SELECT {CONVERTED_COLUMN} FROM {copy} WHERE _pyql_address = $1");
     format!(
         "CREATE UNLOGGED TABLE {copy} AS SELECT ctid AS _pyql_address, * FROM ONLY {}; \
-         ALTER TABLE {copy} ADD {CONVERTED_COLUMN} {ty}; CREATE INDEX ON {copy} (_pyql_address); {by_key}\
+         ALTER TABLE {copy} ADD {CONVERTED_COLUMN} {ty} DEFAULT NULL; \
+         CREATE INDEX ON {copy} (_pyql_address); {by_key}\
          CREATE FUNCTION {copy}(tid) RETURNS {copy}.{CONVERTED_COLUMN}%TYPE LANGUAGE sql STABLE AS {}",
         table.qualified(),
         quote_literal(&body)

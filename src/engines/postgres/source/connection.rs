@@ -153,14 +153,23 @@ impl SourceConnection {
         })
     }
 
-    /// As in a restore or in logical replication, only pyql's DDL has a search path. No function in the
-    /// database can then take the place of a built-in one.
     pub(crate) async fn of_mirror(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut connection = SourceConnection::open(config, runtime).await?;
-        connection.run("SET search_path = pg_catalog").await?;
+        let path = connection.mirror_path();
+        connection.run(&format!("SET search_path = {path}")).await?;
         connection.is_mirror = true;
         connection.types.is_mirror = true;
         Ok(connection)
+    }
+
+    /// The `search_path` of a mirror outside its DDL. Trusted functions may rely on the usual path. Otherwise
+    /// there is none, as in a restore, so that no function can take the place of a built-in one.
+    pub(crate) fn mirror_path(&self) -> &'static str {
+        if self.config.trusts_functions {
+            "DEFAULT"
+        } else {
+            "pg_catalog"
+        }
     }
 
     /// Runs a query, and returns its values as texts, which are empty for NULL.

@@ -42,7 +42,7 @@ pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
 }
 
 /// Limits a layout to its first `count` columns.
-pub(super) fn first_columns(layout: &Layout, count: usize) -> Layout {
+fn first_columns(layout: &Layout, count: usize) -> Layout {
     Layout {
         table: layout.table.clone(),
         name: layout.name.clone(),
@@ -124,6 +124,29 @@ pub(super) async fn write(
         writer.send(&Action::Insert, rows, rows).await?;
     }
     Ok(())
+}
+
+/// Writes the rows of a table without a key that fill its new generated column at `position`. Their old
+/// copies lack that column, so the rows are found without it.
+pub(super) async fn fill(
+    connection: &mut dyn Queries,
+    layout: &Layout,
+    position: usize,
+    mut changes: RowChanges,
+) -> Result<()> {
+    let mut insertions = RowChanges {
+        inserted: std::mem::take(&mut changes.inserted),
+        ..RowChanges::default()
+    };
+    // A mirror may have an ordinary column in its place.
+    if layout.columns[position].assignment != Assignment::Never {
+        for (old, new) in changes.updated.drain(..) {
+            changes.deleted.push(old);
+            insertions.inserted.push(new);
+        }
+    }
+    write(connection, &first_columns(layout, position), &changes).await?;
+    write(connection, layout, &insertions).await
 }
 
 struct TableWriter<'a> {

@@ -421,13 +421,13 @@ impl Writer {
                     .run(&format!("DELETE FROM {}", layout.name))
                     .await?;
             }
-            // A row without a key is found by the values of its old copy, which lacks the new value.
-            let known = if is_keyless(table) {
-                unfilled.map(|count| rows::first_columns(&layout, count))
+            if is_keyless(table)
+                && let Some(position) = unfilled
+            {
+                rows::fill(connection, &layout, position, paired).await?;
             } else {
-                None
-            };
-            rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await?;
+                rows::write(connection, &layout, &paired).await?;
+            }
             read_back::insert_returning(connection, &layout, &returned).await?;
         } else {
             self.queue_rows(&layout, is_fenced, paired).await?;
