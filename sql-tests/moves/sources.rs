@@ -114,9 +114,13 @@ const COMBINED: &[(&str, &str)] = &[
     ("ALTER TABLE employees ADD age int DEFAULT 30", ""),
     ("CREATE TABLE old.late PARTITION OF old.events FOR VALUES FROM (10) TO (20); INSERT INTO old.events VALUES (11, 2)", ""),
     ("CREATE TABLE notes (id int PRIMARY KEY, e int REFERENCES employees)", ""),
-    ("ALTER TABLE orders ADD FOREIGN KEY (employee) REFERENCES employees", "0A000"),
+    ("ALTER TABLE orders ADD FOREIGN KEY (employee) REFERENCES employees", ""),
+    ("ALTER TABLE employees ADD note int REFERENCES notes", ""),
+    ("UPDATE employees SET note = 1", "23503"),
+    ("ALTER TABLE employees DROP note", ""),
     ("CREATE TABLE loose (day int PRIMARY KEY, o int); ALTER TABLE old.events ATTACH PARTITION loose DEFAULT", "0A000"),
-    ("CREATE SEQUENCE s; ALTER TABLE orders ALTER stock SET DEFAULT nextval('s')", "0A000"),
+    ("CREATE SEQUENCE s; ALTER TABLE orders ALTER stock SET DEFAULT nextval('s')", ""),
+    ("ALTER TABLE employees ALTER age SET DEFAULT nextval('s')", "0A000"),
     ("CALL pyql.cutback()", "55000"),
     ("CALL pyql.verify()", ""), ("SELECT count(*) FROM pyql.verification WHERE is_equal", "6"),
 ];
@@ -138,6 +142,60 @@ async fn altered_managed_table() {
     becomes(&client, UNSYNCED, "").await;
     let kept = "SELECT a, upper(c), has_table_privilege('public', 'm', 'SELECT') FROM m JOIN mine USING (id)";
     assert_eq!(owner.run(kept).await, "3 2 t");
+}
+
+/// The tables of the first source, and new ones, are ordinary tables in the second.
+async fn migrations_with_two_sources() {
+    const MIGRATION: &str = "
+        CREATE TYPE size AS ENUM ('s'); CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE RETURN 2 * n;
+        CREATE TABLE tags (id serial PRIMARY KEY, name text NOT NULL UNIQUE, size size, o int REFERENCES orders ON DELETE CASCADE);
+        CREATE VIEW named AS SELECT name FROM tags; CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM tags;
+        INSERT INTO tags (name, o) VALUES ('a', 1), ('b', 2);
+        ALTER TABLE a ADD tag int REFERENCES tags; ALTER TABLE orders ADD tag int REFERENCES tags;
+        CREATE EXTENSION pg_trgm; CREATE INDEX ON orders USING gin (note gin_trgm_ops)";
+    let mut moved = Move::new(Kind::Postgres, "shop", OWN).await;
+    let script = format!("{ORDERS}; CREATE TABLE later (id int PRIMARY KEY)");
+    let mut other = Other::new(&moved, "other", Some(""), &script).await;
+    moved.join(&[INIT]).await;
+    let client = moved.client().await;
+    let listed = "--tables=orders,old.events";
+    let flags = [INIT, listed, "--trust-functions"];
+    other.join(&moved, &flags).await.expect("it joins");
+    let answers = [
+        (MIGRATION, ""),
+        ("UPDATE orders SET tag = 9", "23503"),
+        (
+            "UPDATE orders SET tag = 1; DELETE FROM orders WHERE id = 2",
+            "",
+        ),
+        ("ALTER TABLE a DROP tag", ""),
+    ];
+    expect(&client, &answers).await;
+    let mut direct = other.direct().await;
+    let stored = "SELECT (SELECT count(*) FROM pyql.managed_rows), (TABLE named), twice(2)";
+    assert_eq!(direct.run(stored).await, "0 a 4");
+
+    // The objects that the source mirrors are not taken for its own.
+    let flags = [INIT, &format!("{listed},later"), "--trust-functions"];
+    other.join(&moved, &flags).await.expect("it brings more");
+    expect(&client, &[("INSERT INTO later VALUES (1)", "")]).await;
+    direct.run("ALTER TABLE tags DROP size").await;
+    shows(&mut direct, "SELECT count(size) FROM tags", "0").await;
+    becomes(&client, UNSYNCED, "").await;
+
+    remove(&client, "other").await;
+    let insert = "INSERT INTO tags (name) VALUES ('c') RETURNING id > 2";
+    assert_eq!(direct.run(insert).await, "t");
+    for (sql, error) in [
+        (insert, "duplicate key"),
+        ("INSERT INTO tags DEFAULT VALUES", "not-null"),
+        ("UPDATE orders SET tag = 9", "foreign key"),
+    ] {
+        refused(direct.answer(sql).await, error);
+    }
+    direct.run("REFRESH MATERIALIZED VIEW counted").await;
+    let traces = "SELECT count(*) FROM pg_namespace WHERE nspname ~ '^pyql'";
+    shows(&mut direct, traces, "0").await;
 }
 
 async fn ascii_citext() {
@@ -404,7 +462,7 @@ async fn unmarked_edits(client: &Client, mut direct: Direct, kind: Kind) {
     }
 }
 
-const ASKS_FOR_CONSENT: &str = "SELECT count(*) FROM pyql.source WHERE error LIKE '%erases%'";
+const ASKS_FOR_CONSENT: &str = "SELECT count(*) FROM pyql.source WHERE error LIKE '%can erase%'";
 
 async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     let prefix = if kind == Kind::Postgres {
@@ -443,8 +501,11 @@ async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     becomes(client, ASKS_FOR_CONSENT, "1").await;
     assert_eq!(direct.run("SELECT count(*) FROM renamed").await, "0");
     run(client, "CALL pyql.reimport()").await;
-    becomes(client, "SELECT count(*), max(a.n) FROM a, renamed", "3 8").await;
-    shows(&mut direct, "SELECT count(*) FROM renamed", "3").await;
+    // PostgreSQL has no second copy from which the rows could return.
+    let rows = if kind == Kind::Postgres { 0 } else { 3 };
+    let both = "SELECT (SELECT count(*) FROM renamed), n FROM a";
+    becomes(client, both, &format!("{rows} 8")).await;
+    shows(&mut direct, both, &format!("{rows} 8")).await;
     direct.run("ALTER TABLE a ADD more int DEFAULT 4").await;
     becomes(
         client,
@@ -602,6 +663,7 @@ async fn changed_later_source() {
 tests! {
     #![ignore = "run by ./test"]
     altered_managed_table_keeps_grants_and_views: altered_managed_table().await,
+    second_source_has_ordinary_tables_and_allows_migrations: migrations_with_two_sources().await,
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
     failed_import_leaves_both_sides_unchanged: failed_imports().await,
     ascii_citext_admits_sqlite_and_clones: ascii_citext().await,

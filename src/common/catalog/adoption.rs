@@ -70,7 +70,8 @@ impl Share {
         }
     }
 
-    fn has(&self, oid: u32) -> bool {
+    /// Whether the source has adopted the object.
+    pub fn has(&self, oid: u32) -> bool {
         let contains = |range: &(u32, u32)| (range.0..range.1).contains(&oid);
         let ranges = self.adopted.as_ref();
         !self.is_arriving(oid) && ranges.is_none_or(|ranges| ranges.iter().any(contains))

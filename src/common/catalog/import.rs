@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
+use super::adoption::Share;
 use super::schema::Schema;
 use super::source::Phase;
 
@@ -78,22 +79,26 @@ impl Schema {
                 ..Schema::empty()
             };
         }
-        let mut visible = self.with_relations(&|oid| !self.is_internal(oid));
-        if let Some(source) = self.arriving_source() {
-            let stays = |oid: u32| !source.share.is_arriving(oid);
-            visible.types.retain(|id, _| stays(id.0));
-            visible.routines.retain(|id, _| stays(id.0));
-            visible.objects.retain(|id, _| stays(id.0));
-            visible
-                .extensions
-                .retain(|_, extension| stays(extension.id.0));
-            visible
-                .created_namespaces
-                .retain(|namespace| stays(namespace.oid()));
-            visible.remove_orphans(None);
-        }
+        let mut visible = match self.arriving_source() {
+            Some(source) => self.without_arrival(&source.share),
+            None => self.with_relations(&|oid| !self.is_internal(oid)),
+        };
         visible.source = None;
         visible
+    }
+
+    /// The schema without the objects that a source is bringing.
+    pub fn without_arrival(&self, share: &Share) -> Schema {
+        let stays = |oid: u32| !share.is_arriving(oid) && !self.is_progress_table(oid);
+        let mut rest = self.with_relations(&stays);
+        rest.types.retain(|id, _| stays(id.0));
+        rest.routines.retain(|id, _| stays(id.0));
+        rest.objects.retain(|id, _| stays(id.0));
+        rest.extensions.retain(|_, extension| stays(extension.id.0));
+        rest.created_namespaces
+            .retain(|namespace| stays(namespace.oid()));
+        rest.remove_orphans(None);
+        rest
     }
 }
 

@@ -272,6 +272,10 @@ pub trait WriteConnection: Send {
         false
     }
 
+    /// Says whether a mirror decides first about the next entries. It then commits durably, and
+    /// refuses what a source would refuse.
+    fn set_deciding(&mut self, _decides: bool) {}
+
     /// Called before the steps of a schema entry, which is alone in its transaction.
     async fn begin_steps(&mut self, _before: &Schema, _steps: &[DdlBatch<'_>]) -> Result<()> {
         Ok(())

@@ -197,6 +197,13 @@ pub(crate) async fn versions(
     Ok(versions)
 }
 
+/// Lists the objects with these names, each as the oids of its catalog and of itself, with a colon.
+pub(crate) async fn addresses(session: &mut Session, names: &[ObjectName]) -> Result<Vec<String>> {
+    let sql = format!("{FOUND} SELECT catalog::text || ':' || id::text FROM found");
+    let rows = session.fetch(&sql, parameters(names)).await?;
+    rows.iter().map(|row| row.field(0)).collect()
+}
+
 pub(crate) async fn dependents(
     session: &mut Session,
     names: &[ObjectName],

@@ -180,16 +180,3 @@ pub(super) fn array_type(ty: &Type) -> String {
         format!("{}[]", ty.without_modifier())
     }
 }
-
-/// The declared type of a column.
-pub(super) fn column_type(ty: &Type) -> String {
-    match ty.element() {
-        // Versions before 15 refuse such scales.
-        Type::Numeric(Some((precision, scale))) if !(0..=*precision as i16).contains(scale) => {
-            ty.without_modifier().to_string()
-        }
-        element if element.is_defined() => column_type(&server_type(ty)),
-        element if element.is_string() => format!("{ty} COLLATE \"C\""),
-        _ => ty.to_string(),
-    }
-}

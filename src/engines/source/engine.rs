@@ -269,7 +269,7 @@ pub trait Catalog: Send {
     /// from the database leaves out what that lacks.
     async fn creation(&mut self, schema: &Schema) -> Result<Creation>;
 
-    /// The same session, if it is one of a [mirror](crate::mirror).
+    /// The same session, if its engine can [mirror](crate::mirror) definitions.
     fn mirror(&mut self) -> Option<&mut dyn Mirror> {
         None
     }

@@ -33,8 +33,6 @@ pub struct Syntax {
     pub own_prefix: &'static str,
     /// The column type for large binary values.
     pub bytes_type: &'static str,
-    /// The column type that a mirror has for a type, if such columns hold all values exactly.
-    pub mirror_type: Option<fn(&Type) -> String>,
     /// What follows the columns in CREATE TABLE.
     pub table_options: &'static str,
     /// Begins a snapshot.

@@ -1,13 +1,14 @@
 //! A mirror that has the user's own definitions, and is written by the same code as a source.
 //!
 //! Such a mirror has [pyql's own tables](crate::state) and the write fence of a source, but no claim.
-//! It never decides: what its server refuses, an engine leaves out as *pending*. Only PostgreSQL's DDL
-//! is strong enough for this form.
+//! What its server refuses, an engine leaves out as *pending*. Only PostgreSQL's DDL is strong enough
+//! for this form. A PostgreSQL source has the objects that it has not adopted in the same form.
 
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
+use pyql_catalog::adoption::Share;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{QueryConnection, Result, WriteConnection, unless_damaged};
 use pyql_engine::StorageError;
@@ -15,10 +16,10 @@ use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
 use pyql_types::Value;
-use pyql_types::id::{ClusterId, Index};
+use pyql_types::id::{ClusterId, Index, TableId};
 
 use crate::engine::{Connection, Queries, SchemaStep};
-use crate::in_place::{MirrorWriter, Reader};
+use crate::in_place::{MirrorWriter, Reader, SequenceEntries};
 use crate::shard::Shard;
 use crate::state::{self, MIRROR_GUARD, entry};
 
@@ -26,6 +27,15 @@ use crate::state::{self, MIRROR_GUARD, entry};
 /// definitions need an open transaction, in which [`Mirror::finish`] must follow them.
 #[boxed_async]
 pub trait Mirror: Send {
+    /// Whether the whole database is a mirror, rather than a source.
+    fn is_mirror(&self) -> bool;
+
+    /// Says which source of the data cluster the database is.
+    fn set_source(&mut self, database: uuid::Uuid);
+
+    /// See [`WriteConnection::set_deciding`].
+    fn set_deciding(&mut self, decides: bool);
+
     /// Makes the session the only one that writes. Fails if there is another.
     async fn lock(&mut self) -> Result<()>;
 
@@ -42,8 +52,16 @@ pub trait Mirror: Send {
     /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
     async fn begin_changes(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()>;
 
-    /// Follows a schema change. If it `ends_step`, rows may be written next.
-    async fn change(&mut self, step: SchemaStep<'_>, ends_step: bool) -> Result<()>;
+    /// Follows a schema change.
+    async fn change(&mut self, step: SchemaStep<'_>) -> Result<()>;
+
+    /// Creates what the changes so far have added, since rows or a source's own changes come next.
+    async fn end_changes(&mut self, schema: &Arc<Schema>) -> Result<()>;
+
+    /// Gives a source the definitions of the schema `new`, for a repair of its rows. It has those of
+    /// `old`, except that the `damaged` tables have other columns.
+    async fn begin_repair(&mut self, schemas: [&Arc<Schema>; 2], damaged: &[TableId])
+    -> Result<()>;
 
     /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy.
     async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;
@@ -68,7 +86,7 @@ pub trait Mirror: Send {
     /// See [`QueryConnection::are_small`].
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>>;
 
-    /// Creates what is pending, and removes all of pyql's own objects, in a transaction of its own.
+    /// Creates what is pending, in a transaction of its own. A mirror also loses pyql's own objects.
     async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()>;
 
     /// See [`WriteConnection::log_ends`].
@@ -78,15 +96,21 @@ pub trait Mirror: Send {
     async fn lock_holders(&mut self) -> Result<Vec<String>>;
 }
 
-/// The schema as a mirror stores it. The mirror has the rows of all tables, also of those that an
-/// import hides, and it keeps those of a materialized view in an ordinary table.
-pub fn as_tables(schema: &Arc<Schema>) -> Arc<Schema> {
+/// The schema as a mirror stores it, or a source with this `share`. It has the rows of all tables, also
+/// of those that an import from elsewhere hides. A materialized view is an ordinary table, unless adopted.
+pub fn as_tables(schema: &Arc<Schema>, share: Option<&Share>) -> Arc<Schema> {
     if schema.source.is_none() && !schema.views.values().any(|view| view.is_materialized()) {
         return schema.clone();
     }
-    let mut tables = Schema::clone(schema);
+    let mut tables = match share {
+        Some(share) if share.arrival.is_some() => schema.without_arrival(share),
+        _ => Schema::clone(schema),
+    };
     tables.source = None;
-    tables.views.retain(|_, view| !view.is_materialized());
+    let is_adopted = |id: &TableId| share.is_some_and(|share| share.has(id.0));
+    tables
+        .views
+        .retain(|id, view| !view.is_materialized() || is_adopted(id));
     Arc::new(tables)
 }
 
@@ -203,4 +227,24 @@ pub async fn replica(connection: &mut dyn Queries) -> Result<Option<(ClusterId, 
     // The agent must start, so that a damaged replica can be repaired.
     let schema = unless_damaged(state::schema(connection).await)?;
     Ok(Some((cluster, schema.flatten().unwrap_or_default())))
+}
+
+/// Makes the mirrored tables of a source that leaves ordinary tables.
+pub(crate) async fn release_in_source(
+    connection: &mut dyn Connection,
+    logged: &SequenceValues,
+) -> Result<()> {
+    let shard = connection.syntax().shard;
+    let Some(schema) = state::schema(connection).await? else {
+        return Ok(());
+    };
+    if connection.mirror().is_none() || !state::exists(connection, shard, "pending").await? {
+        return Ok(());
+    }
+    let stored = SequenceEntries::positions(connection).await?;
+    let values = pyql_engine::sequences::at_release(&schema, logged, &stored);
+    let database = crate::shard_tables::identity(connection, shard).await?;
+    let mirror = mirror_of(connection)?;
+    mirror.set_source(database.unwrap_or_default());
+    mirror.release(&schema, &values).await
 }

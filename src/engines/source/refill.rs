@@ -236,6 +236,10 @@ async fn is_due(
         stored = ownership::stored_schema(connection).await?;
     }
     let has_state = stored.source.is_some();
+    if has_state && stored.version != refill.schema.version && connection.mirror().is_some() {
+        // The repair needs the stored schema, from which it also creates the lost tables.
+        return Ok(false);
+    }
     if has_state && refill.is_commanded {
         // A table that the source has never had comes from the log.
         let dropped = missing(connection, &stored).await?;

@@ -9,9 +9,11 @@
 //! | `heartbeat` | a counter that passes through the change stream, see [`crate::capture`] |
 //! | `source_outcomes` | the outcomes of recent log entries |
 //! | `source_rows` | the rows of tables without a key, with the keys that the data cluster gives them |
-//! | `managed_rows` | the rows of the tables that the source has not adopted, by their keys |
+//! | `pending` | the parts of the schema that a PostgreSQL database lacks |
+//! | `managed_rows` | the rows of the tables that the source neither has adopted nor mirrors, by their keys |
 //! | `managed_entries` | the keys of these rows, by the hashes of their indexed values |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
@@ -20,9 +22,9 @@ use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::position::{pack, unpack};
 use pyql_macros::Msgpack;
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, TableId};
 use pyql_types::{Row, Type, Value};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Connection, Queries};
@@ -189,7 +191,11 @@ pub(crate) async fn create(
 
 /// Drops pyql's own tables, except for the one with the database's identity.
 pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
-    for name in [HEARTBEAT, SPARE].into_iter().chain(MANAGED).chain(TABLES) {
+    for name in [HEARTBEAT, SPARE, "pending"]
+        .into_iter()
+        .chain(MANAGED)
+        .chain(TABLES)
+    {
         let sql = format!("DROP TABLE IF EXISTS {}", connection.syntax().own(name));
         connection.run(&sql).await?;
     }
@@ -269,8 +275,18 @@ pub(crate) async fn claim_of(connection: &mut dyn Connection) -> Result<Option<C
     Ok(get(connection, entry::CLAIM).await?.map(|(_, claim)| claim))
 }
 
-/// Reads the entry [`entry::SHARED_SCHEMA`].
-pub(crate) async fn shared_schema(
+/// Whether the database shows managed tables whose rows are stored a second time.
+pub async fn has_readable_tables(connection: &mut dyn Queries) -> Result<bool> {
+    let shard = connection.syntax().shard;
+    if !exists(connection, shard, MANAGED[0]).await? {
+        return Ok(false);
+    }
+    let tables = get::<BTreeMap<TableId, IgnoredAny>>(connection, entry::READABLE).await?;
+    Ok(tables.is_some_and(|entry| !entry.1.is_empty()))
+}
+
+/// Reads the uuid and the schema of a source that has not adopted all objects.
+pub async fn shared_schema(
     connection: &mut dyn Queries,
 ) -> Result<Option<(uuid::Uuid, Arc<Schema>)>> {
     Ok(get(connection, entry::SHARED_SCHEMA)

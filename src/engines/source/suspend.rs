@@ -100,7 +100,8 @@ impl Switch<'_> {
         let shapes = stored_shapes(self.connection).await?;
         let layouts = self.connection.layouts(&checked).await?;
         for (id, shape) in shapes {
-            if layouts.get(&id).is_none_or(|layout| layout.shape != shape) {
+            let is_adopted = schema.table(id).is_some();
+            if is_adopted && layouts.get(&id).is_none_or(|layout| layout.shape != shape) {
                 altered.insert(id);
             }
         }
@@ -158,7 +159,7 @@ impl Switch<'_> {
         if self.is_shared().await? && self.exists(&marks).await? {
             return Err(SourceError::Refused(
                 "the source was written directly. CALL pyql.reimport() keeps your writes to its adopted tables, \
-                 and erases your writes to its managed tables, so save those first"
+                 and can erase your writes to its managed tables, so save those first"
                     .to_owned(),
             ));
         }

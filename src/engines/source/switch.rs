@@ -369,6 +369,7 @@ impl Switch<'_> {
         );
         self.transaction(i64::MAX as u64, &end).await?;
         self.undo_join().await?;
+        crate::mirror::release_in_source(self.connection, values).await?;
         if state::schema(self.connection).await?.is_some() {
             self.release_counters(values).await?;
         }

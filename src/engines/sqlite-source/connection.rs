@@ -11,7 +11,6 @@ use pyql_base::runtime::{FileLock, Runtime, Task};
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
-
 use pyql_engine::ownership::ObjectName;
 use pyql_engine::source::message::Position;
 use pyql_engine::{Reason, StorageError};
@@ -48,7 +47,6 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "_pyql_",
     bytes_type: "blob",
-    mirror_type: None,
     table_options: "",
     // The snapshot is taken by the first read.
     begin_read: "BEGIN; SELECT 1 FROM sqlite_schema LIMIT 1",

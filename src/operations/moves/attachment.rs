@@ -227,6 +227,10 @@ impl Migration {
             let schema = self.site.schema()?;
             let cluster = self.site.cluster.id;
             notices.extend(catalog.only_in_pyql(cluster, &schema, Some(&*source), |_| false));
+            if let Some(replica) = known_replica(&*self.site.cluster.definition()?, source.database)
+            {
+                notices.extend(losses::left_out_of_source(&schema, replica));
+            }
         }
         let is_released =
             self.replica_state(&source)?.is_none() || self.give_back(source.database).await?;

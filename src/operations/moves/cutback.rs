@@ -14,6 +14,9 @@ use crate::migration::Migration;
 use crate::work::ImportTransaction;
 use crate::{counters, define};
 
+const MISSED_CHANGES: &str = "the source has missed schema changes. Its table pyql.pending lists what it still lacks, \
+    and a table that could not be altered is now in its schema pyql_kept";
+
 impl Migration {
     /// With `discards`, the source need not be in sync, and all its rows are imported again.
     pub(crate) async fn cut_back(&mut self, discards: bool) -> Result<Vec<String>> {
@@ -246,20 +249,18 @@ impl Migration {
             }
             checked => drop(checked?),
         }
-        // A repair only writes rows. A schema change that the source has missed must come from the log.
-        if handle
-            .endpoint
-            .position()
-            .await
-            .is_ok_and(|position| position.schema != schema.version)
-        {
+        // The log has the exact statements of missed schema changes. Without it, only PostgreSQL gets them.
+        let position = handle.endpoint.position().await;
+        if position.is_ok_and(|position| position.schema != schema.version) {
             self.site
                 .cluster
                 .replicas
                 .in_sync_set()
                 .request_repair(handle.id, false)
                 .await?;
-            self.await_sync().await?;
+            if !self.await_sync().await? && handle.endpoint.engine() == EngineKind::Postgres {
+                notes.push(MISSED_CHANGES.to_owned());
+            }
         }
         self.agent()?.tell(SourceRequest::AllowRepair).await?;
         handle.update(|status| status.may_overwrite = true);

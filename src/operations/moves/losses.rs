@@ -1,9 +1,9 @@
 //! What a database would lack if the data cluster were released to it.
 
-use pyql_catalog::EngineKind;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{EngineKind, Replica};
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_introspection::generated::is_generated;
@@ -80,21 +80,32 @@ pub fn left_out_of_mirror(schema: &Schema, engine: EngineKind) -> Vec<String> {
     check(schema, engine, true).unwrap_or_else(|failure| vec![failure.reason().replace('\n', " ")])
 }
 
-fn changes_in_postgres(schema: &Schema) -> Vec<String> {
-    let generating = schema.visible_tables().filter(|table| {
-        table
-            .columns
+/// Names what a MySQL or SQLite source lacks of the tables that it has not adopted, once it has left.
+pub(crate) fn left_out_of_source(schema: &Schema, source: &Replica) -> Vec<String> {
+    let is_managed =
+        |id| source.engine != EngineKind::Postgres && schema.is_managed_in(source.endpoint, id);
+    let mut notes = Vec::new();
+    for table in schema.visible_tables() {
+        let name = table.flat_name();
+        if is_managed(table.id) {
+            notes.push(format!(
+                "table {name} is a plain copy in the source: it lacks its defaults, sequences, NOT NULL and other constraints"
+            ));
+            continue;
+        }
+        let keys = table
+            .foreign_keys
             .iter()
-            .any(|column| column.generated.is_some())
-    });
-    let mut notices: Vec<_> = generating
-        .map(|table| {
-            format!(
-                "a trigger computes the generated columns of table {}",
-                table.flat_name()
-            )
-        })
-        .collect();
+            .filter(|key| is_managed(key.parent));
+        notes.extend(
+            keys.map(|key| format!("the source lacks foreign key {} of table {name}", key.name)),
+        );
+    }
+    notes
+}
+
+fn changes_in_postgres(schema: &Schema) -> Vec<String> {
+    let mut notices = Vec::new();
     if schema
         .locale
         .as_ref()
@@ -110,7 +121,10 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
             notices.push(format!("materialized view {name} is computed anew"));
         }
         let policies = &schema.privileges_of(table.id.0).policies;
-        if policies.iter().any(|policy| policy.roles != [Role::Public]) {
+        let has_roles = schema
+            .sources()
+            .any(|own| !own.carried.role_names.is_empty());
+        if !has_roles && policies.iter().any(|policy| policy.roles != [Role::Public]) {
             notices.push(format!(
                 "the policies of table {name} are left out, since they name roles"
             ));

@@ -182,6 +182,7 @@ impl Migration {
                 notes.push(format!("{name} is not in sync, so it may lack writes"));
             }
             if schema.is_source(replica.endpoint) {
+                notes.extend(losses::left_out_of_source(schema, replica));
                 continue;
             }
             let left_out = match source {

@@ -64,6 +64,8 @@ pub struct Writer {
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
     moved_sequences: SequenceValues,
+    /// Whether this is a mirror that decides first.
+    decides: bool,
 }
 
 /// What the writer knows about its connection. A call leaves [`State::Ready`] before it sends
@@ -126,6 +128,7 @@ impl Writer {
             speculation: None,
             refusal: None,
             moved_sequences: SequenceValues::default(),
+            decides: false,
             is_damaged,
         };
         writer.durable().await?;
@@ -162,6 +165,12 @@ impl Writer {
     /// Learns the positions of the sequences that the next delivery moves.
     pub fn note_sequences(&mut self, moved: SequenceValues) {
         self.moved_sequences = moved;
+    }
+
+    /// See [`WriteConnection::set_deciding`].
+    pub fn set_deciding(&mut self, decides: bool) {
+        self.decides = decides;
+        self.session.set_deciding(decides);
     }
 
     /// Ends the replica. Its tables stay as ordinary tables.

@@ -32,7 +32,7 @@ impl Writer {
         let may_be_refusal = match &error {
             StorageError::Failed(_) => error.is_rejection(),
             // A mirror that has been changed is copied instead.
-            StorageError::Tampered(_) => self.session.may_refuse(),
+            StorageError::Tampered(_) => self.may_refuse(&error),
             // A replica that waits for a lock catches up later, and the transaction succeeds.
             _ => false,
         };
@@ -43,9 +43,14 @@ impl Writer {
         self.apply_batch(batch, announce).await
     }
 
+    /// Whether an error can be a refusal, also if it says that the replica differs.
+    fn may_refuse(&self, error: &StorageError) -> bool {
+        self.session.may_refuse() || self.decides && error.data_error().is_some()
+    }
+
     /// Notes that the only transaction of an entry has failed, if the server has rejected it.
     pub(super) fn suspect(&mut self, error: &StorageError, entry: &ApplyEntry<'_>) {
-        let may_refuse = self.session.may_refuse();
+        let may_refuse = self.may_refuse(error);
         let (transaction, is_refusal, blames_transaction) = match entry.content {
             ApplyContent::Schema { id, .. } => (id, may_refuse, error.schema_error().is_some()),
             ApplyContent::Transactions {

@@ -16,7 +16,7 @@ use pyql_macros::Msgpack;
 use pyql_types::id::TableId;
 use serde::{Deserialize, Serialize};
 
-pub use self::names::{Footprint, NameClass, ObjectName, ReplicaKind};
+pub use self::names::{Footprint, NameClass, ObjectName, ReplicaKind, name_of_object};
 use crate::StorageError;
 
 /// The beginning of the comment on the tables of a mirror in a database server.

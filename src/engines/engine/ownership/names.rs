@@ -204,8 +204,11 @@ impl ReplicaKind {
     }
 }
 
-/// The name of a sequence, routine, type, collation or similar object in PostgreSQL.
-fn name_of_object(schema: &Schema, id: ObjectId) -> Option<ObjectName> {
+/// The name of a relation, routine, type, collation or similar object in PostgreSQL.
+pub fn name_of_object(schema: &Schema, id: ObjectId) -> Option<ObjectName> {
+    if let Some(heading) = schema.heading(TableId(id.0)) {
+        return Some(ObjectName::relation(heading.namespace, &heading.name));
+    }
     if let Some(sequence) = schema.sequences.get(&id) {
         return (!sequence.hidden)
             .then(|| ObjectName::relation(sequence.namespace, &sequence.name));

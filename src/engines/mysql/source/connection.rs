@@ -43,7 +43,6 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "_pyql_",
     bytes_type: "longblob",
-    mirror_type: None,
     table_options: "ENGINE = InnoDB CHARACTER SET utf8mb4",
     begin_read: "SET wait_timeout = 28800, net_write_timeout = 3600; START TRANSACTION WITH CONSISTENT SNAPSHOT",
     begin_write: "START TRANSACTION",

@@ -133,7 +133,8 @@ fn labels(old: &Defined, new: &Defined) -> Vec<String> {
     let text = |value: &str| quote_literal(label::text(value));
     let has = new.labels();
     let mut actions = Vec::new();
-    for (position, label) in has.iter().enumerate() {
+    // A new label is placed before the next, which may be new too.
+    for (position, label) in has.iter().enumerate().rev() {
         match old.labels().iter().find(|old| old.oid == label.oid) {
             Some(old) if old.value == label.value => {}
             Some(old) => actions.push(format!(

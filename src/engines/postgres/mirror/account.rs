@@ -1,11 +1,14 @@
 //! Keeps account of the parts of the schema that a mirror lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use pyql_catalog::adoption::Share;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_source::engine::Queries;
+use pyql_source::mirror::as_tables;
 use pyql_source::state;
 use pyql_types::id::UserId;
 use pyql_types::name::joined;
@@ -37,6 +40,8 @@ pub(crate) struct Account {
     pub(super) follows_server: bool,
     /// Whether the mirror ends, so that nothing has to wait any more.
     pub(super) is_released: bool,
+    /// The uuid of a source, with the objects that it has adopted.
+    source: Option<(uuid::Uuid, Share)>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -94,25 +99,67 @@ impl Account {
             leftovers: Vec::new(),
             follows_server: false,
             is_released: false,
+            source: connection
+                .source
+                .map(|database| (database, Share::default())),
         })
     }
 
     /// Takes from the log's schema what its form in the mirror lacks. Returns whether it maps new roles.
     pub(super) fn learn(&mut self, schema: &Schema) -> bool {
-        let names = &mut self.stored.role_names;
-        let mut is_new = false;
-        for (id, name) in schema
-            .sources()
-            .flat_map(|source| &source.carried.role_names)
+        if let Some((database, share)) = &mut self.source
+            && let Some(source) = schema.source_in(*database)
         {
-            is_new |= names.insert(*id, name.clone()).as_ref() != Some(name);
+            share.clone_from(&source.share);
         }
+        // Sources may have different names for a role. The database's own name counts, or else the first.
+        let own = self.source.as_ref().and_then(|own| schema.source_in(own.0));
+        let sources: Vec<_> = own.into_iter().chain(schema.sources()).collect();
+        let mut names = self.stored.role_names.clone();
+        for source in sources.into_iter().rev() {
+            names.extend(source.carried.role_names.clone());
+        }
+        let is_new = names != self.stored.role_names;
         if is_new {
             self.server.roles.of_mirror = Some(names.clone());
         }
         // Only a PostgreSQL source brings roles.
         self.follows_server = schema.native.is_on() || !names.is_empty();
+        self.stored.role_names = names;
         is_new
+    }
+
+    /// The log's schema as the database has it; see [`as_tables`].
+    pub(super) fn view(&self, logged: &Arc<Schema>) -> Arc<Schema> {
+        let Some((database, share)) = &self.source else {
+            return as_tables(logged, None);
+        };
+        let source = logged.source_in(*database);
+        as_tables(logged, Some(source.map_or(share, |own| &own.share)))
+    }
+
+    pub(super) fn is_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    /// Whether the database is a source whose first tables have not arrived.
+    pub(super) fn is_joining(&self) -> bool {
+        let arrival = self.source.as_ref().and_then(|own| own.1.arrival.as_ref());
+        arrival.is_some_and(|arrival| arrival.is_joining)
+    }
+
+    /// Whether the database is a source that has adopted an object.
+    pub(super) fn has_adopted(&self, oid: u32) -> bool {
+        self.source.as_ref().is_some_and(|own| own.1.has(oid))
+    }
+
+    pub(super) fn is_adopted(&self, part: Part, schema: &Schema) -> bool {
+        self.is_source() && part.object(schema).is_some_and(|oid| self.has_adopted(oid))
+    }
+
+    /// Whether an object gets its definition as it is, without what a mirror adds or holds back.
+    pub(super) fn is_final(&self, part: Part, schema: &Schema) -> bool {
+        self.is_released || self.is_adopted(part, schema)
     }
 
     /// Whether the server has a part.
@@ -229,12 +276,10 @@ impl Account {
             ));
         }
         let mut sql = state::put_statements(connection.syntax(), ENTRY, 0, &self.stored)?;
-        sql += "; DELETE FROM pyql.pending";
+        let list = connection.syntax().own("pending");
+        sql += &format!("; DELETE FROM {list}");
         if !rows.is_empty() {
-            sql += &format!(
-                "; INSERT INTO pyql.pending VALUES {}",
-                joined(rows.into_iter())
-            );
+            sql += &format!("; INSERT INTO {list} VALUES {}", joined(rows.into_iter()));
         }
         connection.run(&sql).await.map(drop)
     }

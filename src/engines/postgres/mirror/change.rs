@@ -13,7 +13,6 @@ use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::Footprint;
 use pyql_source::engine::{Catalog, SchemaStep};
-use pyql_source::mirror::as_tables;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
 
@@ -72,8 +71,10 @@ fn concerned(change: &SchemaChange, before: &Schema, schema: &Schema) -> BTreeSe
 
 impl Editor<'_> {
     /// See [`pyql_source::mirror::Mirror::change`].
-    pub(super) async fn follow(&mut self, logged: SchemaStep<'_>, ends_step: bool) -> Result<()> {
-        let [before, after, last] = &[logged.before, logged.after, logged.last].map(as_tables);
+    pub(super) async fn follow(&mut self, logged: SchemaStep<'_>) -> Result<()> {
+        let has_new_roles = self.account.learn(logged.after);
+        let all = [logged.before, logged.after, logged.last];
+        let [before, after, last] = &all.map(|schema| self.account.view(schema));
         let change = logged.change;
         let step = SchemaStep {
             change,
@@ -83,10 +84,14 @@ impl Editor<'_> {
             last,
             end: after,
         };
-        if self.account.learn(logged.after) {
-            for oid in before.privileges.keys() {
-                self.renew(Part::Access(*oid), before).await?;
-            }
+        if has_new_roles {
+            self.renew_access(before).await?;
+        }
+        // A mirror has proven this for the whole entry.
+        if self.account.is_source()
+            && let Some(table) = change.table().and_then(|id| before.table(id))
+        {
+            self.run(&ownership::proof(table)).await?;
         }
 
         let old = concerned(change, before, before);
@@ -110,9 +115,15 @@ impl Editor<'_> {
         {
             self.account.set_due(*part);
         }
-        self.alter(step, &old).await?;
-        if ends_step {
-            self.create_due(after, |_| true).await?;
+        self.alter(step, &old).await
+    }
+
+    /// Makes the privileges on the mirrored objects due, since the server may have more of their roles.
+    pub(super) async fn renew_access(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        for oid in schema.privileges.keys() {
+            if !self.account.has_adopted(*oid) {
+                self.renew(Part::Access(*oid), schema).await?;
+            }
         }
         Ok(())
     }
@@ -146,7 +157,7 @@ impl Editor<'_> {
     }
 
     /// Makes a change as far as it is more than new and dropped parts. `old` has its parts before it.
-    async fn alter(&mut self, step: SchemaStep<'_>, old: &BTreeSet<Part>) -> Result<()> {
+    pub(super) async fn alter(&mut self, step: SchemaStep<'_>, old: &BTreeSet<Part>) -> Result<()> {
         use SchemaChange as Change;
         let SchemaStep { before, after, .. } = step;
         match step.change {
@@ -193,7 +204,7 @@ impl Editor<'_> {
 
     /// Runs the statements that a source would get for a change, and returns whether the server took them.
     /// The table counts as unpartitioned for them, since this mirror may not have attached it.
-    async fn translate(&mut self, step: SchemaStep<'_>) -> Result<bool> {
+    pub(super) async fn translate(&mut self, step: SchemaStep<'_>) -> Result<bool> {
         let alone = |schema: &Arc<Schema>| match step.change.table() {
             Some(id) if schema.partitioning.contains_key(&id) => {
                 let mut alone = Schema::clone(schema);

@@ -186,6 +186,9 @@ impl Editor<'_> {
         omissions: &mut Omissions,
     ) -> Result<Column> {
         let mut stored = column.clone();
+        if self.account.has_adopted(table.id.0) {
+            return Ok(stored);
+        }
         let bare = form.reason_from(Plainness::Bare);
         let plain = without_type(column);
         let type_obstacle = bare

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::Inventory;
-use pyql_source::mirror::as_tables;
 
 use super::Editor;
 use super::account::Retry;
@@ -25,8 +24,10 @@ impl Editor<'_> {
         old: Option<&Schema>,
         logged: &Arc<Schema>,
     ) -> Result<()> {
-        let old = &as_tables(&Arc::new(old.cloned().unwrap_or_default()));
-        let new = &as_tables(logged);
+        let old = &self
+            .account
+            .view(&Arc::new(old.cloned().unwrap_or_default()));
+        let new = &self.account.view(logged);
 
         // The database may have tables of other programs, so all names are checked before anything is
         // dropped.
@@ -66,17 +67,24 @@ impl Editor<'_> {
         for part in parts::all(new) {
             self.account.set_due(part);
         }
-        self.create_due(new, |part| part.phase(new) == Phase::Types)
+        self.create_tables(new).await
+    }
+
+    /// Creates the due tables, with what they need before they get their rows.
+    pub(super) async fn create_tables(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        self.create_due(schema, |part| part.phase(schema) == Phase::Types)
             .await?;
-        for table in new.tables.values() {
-            self.create_table(table, new, new).await?;
+        for table in schema.tables.values() {
+            if self.account.is_due(Part::Table(table.id)) {
+                self.create_table(table, schema, schema).await?;
+            }
         }
-        self.create_due(new, |part| part.phase(new) == Phase::Columns)
+        self.create_due(schema, |part| part.phase(schema) == Phase::Columns)
             .await
     }
 
     /// Keeps pyql away from the tables that their owner has dropped or replaced.
-    pub(super) fn note_lost_tables(&mut self, schema: &Schema, found: &Inventory) {
+    fn note_lost_tables(&mut self, schema: &Schema, found: &Inventory) {
         for table in schema.tables.values() {
             if !found.owns(&MIRROR.table_name(table)) {
                 let reason = "another program has dropped or replaced it".to_owned();

@@ -1,6 +1,5 @@
 //! Creates the parts that are due, or finds out why they have to wait.
 
-use crate::ddl::privileges::is_ready;
 use std::sync::Arc;
 
 use pyql_base::error::SqlState;
@@ -15,9 +14,10 @@ use pyql_source::engine::Translation;
 use pyql_types::id::ObjectId;
 
 use super::account::Retry;
-use super::{Editor, keys, reason_of};
+use super::{Editor, exceeds_limit, keys, reason_of};
 use crate::ddl::creation::{Generator, describe};
 use crate::ddl::parts::{Part, Phase};
+use crate::ddl::privileges::is_ready;
 use crate::errors::has_class;
 use crate::privileges;
 
@@ -116,6 +116,9 @@ impl Editor<'_> {
             let is_partial = !sql.is_empty() && self.lacks_roles(part, schema);
             return Ok(is_partial.then(|| (LACKS_ROLES.to_owned(), Retry::Never)));
         };
+        if self.connection.decides && exceeds_limit(&error) {
+            return Err(error);
+        }
         self.withdraw(part, schema, generator).await?;
         // Only an attempt that has failed for a missing object is cheap to repeat.
         let lacks_object = [*b"3F", *b"42", *b"55"]
@@ -135,6 +138,7 @@ impl Editor<'_> {
     ) -> Result<()> {
         if let (Part::Access(_), Some(object)) = (part, part.holder(schema))
             && self.account.owns(object)
+            && !self.account.is_adopted(object, schema)
         {
             self.attempt(&generator.drop(part), schema).await??;
         }
@@ -149,8 +153,18 @@ impl Editor<'_> {
         generator: &Generator<'_>,
     ) -> Result<Translation<String>> {
         let table = part.table().and_then(|id| schema.table(id));
-        let is_running = !self.account.is_released;
+        let is_running = !self.account.is_final(part, schema);
+        let holder = part.holder(schema);
+        let is_shared = matches!(part, Part::DefaultGrants(_))
+            || holder.is_some_and(|own| self.account.is_borrowed(own));
         Ok(match (part, table) {
+            // A source has such settings of its own.
+            _ if is_shared
+                && self.account.is_source()
+                && !self.account.is_adopted(part, schema) =>
+            {
+                Ok(String::new())
+            }
             (Part::LookupIndex(_, id), Some(table)) if is_running => {
                 Ok(keys::create_lookup_index(table, id, &self.account).unwrap_or_default())
             }
@@ -174,7 +188,9 @@ impl Editor<'_> {
     pub(super) fn lacks_roles(&self, part: Part, schema: &Schema) -> bool {
         let roles = &self.account.server.roles;
         let has_roles = roles.of_mirror.as_ref().is_some_and(|all| !all.is_empty());
-        has_roles && matches!(part, Part::Access(oid) if !is_ready(oid, schema, roles))
+        has_roles
+            && !self.account.is_adopted(part, schema)
+            && matches!(part, Part::Access(oid) if !is_ready(oid, schema, roles))
     }
 
     /// Why the server must not get a part now.
@@ -187,7 +203,7 @@ impl Editor<'_> {
         {
             return Some((format!("it needs {}", describe(need, schema)), Retry::Soon));
         }
-        if account.is_released {
+        if account.is_final(part, schema) {
             return None;
         }
         let fires_always = |table, id| {

@@ -97,6 +97,11 @@ impl Editor<'_> {
             Part::ColumnType(_, id) | Part::Collation(_, id) => {
                 self.make_plain(table, id, part).unwrap_or_default()
             }
+            Part::LookupIndex(..) | Part::RowIdentity(_)
+                if self.account.is_adopted(part, schema) =>
+            {
+                String::new()
+            }
             Part::LookupIndex(_, id) => keys::drop_lookup_index(table, id),
             Part::RowIdentity(_) => keys::reset_identity(table),
             _ => drop(),

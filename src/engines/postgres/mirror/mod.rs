@@ -6,6 +6,8 @@
 //! - a part that changes is altered as in a source, or else dropped and due again;
 //! - a part that cannot be created is *pending*. The table `pyql.pending` lists it, and the release
 //!   creates it. Only tables and their columns are never pending: they fall back to a plain form.
+//!
+//! A source mirrors the objects that it has not adopted, and a repair edits its adopted objects, too.
 
 mod account;
 mod change;
@@ -19,6 +21,7 @@ mod own_tables;
 mod rebuild;
 mod refusal;
 mod release;
+mod repair;
 mod sequences;
 pub(crate) mod staging;
 
@@ -32,11 +35,11 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, SchemaStep};
-use pyql_source::mirror::{Mirror, as_tables};
+use pyql_source::mirror::Mirror;
 use pyql_types::id::TableId;
 
 pub(crate) use self::account::Account;
-pub(crate) use self::own_tables::{LABEL_TRIGGER, refuse_old_form, remove_triggers};
+pub(crate) use self::own_tables::{LABEL_TRIGGER, hide_mirrored, refuse_old_form, remove_triggers};
 use crate::ddl::objects;
 use crate::ddl::parts::Part;
 use crate::errors::RowFields;
@@ -57,7 +60,12 @@ impl<'a> Editor<'a> {
     async fn open(connection: &'a mut SourceConnection) -> Result<Editor<'a>> {
         let account = match connection.account.take() {
             Some(account) => account,
-            None => Box::new(Account::read(connection).await?),
+            None => {
+                if !connection.is_mirror {
+                    own_tables::create_lists(connection).await?;
+                }
+                Box::new(Account::read(connection).await?)
+            }
         };
         Ok(Editor {
             connection,
@@ -84,7 +92,7 @@ impl<'a> Editor<'a> {
         // A syntax error would keep a savepoint in the same text from being set.
         self.run("SAVEPOINT attempt").await?;
         let settings = objects::settings(schema);
-        let path = self.connection.mirror_path();
+        let path = self.connection.search_path();
         let sql = format!("{settings}; {sql}; SET LOCAL search_path = {path}; RELEASE attempt");
         match self.run(&sql).await {
             Err(error) if is_refusal(&error) => {
@@ -110,6 +118,11 @@ fn is_refusal(error: &StorageError) -> bool {
         && (error.failure()).is_some_and(|own| !is_of_server(&own.state) || own.state == *b"58P01")
 }
 
+/// Whether an error is for a limit that all servers have, such as the size of an index row.
+fn exceeds_limit(error: &StorageError) -> bool {
+    crate::errors::has_class(error, *b"54")
+}
+
 /// The server's message without its details, which may quote rows.
 fn reason_of(error: &StorageError) -> String {
     let failure = error.failure();
@@ -118,6 +131,18 @@ fn reason_of(error: &StorageError) -> String {
 
 #[boxed_async]
 impl Mirror for SourceConnection {
+    fn is_mirror(&self) -> bool {
+        self.is_mirror
+    }
+
+    fn set_source(&mut self, database: uuid::Uuid) {
+        self.source = Some(database);
+    }
+
+    fn set_deciding(&mut self, decides: bool) {
+        self.decides = decides;
+    }
+
     async fn lock(&mut self) -> Result<()> {
         own_tables::lock(self).await
     }
@@ -140,9 +165,29 @@ impl Mirror for SourceConnection {
         change::check_ownership(self.idle_session(), before, steps).await
     }
 
-    async fn change(&mut self, step: SchemaStep<'_>, ends_step: bool) -> Result<()> {
+    async fn change(&mut self, step: SchemaStep<'_>) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        editor.follow(step, ends_step).await?;
+        editor.follow(step).await?;
+        editor.suspend();
+        Ok(())
+    }
+
+    async fn end_changes(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor
+            .create_due(&editor.account.view(schema), |_| true)
+            .await?;
+        editor.suspend();
+        Ok(())
+    }
+
+    async fn begin_repair(
+        &mut self,
+        schemas: [&Arc<Schema>; 2],
+        damaged: &[TableId],
+    ) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.begin_repair(schemas, damaged).await?;
         editor.suspend();
         Ok(())
     }
@@ -162,7 +207,9 @@ impl Mirror for SourceConnection {
     ) -> Result<bool> {
         let mut editor = Editor::open(self).await?;
         editor.account.learn(schema);
-        let has_dropped = editor.give_way(table, &as_tables(schema), refusal).await?;
+        let has_dropped = editor
+            .give_way(table, &editor.account.view(schema), refusal)
+            .await?;
         editor.suspend();
         Ok(has_dropped)
     }
@@ -170,7 +217,7 @@ impl Mirror for SourceConnection {
     async fn finish(&mut self, schema: &Arc<Schema>) -> Result<()> {
         let mut editor = Editor::open(self).await?;
         editor.account.learn(schema);
-        let tables = &as_tables(schema);
+        let tables = &editor.account.view(schema);
         editor.complete(tables).await?;
         editor.account.store(editor.connection, tables).await
     }
@@ -202,6 +249,7 @@ impl Mirror for SourceConnection {
     }
 
     async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()> {
+        self.account = None;
         self.run("BEGIN").await?;
         self.plan_for_scans().await?;
         Editor::open(self).await?.release(schema, values).await?;

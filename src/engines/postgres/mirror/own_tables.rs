@@ -3,9 +3,13 @@
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
+use pyql_engine::ownership::name_of_object;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::state;
+use pyql_types::id::ObjectId;
 
+use super::Account;
+use crate::ddl::parts;
 use crate::source::connection::SourceConnection;
 use crate::source::fence::{IS_OUTSIDER, create_trigger};
 use crate::{ownership, privileges};
@@ -38,13 +42,19 @@ SELECT pg_catalog.format('DROP TABLE %s CASCADE', name), 3 FROM found GROUP BY n
 HAVING pg_catalog.array_agg(shown ORDER BY attnum) FILTER (WHERE shown = ANY (columns)) IS DISTINCT FROM columns
 ORDER BY 2";
 
-/// Fails for a mirror that version 0.5.0 has filled, whose tables have another form.
+/// Fails for a mirror or for managed tables that version 0.5.0 has filled, which have another form.
 pub(crate) async fn refuse_old_form(connection: &mut SourceConnection) -> Result<()> {
     let shard = connection.syntax().shard;
     if state::exists(connection, shard, "position").await? {
         return Err(StorageError::failed(
             "this mirror was filled by pyql 0.5.0, and this version stores tables in another form. \
              Remove the mirror with pyql 0.5.0, and add an empty database instead",
+        ));
+    }
+    if state::has_readable_tables(connection).await? {
+        return Err(StorageError::failed(
+            "this source has managed tables of pyql 0.5.0, and this version stores them in another form. \
+             Remove the source with pyql 0.5.0, as the guide \"Upgrade\" describes",
         ));
     }
     Ok(())
@@ -85,21 +95,58 @@ pub(super) async fn complete(connection: &mut SourceConnection) -> Result<()> {
          EXECUTE FUNCTION pyql.{}(); END IF;",
         ownership::FUNCTION
     ));
+    connection.run(&fence).await?;
+    create_lists(connection).await
+}
+
+/// Creates the tables of pending parts and of saved privileges.
+pub(super) async fn create_lists(connection: &mut SourceConnection) -> Result<()> {
     let sql = format!(
-        "CREATE TABLE IF NOT EXISTS pyql.pending (id integer PRIMARY KEY, object text NOT NULL, reason text NOT NULL); \
-         {}; {fence}",
+        "CREATE TABLE IF NOT EXISTS {} (id integer PRIMARY KEY, object text NOT NULL, reason text NOT NULL); {}",
+        connection.syntax().own("pending"),
         privileges::CREATE
     );
     connection.run(&sql).await.map(drop)
 }
 
-/// The statements that give a new table its write fence and its label.
+/// Keeps an examination of a source from taking the objects that it mirrors for its own.
+pub(crate) async fn hide_mirrored(connection: &mut SourceConnection) -> Result<()> {
+    let shard = connection.syntax().shard;
+    if !state::exists(connection, shard, "pending").await? {
+        return Ok(());
+    }
+    let Some((database, logged)) = state::shared_schema(connection).await? else {
+        return Ok(());
+    };
+    connection.source = Some(database);
+    let mut account = Account::read(connection).await?;
+    account.learn(&logged);
+    let schema = account.view(&logged);
+    let mut names = Vec::new();
+    for part in parts::all(&schema) {
+        let is_mirrored = account.owns(part) && !account.is_adopted(part, &schema);
+        match part.object(&schema) {
+            Some(oid) if is_mirrored && part.holder(&schema).is_none() => {
+                names.extend(name_of_object(&schema, ObjectId(oid)));
+            }
+            _ => {}
+        }
+    }
+    let all = ownership::addresses(connection.idle_session(), &names).await?;
+    let sql = format!("SET pyql.mirrored = '{}'", all.join(","));
+    connection.run(&sql).await.map(drop)
+}
+
+/// The statements that give a new table its write fence, and in a mirror its label.
 pub(super) fn add_triggers(table: &Table, connection: &SourceConnection) -> String {
     let of = table.qualified();
+    let fence = create_trigger(&of, connection.config.shard);
+    if !connection.is_mirror {
+        return fence;
+    }
     format!(
-        "{}; CREATE TRIGGER {LABEL_TRIGGER} BEFORE TRUNCATE ON {of} EXECUTE FUNCTION suppress_redundant_updates_trigger(); \
-         ALTER TABLE ONLY {of} DISABLE TRIGGER {LABEL_TRIGGER}",
-        create_trigger(&of, connection.config.shard)
+        "{fence}; CREATE TRIGGER {LABEL_TRIGGER} BEFORE TRUNCATE ON {of} EXECUTE FUNCTION suppress_redundant_updates_trigger(); \
+         ALTER TABLE ONLY {of} DISABLE TRIGGER {LABEL_TRIGGER}"
     )
 }
 
@@ -130,7 +177,7 @@ pub(super) async fn drop_all(connection: &mut SourceConnection) -> Result<()> {
         "DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; EXCEPTION WHEN dependent_objects_still_exist THEN",
     );
     let sql = format!(
-        "DROP TABLE IF EXISTS pyql.pending, pyql.privileges, pyql.may_replace; {}; {functions}",
+        "DROP TABLE IF EXISTS pyql.privileges, pyql.may_replace; {}; {functions}",
         ownership::DROP_PROOF
     );
     connection.run(&sql).await.map(drop)

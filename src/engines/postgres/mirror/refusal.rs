@@ -3,7 +3,6 @@
 //! The dropped parts are due. After the rows are written, the server takes back those that hold for
 //! them, and the others stay pending.
 
-use super::account::Retry;
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
@@ -12,10 +11,12 @@ use pyql_engine::StorageError;
 use pyql_types::id::ObjectId;
 use pyql_types::write::Failure;
 
-use super::{Editor, is_refusal, reason_of};
+use super::account::Retry;
+use super::{Editor, exceeds_limit, is_refusal, reason_of};
 use crate::ddl::creation::describe;
-use crate::ddl::parts::{self, Part};
+use crate::ddl::parts::{self, Part, Phase};
 use crate::ddl::table;
+use crate::errors::has_class;
 
 impl Editor<'_> {
     /// See [`pyql_source::mirror::Mirror::give_way`].
@@ -28,7 +29,9 @@ impl Editor<'_> {
         let Some(failure) = refusal.failure() else {
             return Ok(false);
         };
-        if !is_refusal(refusal) {
+        if !is_refusal(refusal)
+            || self.connection.decides && self.is_refused_by_all(table, schema, refusal)
+        {
             return Ok(false);
         }
         for mut suspects in suspects(table, schema, failure) {
@@ -55,6 +58,19 @@ impl Editor<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// Whether a source would refuse a row, too. With a plain column, the mirror may compute other results.
+    fn is_refused_by_all(&self, table: &Table, schema: &Schema, refusal: &StorageError) -> bool {
+        let mut own = parts::of_object(table.id.0, schema).into_iter();
+        let is_exact =
+            own.all(|part| part.phase(schema) != Phase::Tables || self.account.has(part));
+        let is_for_values = [*b"22", *b"23", *b"P0"]
+            .iter()
+            .any(|class| has_class(refusal, *class));
+        // A NOT VALID check refuses the old rows that a schema change writes again.
+        let is_validated = table.checks.iter().all(|check| !check.not_valid);
+        exceeds_limit(refusal) || is_exact && is_validated && is_for_values
     }
 }
 

@@ -8,7 +8,7 @@ use pyql_catalog::schema::{Schema, Table, View, ViewKind};
 use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::ownership::{Inventory, ObjectName, releasable};
 use pyql_expression::function::partition::key_text;
-use pyql_source::mirror::as_tables;
+use pyql_source::engine::Queries;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
@@ -33,19 +33,28 @@ impl Editor<'_> {
     ) -> Result<()> {
         self.connection.idle_session().exclude_snapshots().await?;
         self.account.learn(logged);
-        let stored = &as_tables(logged);
+        let stored = &self.account.view(logged);
         let found = self.inventory(stored).await?;
-        let is_own = |table: &Table| found.is_marked(&MIRROR.table_name(table));
+        let is_marked = |table: &Table| found.is_marked(&MIRROR.table_name(table));
+        // The materialized views of a source have no mark.
+        let is_own = |table: &Table| is_marked(table) || stored.views.contains_key(&table.id);
         for table in stored.tables.values().filter(|table| !is_own(table)) {
             self.account.set_due(Part::Table(table.id));
         }
-        let visible = logged.without_imports();
+        // A database whose join has failed is left as it was.
+        let visible = if self.account.is_joining() {
+            Schema::empty()
+        } else {
+            logged.without_imports()
+        };
         self.discard_objects(stored, &visible).await?;
         let whole = &Arc::new(self.avoid_clashes(releasable(&visible, is_own), &found));
-        let tables = &as_tables(whole);
+        let tables = &self.account.view(whole);
 
-        // This locks all tables, so that no later step fails for that reason.
-        own_tables::unfence(self.connection).await?;
+        if self.connection.is_mirror {
+            // This locks all tables, so that no later step fails for that reason.
+            own_tables::unfence(self.connection).await?;
+        }
         for part in parts::all(tables) {
             if matches!(part, Part::LookupIndex(..) | Part::RowIdentity(_)) {
                 self.discard(part, tables).await?;
@@ -61,7 +70,8 @@ impl Editor<'_> {
         let schema = &self.materialize(tables, whole).await?;
         self.add_generating_triggers(schema).await?;
         for sequence in schema.sequences.values() {
-            if !sequence.hidden && self.account.has(Part::Sequence(sequence.id)) {
+            let is_mirrored = !sequence.hidden && !self.account.has_adopted(sequence.id.0);
+            if is_mirrored && self.account.has(Part::Sequence(sequence.id)) {
                 let sql = sequences::set_position(sequence, values, schema);
                 if let Err(error) = self.attempt(&sql.unwrap_or_default(), schema).await? {
                     let object = describe(Part::Sequence(sequence.id), schema);
@@ -82,6 +92,10 @@ impl Editor<'_> {
                 reason,
                 "the released mirror lacks a part of the schema"
             );
+        }
+        if !self.connection.is_mirror {
+            let list = self.connection.syntax().own("pending");
+            return self.run(&format!("DROP TABLE {list}")).await;
         }
         large_objects::release_mirror(self.connection.idle_session()).await?;
         own_tables::drop_all(self.connection).await
@@ -255,7 +269,8 @@ impl Editor<'_> {
     /// Replaces the tables of the materialized views by these. Returns the schema that the server then has.
     async fn materialize(&mut self, tables: &Arc<Schema>, whole: &Schema) -> Result<Arc<Schema>> {
         let mut schema = tables.clone();
-        for view in whole.views.values().filter(|view| view.is_materialized()) {
+        let all = whole.views.values();
+        for view in all.filter(|view| !tables.views.contains_key(&view.id)) {
             let account = self.account.clone();
             self.run("SAVEPOINT materialize").await?;
             match self.materialize_one(view, &schema).await? {

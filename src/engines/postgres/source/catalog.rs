@@ -64,6 +64,7 @@ impl Catalog for SourceConnection {
         let fingerprint = self.fingerprint().await?;
         let chosen = Chosen(&scope.chosen);
         self.run("SET search_path = ''").await?;
+        crate::mirror::hide_mirrored(self).await?;
         let mut draft = definitions::read(self, scope, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
         intervals::check(self, &scope.known, &mut draft).await?;
@@ -79,7 +80,8 @@ impl Catalog for SourceConnection {
                 search_path,
             });
         }
-        self.run("RESET search_path").await?;
+        self.run("RESET search_path; SET pyql.mirrored = ''")
+            .await?;
         draft.found.fingerprint = fingerprint;
         Ok(Examination {
             names,
@@ -198,7 +200,7 @@ impl Catalog for SourceConnection {
     }
 
     fn mirror(&mut self) -> Option<&mut dyn Mirror> {
-        if self.is_mirror { Some(self) } else { None }
+        Some(self)
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

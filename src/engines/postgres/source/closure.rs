@@ -14,7 +14,8 @@ use super::queries::COMMON;
 const REFERENCES: &str = "
     SELECT c.root, p.root, format('constraint %s of table %s', conname, coalesce(c.flat, conrelid::regclass::text))
     FROM pg_constraint LEFT JOIN relations c ON c.oid = conrelid LEFT JOIN relations p ON p.oid = confrelid
-    WHERE contype = 'f' AND conparentid = 0";
+    WHERE contype = 'f' AND conparentid = 0
+        AND NOT EXISTS (SELECT FROM mirrored WHERE classid = 'pg_class'::regclass AND objid IN (conrelid, confrelid))";
 
 /// Each sequence with the tables that own it, or use it in a default of a column or of its domain.
 const SEQUENCES: &str = "

@@ -68,7 +68,6 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "pyql.",
     bytes_type: "bytea",
-    mirror_type: Some(crate::stored::column_type),
     table_options: "",
     begin_read: "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY",
     begin_write: "BEGIN",
@@ -123,7 +122,11 @@ pub(crate) struct SourceConnection {
     pub(crate) session: Session,
     pub(crate) config: Config,
     pub(super) runtime: Runtime,
-    pub(super) is_mirror: bool,
+    pub(crate) is_mirror: bool,
+    /// The uuid of a source whose definitions an [`Account`] is about.
+    pub(crate) source: Option<uuid::Uuid>,
+    /// Whether the mirror decides first about the open transaction.
+    pub(crate) decides: bool,
     /// What a mirror has done to its definitions in the open transaction.
     pub(crate) account: Option<Box<Account>>,
     query: Option<OpenQuery>,
@@ -146,6 +149,8 @@ impl SourceConnection {
             config: config.clone(),
             runtime: runtime.clone(),
             is_mirror: false,
+            source: None,
+            decides: false,
             account: None,
             query: None,
             types: KnownTypes::default(),
@@ -155,17 +160,16 @@ impl SourceConnection {
 
     pub(crate) async fn of_mirror(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut connection = SourceConnection::open(config, runtime).await?;
-        let path = connection.mirror_path();
-        connection.run(&format!("SET search_path = {path}")).await?;
         connection.is_mirror = true;
-        connection.types.is_mirror = true;
+        let path = connection.search_path();
+        connection.run(&format!("SET search_path = {path}")).await?;
         Ok(connection)
     }
 
-    /// The `search_path` of a mirror outside its DDL. Trusted functions may rely on the usual path. Otherwise
+    /// The `search_path` outside DDL. The functions of a source or of a trusting mirror may rely on it. Otherwise
     /// there is none, as in a restore, so that no function can take the place of a built-in one.
-    pub(crate) fn mirror_path(&self) -> &'static str {
-        if self.config.trusts_functions {
+    pub(crate) fn search_path(&self) -> &'static str {
+        if self.config.trusts_functions || !self.is_mirror {
             "DEFAULT"
         } else {
             "pg_catalog"

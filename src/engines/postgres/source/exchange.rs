@@ -34,7 +34,6 @@ const TABLES_MAX: usize = 4096;
 #[derive(Default)]
 pub(super) struct KnownTypes {
     tables: HashMap<String, TableTypes>,
-    pub(super) is_mirror: bool,
 }
 
 struct TableTypes {
@@ -56,7 +55,7 @@ impl KnownTypes {
         let converted = if let Some(known) = self.tables.get(&target.name) {
             known.converted.clone()
         } else {
-            let converted = conversions(session, target, self.is_mirror).await?;
+            let converted = conversions(session, target).await?;
             let types = TableTypes {
                 columns: target.columns.clone(),
                 converted: converted.clone(),
@@ -84,11 +83,7 @@ impl KnownTypes {
 
 /// Finds the types without domains and modifiers. A cast to those could cut a value, or make a
 /// search fail; the assignment to the column checks them.
-async fn conversions(
-    session: &mut Session,
-    target: &Target,
-    is_mirror: bool,
-) -> Result<Vec<Option<ServerType>>> {
+async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<ServerType>>> {
     let sql = format!(
         "SELECT found.ty::oid, pg_catalog.format_type(found.ty, -1), \
          coalesce((SELECT {EQUALITY} FROM pg_type t WHERE t.oid = found.ty), '=') FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
@@ -106,7 +101,7 @@ async fn conversions(
     let mut converted = Vec::new();
     for (row, column) in rows.iter().zip(target.columns.iter()) {
         // A mirror may store a citext as text, which is then compared without its case.
-        let is_same = (is_binary(&column.ty) || is_mirror && column.ty.is_citext())
+        let is_same = (is_binary(&column.ty) || column.ty.is_citext())
             && row.field::<u32>(0)? == crate::stored::server_type(&column.ty).oid();
         let ty = ServerType {
             name: row.field(1)?,

@@ -144,7 +144,7 @@ impl WriteFence for SourceConnection {
         if shard_tables::others(self).await?.is_empty() {
             // A released mirror may have left an index that needs one of the functions.
             self.run(&format!(
-                "DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
+                "DROP TABLE IF EXISTS pyql.privileges; DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
                  EXCEPTION WHEN dependent_objects_still_exist THEN END $$",
                 ownership::DROP_PROOF
             ))

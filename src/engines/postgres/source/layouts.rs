@@ -57,7 +57,8 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
         .values()
         .filter(|table| stores_rows(schema, table.id))
         .filter_map(|table| {
-            let staged = is_mirror.then(|| staging::stand_in(table)).flatten();
+            let staged =
+                staging::stand_in(table).filter(|copy| by_table.contains_key(&("pyql", copy)));
             let (own, name) = match &staged {
                 Some(copy) => (by_table.get(&("pyql", copy))?, format!("pyql.{copy}")),
                 None => (
@@ -68,7 +69,7 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
             let columns = table.visible().map(|(_, column)| {
                 let listed = own.iter().find(|row| row[2] == column.name)?;
                 let found = stored(column, listed);
-                let is_plain = is_mirror && listed[3] == "text" && column.ty.element().is_defined();
+                let is_plain = listed[3] == "text" && column.ty.element().is_defined();
                 Some(if is_plain { as_text(found) } else { found })
             });
             let unknown = own.iter().find(|row| {

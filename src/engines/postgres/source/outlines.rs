@@ -28,6 +28,7 @@ const COLUMNS: &str = "
 const PARTS: &str = "
     SELECT conrelid, 'constraint ' || conname FROM pg_constraint
     WHERE contype IN ('p', 'u', 'x', 'f', 'c') AND conparentid = 0 AND coninhcount = 0
+        AND ('pg_class'::regclass::oid, confrelid) NOT IN (TABLE mirrored)
     UNION ALL
     SELECT indrelid, 'index ' || relname FROM pg_index JOIN named i ON i.oid = indexrelid
     WHERE indisvalid AND NOT relispartition

@@ -2,12 +2,14 @@
 //! prints each name with its schema.
 
 /// Precedes each query. `spaces` has the user's schemas, and `relations` what they have in
-/// `pg_class` apart from the members of extensions. `root` is the flat name of a table, or of the one
-/// whose partition it is.
+/// `pg_class` apart from the members of extensions, among which [mirrored](crate::mirror::hide_mirrored)
+/// objects count. `root` is the flat name of a table, or of the one whose partition it is.
 pub(super) const COMMON: &str = "
     WITH spaces AS (
         SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept|pyql_large_objects)$)'),
-    members AS (SELECT classid, objid FROM pg_depend WHERE deptype = 'e'),
+    mirrored (classid, objid) AS (SELECT split_part(own, ':', 1)::oid, split_part(own, ':', 2)::oid
+        FROM unnest(string_to_array(current_setting('pyql.mirrored', true), ',')) AS own),
+    members AS (SELECT classid, objid FROM pg_depend WHERE deptype = 'e' UNION ALL TABLE mirrored),
     named AS (
         SELECT c.*, nspname, format('%I.%I', nspname, relname) AS qualified,
             CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname AS flat
@@ -206,6 +208,7 @@ pub(super) const AFTER_ROWS: &str = "
         format('ALTER TABLE %s DROP CONSTRAINT %I CASCADE', qualified, conname),
         CASE WHEN contype = 'f' AND convalidated THEN 'rv' ELSE 'r' END
     FROM pg_constraint k JOIN relations c ON c.oid = conrelid WHERE contype IN ('u', 'x', 'f') AND conparentid = 0
+        AND ('pg_class'::regclass::oid, confrelid) NOT IN (TABLE mirrored)
     UNION ALL
     SELECT c.root, format('index %s of table %s', i.relname, c.flat),
         regexp_replace(pg_get_indexdef(i.oid), '^(.*?) ON ONLY ', '\\1 ON '), format('DROP INDEX %s CASCADE', i.qualified),

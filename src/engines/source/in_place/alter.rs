@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use pyql_base::error::Error;
+use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, Schemas, failed, table_of};
@@ -58,7 +59,7 @@ pub(crate) async fn accept(
     for change in changes {
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
         // Such a change needs no DDL on the user's tables, but may write to pyql's own.
-        if !before.concerns(database, change) {
+        if !is_made_in_place(connection.syntax().engine, database, &before, change) {
             has_managed |= change.table().is_some();
             before = after;
             continue;
@@ -94,6 +95,34 @@ pub(crate) async fn accept(
         before = after;
     }
     Ok(())
+}
+
+/// Whether a source makes a change in its adopted objects. Only PostgreSQL has the keys of managed
+/// tables, so elsewhere pyql alone enforces a foreign key that refers to one.
+pub(super) fn is_made_in_place(
+    engine: EngineKind,
+    database: uuid::Uuid,
+    before: &Schema,
+    change: &SchemaChange,
+) -> bool {
+    let known = |table, id| {
+        before
+            .table(table)?
+            .foreign_keys
+            .iter()
+            .find(|key| key.id == id)
+    };
+    let key = match change {
+        SchemaChange::AddForeignKey { key, .. } => Some(key),
+        SchemaChange::DropConstraint { table, constraint }
+        | SchemaChange::RenameConstraint {
+            table, constraint, ..
+        }
+        | SchemaChange::Validate { table, constraint } => known(*table, *constraint),
+        _ => None,
+    };
+    let is_left_out = key.is_some_and(|key| before.is_managed_in(database, key.parent));
+    before.concerns(database, change) && (engine == EngineKind::Postgres || !is_left_out)
 }
 
 /// Refuses a change that the copies of rows without a key cannot follow.
@@ -183,6 +212,8 @@ pub(super) struct SchemaEntry {
     drops: WaitingDrops,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
+    /// Whether [`SchemaEntry::end_mirrored`] has something to do.
+    has_due_parts: bool,
     /// Whether DDL that cannot be rolled back may have been committed.
     has_committed: bool,
     /// Whether other programs have made the changes; see [`is_reimport`].
@@ -291,8 +322,14 @@ impl SchemaEntry {
         [last, end]
     }
 
-    /// Like [`SchemaEntry::change`], in a mirror.
-    pub(super) async fn change_mirror(
+    /// Whether the next change is the last of its step.
+    pub(super) fn ends_step(&self) -> bool {
+        let both = self.lasts.front().zip(self.lasts.get(1));
+        both.is_none_or(|(own, next)| !Arc::ptr_eq(own, next))
+    }
+
+    /// Like [`SchemaEntry::change`], for an object that the database mirrors.
+    pub(super) async fn change_mirrored(
         &mut self,
         tables: &mut Tables,
         change: &SchemaChange,
@@ -300,13 +337,24 @@ impl SchemaEntry {
     ) -> Result<()> {
         let [last, end] = &self.advance(schemas.after);
         let step = SchemaStep::new(change, schemas, last, end);
-        let next = self.lasts.front();
-        let ends_step = next.is_none_or(|next| !Arc::ptr_eq(next, last));
         change_copies(tables, step).await?;
-        let mirror = mirror_of(&mut *tables.connection)?;
-        mirror.change(step, ends_step).await?;
+        mirror_of(&mut *tables.connection)?.change(step).await?;
+        self.has_due_parts = true;
         self.unfilled = unfilled_column(change, schemas.after);
         tables.use_schema(schemas.after);
+        Ok(())
+    }
+
+    /// Completes the mirrored objects that the changes so far have concerned.
+    pub(super) async fn end_mirrored(&mut self, tables: &mut Tables) -> Result<()> {
+        if std::mem::take(&mut self.has_due_parts) {
+            let schema = tables.logged.clone();
+            mirror_of(&mut *tables.connection)?
+                .end_changes(&schema)
+                .await?;
+            // A column may be stored in another way now.
+            tables.use_schema(&schema);
+        }
         Ok(())
     }
 
@@ -496,7 +544,7 @@ fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, us
 /// Returns the stored shapes that tables have lost by the changes of other programs.
 pub(super) async fn lost_shapes(tables: &mut Tables) -> Result<BTreeMap<TableId, u64>> {
     let mut shapes = stored_shapes(&mut *tables.connection).await?;
-    let layouts = tables.connection.layouts(&tables.adopted).await?;
+    let layouts = tables.connection.layouts(&tables.present).await?;
     shapes.retain(|id, shape| layouts.get(id).is_some_and(|layout| layout.shape != *shape));
     Ok(shapes)
 }

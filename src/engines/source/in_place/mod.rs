@@ -7,7 +7,7 @@
 //! The source has no side tables, so only the leader checks unique indexes over expressions. Tables
 //! without a key need copies of their rows, see `keyless`.
 //!
-//! The tables that the source has not brought are in `managed`.
+//! The tables that the source has not brought are in `managed` and `mirrored`.
 //!
 //! A PostgreSQL mirror has the same writer and reader, see `mirror`.
 
@@ -17,6 +17,7 @@ mod drops;
 mod locate;
 mod managed;
 mod mirror;
+mod mirrored;
 mod read_back;
 mod reader;
 mod referenced;

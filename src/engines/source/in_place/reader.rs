@@ -243,7 +243,7 @@ impl QueryConnection for Reader {
         count: u64,
         is_last: bool,
     ) -> Result<()> {
-        if !self.tables.is_managed(table.id) {
+        if !self.tables.is_in_store(table.id) || self.tables.has_mirrored() {
             return Ok(());
         }
         let rows = self.page(table, after, count as usize).await?;
@@ -252,23 +252,20 @@ impl QueryConnection for Reader {
         } else {
             None
         };
-        let Tables {
-            connection, schema, ..
-        } = &mut self.tables;
-        ReadableTables::compare(&mut **connection, schema, table, &rows, total).await
+        ReadableTables::compare(&mut *self.tables.connection, table, &rows, total).await
     }
 
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {
         match self.tables.connection.mirror() {
-            Some(mirror) => mirror.are_small(tables).await,
-            None => Ok(vec![false; tables.len()]),
+            Some(mirror) if mirror.is_mirror() => mirror.are_small(tables).await,
+            _ => Ok(vec![false; tables.len()]),
         }
     }
 
     async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
         let from = match self.tables.layout(table).await? {
             Some(layout) => layout.name.clone(),
-            None if self.tables.is_managed(table.id) => self.tables.store.rows_of(table.id),
+            None if self.tables.is_in_store(table.id) => self.tables.store.rows_of(table.id),
             None => format!(
                 "{} WHERE table_id = {}",
                 self.tables.connection.syntax().own("source_rows"),

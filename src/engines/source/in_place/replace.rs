@@ -2,11 +2,15 @@
 //!
 //! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that.
 //! Otherwise they must have the rows of the copy already, because a replica has only one position.
+//! A PostgreSQL source first gets the definitions that it has missed.
+
+use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
+use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_types::id::Index;
 
@@ -15,6 +19,8 @@ use super::repair;
 use super::writer::Writer;
 use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
+use crate::keyless;
+use crate::layout::stores_rows;
 use crate::ownership;
 use crate::state::{self, entry};
 
@@ -28,8 +34,11 @@ impl Writer {
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.connection().syntax();
+        self.forget_transaction();
+        (self.altering, self.lost_shapes) = Default::default();
         self.begin_copy(&schema, may_overwrite).await?;
-        let mut statements = vec![self.storing(&schema).await?];
+        self.redefine(&schema).await?;
+        self.tables.use_schema(&schema);
         self.survey(true).await?;
 
         // The adopted tables come first: if one differs, the repair fails before any managed table
@@ -39,13 +48,15 @@ impl Writer {
             .values()
             .filter(|table| !schema.is_progress_table(table.id.0))
             .collect();
-        tables.sort_by_key(|table| self.tables.is_managed(table.id));
+        tables.sort_by_key(|table| schema.is_managed_in(self.tables.database, table.id));
         let mut rows = 0;
         for table in tables {
             let before = rows;
-            rows += if self.tables.is_managed(table.id) {
-                self.copy_managed(table, copy, &|done| on_progress(before + done))
-                    .await?
+            let on_rows = |done| on_progress(before + done);
+            rows += if self.tables.is_in_store(table.id) {
+                self.copy_managed(table, copy, &on_rows).await?
+            } else if self.tables.is_mirrored(table.id) {
+                self.copy_mirrored(table, copy, &on_rows).await?
             } else {
                 repair::table(&mut self.tables, table, copy, may_overwrite).await?
             };
@@ -56,17 +67,52 @@ impl Writer {
 
         // The position commits with the rows, so that a crash leaves either the old replica or the
         // new.
+        self.finish_mirrored(&schema).await?;
+        let stored = self.storing(&schema).await?;
         self.update_readable().await?;
-        statements.extend([
+        let statements = [
+            stored,
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
             state::put_statements(syntax, entry::ARRIVED, 0, &())?,
             state::removal(syntax, entry::JOURNAL),
             "COMMIT".to_owned(),
-        ]);
+        ];
         self.connection().run(&statements.join("; ")).await?;
         // The survey may have changed the layouts, although the schema is the same.
         *self.reader_layouts.lock() = None;
         self.finish_changes().await
+    }
+
+    /// Gives the database the definitions of a copy, if its engine can.
+    async fn redefine(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        if self.connection().mirror().is_none() {
+            return Ok(());
+        }
+        let stored = state::schema(self.connection()).await?.unwrap_or_default();
+        self.tables.use_schema(&stored);
+        let present = self.tables.present.clone();
+        let mut shapes = stored_shapes(self.connection()).await?;
+        let layouts = self.connection().layouts(&present).await?;
+        shapes.retain(|id, shape| {
+            self.tables.is_mirrored(*id) && layouts.get(id).is_none_or(|own| own.shape != *shape)
+        });
+        let damaged: Vec<_> = shapes.into_keys().collect();
+        let dropped = stored
+            .tables
+            .keys()
+            .filter(|id| schema.table(**id).is_none());
+        let clearing: Vec<_> = dropped.map(|id| KeylessChange::Clear(*id)).collect();
+        keyless::change(self.connection(), &clearing).await?;
+        if stored.version != schema.version {
+            // The objects that it replaces must not be taken for direct changes.
+            let removal = state::removal(self.connection().syntax(), entry::VERSIONS);
+            self.connection().run(&removal).await?;
+        }
+        self.connection().plan_for_scans().await?;
+        self.mirroring.is_unfinished = true;
+        self.mirror()?
+            .begin_repair([&stored, schema], &damaged)
+            .await
     }
 
     /// A repeated delivery is answered from the stored outcomes, so they are a part of a copy.
@@ -164,13 +210,24 @@ async fn expect_unaltered(connection: &mut dyn Connection, adopted: &Schema) -> 
 }
 
 /// Restores the write fence for a repair. Fails before any change if a table is not pyql's.
-async fn close_fence(connection: &mut dyn Connection, schema: &Schema) -> Result<()> {
-    if let Some(obstacle) = ownership::repair_obstacle(connection, schema).await? {
+async fn close_fence(connection: &mut dyn Connection, copied: &Schema) -> Result<()> {
+    if let Some(obstacle) = ownership::repair_obstacle(connection, copied).await? {
         return Err(StorageError::tampered(obstacle));
     }
     let syntax = connection.syntax();
     let begin = syntax.begin_write;
     let fence = syntax.own("guard");
+    // PostgreSQL gets the names of the copy later, and then fences its new tables.
+    let mut schema = copied.clone();
+    if connection.mirror().is_some() {
+        let stored = ownership::stored_schema(connection).await?;
+        let found = connection.layouts(&stored).await?;
+        schema.tables.retain(|id| {
+            let names = [&stored, copied].map(|own| own.table(*id).map(|table| table.qualified()));
+            names[0] == names[1] && (found.contains_key(id) || !stores_rows(&stored, *id))
+        });
+    }
+    let schema = &schema;
     for statement in connection.missing_triggers(schema).await? {
         connection.run(&statement).await?;
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_types::encode::encode_key;
@@ -45,6 +46,8 @@ pub(super) struct Tables {
     pub(super) schema: Arc<Schema>,
     /// The part of the schema that the source has adopted.
     pub(super) adopted: Arc<Schema>,
+    /// The relations that the database has under their names: the adopted and the mirrored ones.
+    pub(super) present: Arc<Schema>,
     pub(super) store: Store,
     layouts: Option<Arc<Layouts>>,
     /// `None` for the writer, whose schemas may not be committed.
@@ -71,9 +74,14 @@ impl Tables {
         database: uuid::Uuid,
         cache: Option<Arc<LayoutCache>>,
     ) -> Tables {
+        let is_mirror = connection.mirror().is_some_and(|mirror| mirror.is_mirror());
+        if !is_mirror && let Some(mirror) = connection.mirror() {
+            mirror.set_source(database);
+        }
         Tables {
             store: Store::new(connection.syntax()),
-            is_mirror: connection.mirror().is_some(),
+            is_mirror,
+            present: Arc::default(),
             logged: Arc::default(),
             connection,
             database,
@@ -90,7 +98,7 @@ impl Tables {
         self.logged = schema.clone();
         self.layouts = None;
         self.schema = if self.is_mirror {
-            as_tables(schema)
+            as_tables(schema, None)
         } else {
             schema.clone()
         };
@@ -99,10 +107,27 @@ impl Tables {
         } else {
             self.schema.clone()
         };
+        let source = schema.source_in(self.database);
+        self.present = match source {
+            Some(source) if self.has_mirrored() => as_tables(schema, Some(&source.share)),
+            _ => self.adopted.clone(),
+        };
     }
 
-    pub(super) fn is_managed(&self, table: TableId) -> bool {
-        self.schema.is_managed_in(self.database, table)
+    /// Whether the database is a mirror, or a source that mirrors the tables which it has not adopted.
+    pub(super) fn has_mirrored(&self) -> bool {
+        let is_postgres = self.connection.syntax().engine == EngineKind::Postgres;
+        self.is_mirror || is_postgres && self.schema.is_shared()
+    }
+
+    pub(super) fn is_mirrored(&self, table: TableId) -> bool {
+        self.is_mirror
+            || self.schema.is_managed_in(self.database, table) && !self.is_in_store(table)
+    }
+
+    /// Whether the rows of a table are in the [`Store`].
+    pub(super) fn is_in_store(&self, table: TableId) -> bool {
+        self.schema.is_managed_in(self.database, table) && self.present.table(table).is_none()
     }
 
     async fn open_managed(&mut self, table: &Table, sql: String) -> Result<()> {
@@ -114,7 +139,7 @@ impl Tables {
 
     /// The layout of a table; `None` if the source has no such table by design.
     pub(super) async fn layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
-        if !stores_rows(&self.schema, table.id) || self.is_managed(table.id) {
+        if !stores_rows(&self.present, table.id) || self.is_in_store(table.id) {
             return Ok(None);
         }
         let version = self.schema.version;
@@ -127,7 +152,7 @@ impl Tables {
         };
         let layouts = match self.layouts.clone().or_else(|| Some(cached()?.1)) {
             Some(layouts) => layouts,
-            None => Arc::new(self.connection.layouts(&self.adopted).await?),
+            None => Arc::new(self.connection.layouts(&self.present).await?),
         };
         let layout = layout_of(&layouts, table)?.clone();
         if let (Some(cache), None) = (&self.cache, &self.layouts) {
@@ -143,7 +168,7 @@ impl Tables {
         table: &Table,
         conditions: &[Condition],
     ) -> Result<()> {
-        if self.is_managed(table.id) {
+        if self.is_in_store(table.id) {
             let sql = self.store.filtered(table, conditions);
             return self.open_managed(table, sql).await;
         }
@@ -172,7 +197,7 @@ impl Tables {
         after: Option<&Row>,
         limit: u64,
     ) -> Result<()> {
-        if self.is_managed(table.id) {
+        if self.is_in_store(table.id) {
             let sql = self.store.ordered(table.id.0.into(), after, limit);
             return self.open_managed(table, sql).await;
         }
@@ -230,7 +255,7 @@ impl Tables {
     }
 
     pub(super) async fn search(&mut self, table: &Table, search: Search<'_>) -> Result<Vec<Row>> {
-        let is_managed = self.is_managed(table.id);
+        let is_managed = self.is_in_store(table.id);
         // The hidden key exists only in pyql's copies of the rows.
         if !is_managed && is_keyless(table) && search.positions == table.key_positions() {
             return keyless::with_keys(&mut *self.connection, table.id, search.values).await;

@@ -21,9 +21,10 @@ use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::{Row, Type, Value};
 
-use super::alter::{Journal, SchemaEntry, lost_shapes};
+use super::alter::{Journal, SchemaEntry, is_made_in_place, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::managed::{ManagedChange, ReadableTables};
+use super::mirrored::Mirroring;
 use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
 use super::tables::{LayoutCache, Search, Tables, shapes};
@@ -70,6 +71,7 @@ pub(super) struct Writer {
     undo: UndoLog,
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
+    pub(super) mirroring: Mirroring,
 }
 
 impl Writer {
@@ -97,6 +99,7 @@ impl Writer {
             undo: UndoLog::default(),
             sequences: SequenceEntries::default(),
             can_roll_back: true,
+            mirroring: Mirroring::default(),
         }
     }
 
@@ -117,7 +120,7 @@ impl Writer {
             return Ok(());
         }
 
-        let schema = unaltered(&mut *self.tables.connection, &self.tables.adopted).await?;
+        let schema = unaltered(&mut *self.tables.connection, &self.tables.present).await?;
         let is_fenced = self
             .connection()
             .missing_triggers(&schema)
@@ -187,7 +190,7 @@ impl Writer {
 
     /// The statement for a search; `None` if the search needs several, or a scan.
     async fn searching(&mut self, table: &Table, search: Search<'_>) -> Result<Option<Statement>> {
-        if !is_keyless(table) || self.tables.is_managed(table.id) {
+        if !is_keyless(table) || self.tables.is_in_store(table.id) {
             return self.tables.searching(table, search).await;
         }
         let key = |row: &Row| {
@@ -287,6 +290,32 @@ impl Writer {
         Ok(())
     }
 
+    /// Follows a change that must not touch the user's tables.
+    async fn change_managed(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
+        let tables = &mut self.tables;
+        let mut managed = ManagedChange {
+            is_in_store: change.table().is_some_and(|id| tables.is_in_store(id)),
+            connection: &mut *tables.connection,
+            store: &tables.store,
+            database: tables.database,
+        };
+        if managed.make(change, schemas).await? {
+            self.readable.outdate(change.table());
+        }
+        let share = schemas
+            .before
+            .source_in(tables.database)
+            .map(|own| &own.share);
+        let both = share.zip(schemas.before.subject_of(change));
+        let is_own = both.is_some_and(|(share, oid)| share.has(oid) || share.is_arriving(oid));
+        if tables.has_mirrored() && !is_own {
+            return self.change_mirrored(change, schemas).await;
+        }
+        self.altering.skip();
+        self.tables.use_schema(schemas.after);
+        Ok(())
+    }
+
     /// Does what the transaction of a schema change or a copy could not. This precedes the next write.
     pub(super) async fn finish_changes(&mut self) -> Result<()> {
         if !self.is_unfinished {
@@ -331,7 +360,11 @@ impl Writer {
     }
 
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
-    async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
+    pub(super) async fn write_table(
+        &mut self,
+        changes: &TableChanges,
+        at_once: bool,
+    ) -> Result<()> {
         let table = &changes.table;
         let unfilled = self.altering.take_unfilled(table.id);
         invariant!(
@@ -354,7 +387,7 @@ impl Writer {
 
         // A managed table is pyql's own, so the precautions below for the user's tables do not
         // apply.
-        if self.tables.is_managed(table.id) {
+        if self.tables.is_in_store(table.id) {
             return self.write_managed(changes, old).await;
         }
 
@@ -467,7 +500,7 @@ impl Writer {
         }
         let syntax = self.connection().syntax();
         self.tables.use_schema(&Arc::new(schema.clone()));
-        let checked = unaltered(&mut *self.tables.connection, &self.tables.adopted).await?;
+        let checked = unaltered(&mut *self.tables.connection, &self.tables.present).await?;
         let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
         for (id, lost) in std::mem::take(&mut self.lost_shapes) {
             shapes.entry(id).and_modify(|shape| *shape = lost);
@@ -520,6 +553,7 @@ impl WriteConnection for Writer {
         // Whatever the failed transaction has left in memory is replaced by what the source has
         // committed.
         (self.batch, self.lost_shapes) = Default::default();
+        self.forget_transaction();
         // If the owner has changed a table, the next transaction must not get the blame.
         self.shapes_due = self.runtime.now();
         let connection = self.connection();
@@ -620,6 +654,7 @@ impl WriteConnection for Writer {
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
         (self.altering, self.can_roll_back) = (SchemaEntry::default(), true);
+        self.forget_transaction();
         self.check_shapes().await?;
         self.finish_changes().await?;
         let is_mirror = self.tables.is_mirror;
@@ -680,11 +715,11 @@ impl WriteConnection for Writer {
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
-        self.write_table(changes, false).await
+        self.write_any(changes, false).await
     }
 
     async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
-        self.write_table(changes, true).await
+        self.write_any(changes, true).await
     }
 
     async fn check_writes(&mut self) -> Result<()> {
@@ -723,50 +758,60 @@ impl WriteConnection for Writer {
         self.flush().await?;
         self.batch.forget_old();
 
-        // A change that does not concern the adopted objects must not touch the user's tables.
-        let database = self.tables.database;
-        if !schemas.before.concerns(database, change)
-            || schemas.after.is_shared() && !schemas.before.is_shared()
+        let ends_step = self.altering.ends_step();
+        let engine = self.connection().syntax().engine;
+        let Schemas { before, after, .. } = schemas;
+        if self.tables.is_mirror {
+            self.change_mirrored(change, schemas).await?;
+        } else if !is_made_in_place(engine, self.tables.database, before, change)
+            || after.is_shared() && !before.is_shared()
         {
-            let mut managed = ManagedChange {
-                connection: &mut *self.tables.connection,
-                store: &self.tables.store,
-                database,
-            };
-            if managed.make(change, schemas).await? {
-                self.readable.outdate(change.table());
-            }
-            self.altering.skip();
-            self.tables.use_schema(schemas.after);
-            return Ok(());
+            self.change_managed(change, schemas).await?;
+        } else {
+            self.altering.end_mirrored(&mut self.tables).await?;
+            // Even a change that fails may have committed DDL, after which the entry cannot be refused.
+            self.redefined.extend(drift::redefined(before, change));
+            let changed = self
+                .altering
+                .change(&mut self.tables, change, schemas)
+                .await;
+            self.can_roll_back = self.altering.can_roll_back();
+            changed?;
         }
-
-        // Even a change that fails may have committed DDL, after which the entry cannot be refused.
-        self.redefined
-            .extend(drift::redefined(schemas.before, change));
-        let changed = self
-            .altering
-            .change(&mut self.tables, change, schemas)
-            .await;
-        self.can_roll_back = self.altering.can_roll_back();
-        changed
+        if ends_step {
+            self.altering.end_mirrored(&mut self.tables).await?;
+        }
+        Ok(())
     }
 
     async fn end_steps(&mut self, after: &Schema) -> Result<()> {
         self.flush().await?;
-        self.survey(self.altering.is_reimport).await?;
-        std::mem::take(&mut self.altering)
-            .end(&mut self.tables, after)
+        let altering = std::mem::take(&mut self.altering);
+        if !self.tables.is_mirror {
+            self.survey(altering.is_reimport).await?;
+            altering.end(&mut self.tables, after).await?;
+        }
+        self.finish_mirrored(&Arc::new(after.clone()))
             .await
+            .map(drop)
+    }
+
+    fn repeat_carefully(&mut self) -> bool {
+        self.mirroring.is_careful = self.tables.has_mirrored() && !self.mirroring.is_careful;
+        self.mirroring.is_careful
     }
 
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
         let syntax = self.connection().syntax();
         self.queue_outcomes(commit.outcomes).await?;
+        // What a table has lost for a refused row may have changed its shape.
+        let logged = self.tables.logged.clone();
+        let is_redefined = self.finish_mirrored(&logged).await?;
+        let schema = commit.schema.or(is_redefined.then_some(&*logged));
 
         // The schema is stored with the shapes that the tables have now, so that the next check
         // does not blame another program for this entry.
-        if let Some(schema) = commit.schema {
+        if let Some(schema) = schema {
             let mut sql = self.storing(schema).await?;
             sql.push_str(&self.sequences.forget_dropped(syntax, schema));
             self.connection().run(&sql).await?;
@@ -798,6 +843,11 @@ impl WriteConnection for Writer {
                 entry::POSITION
             )));
         }
+        if self.mirroring.decides {
+            last.push(Statement::Fixed(
+                "SET LOCAL synchronous_commit = on".to_owned(),
+            ));
+        }
         last.push(Statement::Fixed("COMMIT".to_owned()));
 
         // The queued rows and the COMMIT share one round trip.
@@ -805,9 +855,10 @@ impl WriteConnection for Writer {
             .send(self.connection(), last)
             .await?;
         self.undo = UndoLog::default();
+        self.mirroring.is_careful = false;
 
         // The new schema may have tables whose triggers and foreign keys are not silenced yet.
-        if let Some(schema) = commit.schema {
+        if let Some(schema) = schema {
             self.connection().become_writer(schema).await?;
             // The entry is committed. The next call tries again, and reports the failure.
             if let Err(error) = self.finish_changes().await {

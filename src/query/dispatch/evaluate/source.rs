@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_endpoint::QueryRows;
 use pyql_engine::source::message::{SourceError, SourceRequest};
@@ -15,7 +17,7 @@ use pyql_expression::query::Query;
 use pyql_plan::constraints::lookup::{lookup, lookup_any};
 use pyql_plan::constraints::{Reference, Rules};
 use pyql_plan::statement::SchemaStatement;
-use pyql_replication::replica::ReplicaHandle;
+use pyql_replication::replica::{ReplicaHandle, Replicas};
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value};
@@ -23,6 +25,11 @@ use pyql_types::{Array, Row, Type, Value};
 use super::executor::{Interrupted, WriteExecutor};
 use super::queries::all_rows;
 use crate::read;
+
+/// The time for which a schema change waits until a source that does not answer has left the
+/// in-sync replicas, and the interval of looks.
+const DEPARTURE_MAX: Duration = Duration::from_secs(5);
+const DEPARTURE_POLL: Duration = Duration::from_millis(50);
 
 /// The oid of a partition or sequence, and that of the table to which a change ties it.
 fn tie_of(change: &SchemaChange) -> Option<(u32, u32)> {
@@ -39,6 +46,35 @@ fn tie_of(change: &SchemaChange) -> Option<(u32, u32)> {
         } => Some((sequence.id.0, table.0)),
         _ => None,
     }
+}
+
+/// The objects that an adopted table needs after a change, and that no table of its source has needed.
+/// Sources can have namespaces, extensions and functions in common, and pyql enforces foreign keys.
+fn new_needs([before, after]: [&Schema; 2], owners: &Schema, id: TableId) -> BTreeSet<u32> {
+    let mut needs = &after.needs_of(id) - &before.needs_of(id);
+    for key in after.table(id).iter().flat_map(|own| &own.foreign_keys) {
+        needs.remove(&key.parent.0);
+    }
+    let is_sibling = |other: &&TableId| owners.adopter(other.0) == owners.adopter(id.0);
+    for other in before.tables.keys().filter(is_sibling) {
+        needs = &needs - &before.needs_of(*other);
+    }
+    needs
+}
+
+fn is_in_sync(replicas: &Replicas, source: &ReplicaHandle) -> bool {
+    let mut in_sync = replicas.handles_in_sync().into_iter();
+    in_sync.any(|handle| handle.id == source.id)
+}
+
+/// Whether a source that does not answer is soon taken out of sync.
+async fn leaves(replicas: &Replicas, source: &ReplicaHandle, runtime: &Runtime) -> bool {
+    let left = async {
+        while is_in_sync(replicas, source) {
+            runtime.sleep(DEPARTURE_POLL).await;
+        }
+    };
+    runtime.timeout(DEPARTURE_MAX, left).await.is_ok()
 }
 
 impl WriteExecutor<'_> {
@@ -132,20 +168,14 @@ impl WriteExecutor<'_> {
             .into_iter()
             .filter(|oid| owners.adopter(*oid).is_some())
         {
-            let mut needs = after.needs_of(TableId(oid));
-            // Sources can have namespaces, extensions and functions in common.
-            for id in before
-                .tables
-                .keys()
-                .filter(|id| owners.adopter(id.0) == owners.adopter(oid))
-            {
-                needs = &needs - &before.needs_of(*id);
+            let replicas = &self.transaction.cluster.replicas;
+            let source = owners.adopter(oid).and_then(|id| replicas.source_in(id));
+            // PostgreSQL has all other objects, too.
+            if source.is_some_and(|source| source.endpoint.engine() == EngineKind::Postgres) {
+                continue;
             }
-            ties.extend(
-                needs
-                    .difference(&before.needs_of(TableId(oid)))
-                    .map(|needed| (oid, *needed)),
-            );
+            let needs = new_needs([&before, &after], owners, TableId(oid));
+            ties.extend(needs.into_iter().map(|needed| (oid, needed)));
         }
         let Some((one, other)) = ties
             .into_iter()
@@ -159,8 +189,7 @@ impl WriteExecutor<'_> {
         let message = format!(
             "{one} cannot depend on {other}, since the two do not come from the same database"
         );
-        let hint =
-            "A source keeps its tables in place, so they can only use objects of that source.";
+        let hint = "A MySQL or SQLite source keeps its tables in place, so they can only use its own types and functions.";
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
             .hint(hint)
             .into())
@@ -186,15 +215,14 @@ impl WriteExecutor<'_> {
                 "only the owner of the database can change its schema while it has a source";
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
-        // If it could not replay the change, only its rows could be repaired.
-        if transaction
-            .cluster
-            .replicas
-            .handles_in_sync()
-            .iter()
-            .all(|handle| handle.id != source.id)
-        {
+        let cluster = &transaction.cluster;
+        // A PostgreSQL source replays the changes that it has missed, or gets them in a repair.
+        let may_miss = source.endpoint.engine() == EngineKind::Postgres;
+        if !is_in_sync(&cluster.replicas, source) {
             self.schema.check_open()?;
+            if may_miss {
+                return Ok(());
+            }
             let error =
                 Error::unavailable("the schema cannot be changed while the source is not in sync");
             return Err(error.hint("pyql.source says why it is not."));
@@ -204,11 +232,17 @@ impl WriteExecutor<'_> {
             changes: [transaction.draft().changes(), changes].concat(),
             has_written: transaction.has_written_rows(),
         };
-        let asked = self.wait_limits.wait(&transaction.cluster, async {
-            Ok(source.endpoint.ask_source(request).await)
+        let asked = self.wait_limits.wait(cluster, async {
+            let answer = source.endpoint.ask_source(request).await.map(drop);
+            let may_leave = may_miss && cluster.replicas.handles_in_sync().len() > 1;
+            let is_silent = matches!(answer, Err(SourceError::Failed(_)));
+            if may_leave && is_silent && leaves(&cluster.replicas, source, &cluster.runtime).await {
+                return Ok(Ok(()));
+            }
+            Ok(answer)
         });
         match asked.await? {
-            Ok(_) => Ok(()),
+            Ok(()) => Ok(()),
             Err(SourceError::Refused(reason)) => {
                 let hint = "Make the change in the source after CALL pyql.cutback(), or remove the source.";
                 Err(

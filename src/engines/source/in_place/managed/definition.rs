@@ -1,13 +1,12 @@
 //! Defines the [readable table](super::readable) of a managed table, so that it never refuses a row.
 //!
-//! PostgreSQL has the types of a mirror, which are exact. MySQL and SQLite show NULL for a value that
-//! their type cannot hold, such as NaN.
+//! It shows NULL for a value that the engine's type cannot hold, such as NaN.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::schema::{Column, Namespace, Schema, Table};
+use pyql_catalog::schema::{Column, Namespace, Table};
 use pyql_engine::hash::key_of;
 use pyql_engine::ownership::ObjectName;
 use pyql_types::encode::encoded_row_hash;
@@ -50,49 +49,6 @@ pub(super) struct DeclaredColumn {
     pub(super) ty: String,
 }
 
-impl Definition {
-    /// Whether [`Definition::alterations`] can lead to another definition.
-    pub(super) fn can_become(&self, new: &Definition) -> bool {
-        let key = |definition: &Definition| {
-            definition
-                .key
-                .iter()
-                .map(|at| definition.columns.get(*at).map(|own| own.id))
-                .collect::<Vec<_>>()
-        };
-        self.name == new.name && key(self) == key(new)
-    }
-
-    /// The clauses of PostgreSQL's ALTER TABLE that give the empty table other columns.
-    pub(super) fn alterations(&self, new: &Definition) -> Vec<String> {
-        let mut first = Vec::new();
-        let mut last = Vec::new();
-        for (at, old) in self.columns.iter().enumerate() {
-            let name = quote(&old.name);
-            let Some(kept) = new.columns.iter().find(|column| column.id == old.id) else {
-                first.push(format!("DROP COLUMN {name}"));
-                continue;
-            };
-            if kept.ty != old.ty {
-                first.push(format!("ALTER {name} TYPE {} USING NULL", kept.ty));
-            }
-            if kept.name != old.name {
-                // Two columns may exchange their names.
-                first.push(format!("RENAME {name} TO _pyql_column_{at}"));
-                last.push(format!("RENAME _pyql_column_{at} TO {}", quote(&kept.name)));
-            }
-        }
-        let added = new
-            .columns
-            .iter()
-            .filter(|column| self.columns.iter().all(|old| old.id != column.id));
-        last.extend(
-            added.map(|column| format!("ADD COLUMN {} {}", quote(&column.name), column.ty)),
-        );
-        [first, last].concat()
-    }
-}
-
 pub(super) struct Readable {
     pub(super) definition: Definition,
     /// The columns of each index, by its name.
@@ -104,21 +60,18 @@ pub(super) struct Readable {
 }
 
 impl Readable {
-    pub(super) fn of(syntax: &Syntax, table: &Arc<Table>, schema: &Schema) -> Readable {
+    pub(super) fn of(syntax: &Syntax, table: &Arc<Table>) -> Readable {
         let engine = syntax.engine;
         let named = with_names(engine, table);
         let mut key = table.key_positions();
         let mut columns = Vec::new();
         let mut stored = Vec::new();
         for (at, column) in named.columns.iter().enumerate() {
-            let (mut declared, ty) = match syntax.mirror_type {
-                Some(declare) => (declare(&column.ty), column.ty.clone()),
-                None if engine == EngineKind::Mysql => mysql_type(&column.ty),
-                None => sqlite_type(&column.ty, key.contains(&at)),
+            let (declared, ty) = if engine == EngineKind::Mysql {
+                mysql_type(&column.ty)
+            } else {
+                sqlite_type(&column.ty, key.contains(&at))
             };
-            if schema.native.is_on() && !ty.element().is_defined() {
-                declared = declared.replace(" COLLATE \"C\"", "");
-            }
             columns.push(DeclaredColumn {
                 id: Some(column.id),
                 name: column.name.clone(),
@@ -126,10 +79,7 @@ impl Readable {
             });
             stored.push(StoredColumn::plain(&column.name, ty));
         }
-        let name = match engine {
-            EngineKind::Postgres => named.qualified(),
-            EngineKind::Mysql | EngineKind::Sqlite => quote(&named.name),
-        };
+        let name = quote(&named.name);
         let indexes = indexes(engine, &named, &stored);
         if engine == EngineKind::Mysql {
             key = vec![stored.len()];
@@ -163,9 +113,6 @@ impl Readable {
 
     /// Converts rows of the data cluster.
     pub(super) fn rows(&self, syntax: &Syntax, rows: &[Row]) -> Vec<Row> {
-        if syntax.engine == EngineKind::Postgres {
-            return rows.to_vec();
-        }
         let shown = |((column, stored), value): ((&Column, &StoredColumn), &Value)| match value {
             Value::Null | Value::Int(_) | Value::Bytes(_) | Value::Text(_)
                 if stored.ty == column.ty =>
@@ -196,9 +143,6 @@ impl Readable {
 
 fn with_names(engine: EngineKind, table: &Table) -> Table {
     let mut named = table.clone();
-    if engine == EngineKind::Postgres {
-        return named;
-    }
     let is_valid = |name: &str| {
         // MySQL writes five bytes of a file's name for such a character.
         let bytes = name.chars().map(|character| {

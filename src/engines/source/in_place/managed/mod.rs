@@ -1,8 +1,11 @@
 //! The [managed](pyql_catalog::adoption) tables of a source: those that it has not brought.
 //!
-//! The limits of a source must not concern these tables. So their rows are kept encoded in a [`store`],
-//! which holds every value and needs no DDL. They change in the transaction of the adopted tables,
-//! and so have the same position. From the store, each table gets a [`readable`] table of its name.
+//! The limits of a source must not concern these tables. PostgreSQL has them as a [mirror](crate::mirror)
+//! does. MySQL and SQLite keep their rows encoded in a [`store`], which holds every value and needs no
+//! DDL. They change in the transaction of the adopted tables, and so have the same position. From the
+//! store, each table gets a [`readable`] table of its name.
+//!
+//! On all engines, the store has the rows of the tables that the source is bringing.
 
 mod definition;
 mod readable;
@@ -29,6 +32,8 @@ pub(super) struct ManagedChange<'a> {
     pub(super) connection: &'a mut dyn Connection,
     pub(super) store: &'a Store,
     pub(super) database: Uuid,
+    /// Whether the store has had the rows of the change's table.
+    pub(super) is_in_store: bool,
 }
 
 impl ManagedChange<'_> {
@@ -44,10 +49,8 @@ impl ManagedChange<'_> {
         }
 
         // Only a managed table that existed before the change can have rows in the store.
-        let id = change
-            .table()
-            .filter(|id| before.is_managed_in(self.database, *id));
-        let Some(old) = id.and_then(|id| before.table(id)) else {
+        let old = change.table().and_then(|id| before.table(id));
+        let (Some(old), true) = (old, self.is_in_store) else {
             return Ok(false);
         };
 

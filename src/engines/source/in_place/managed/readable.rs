@@ -1,5 +1,5 @@
-//! Shows each managed table as an ordinary table behind the write fence, for the programs that read
-//! the database. On PostgreSQL, queries are pushed down to these tables.
+//! Shows each managed table of a MySQL or SQLite source as an ordinary table behind the write fence,
+//! for the programs that read the database.
 //!
 //! They are derived from the [store](super::store). A schema change marks a table as outdated, and it
 //! is then filled again: in the same transaction, or after it where DDL commits at once.
@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
-use pyql_engine::ownership::{Conflict, Mark, NameClass, ObjectName};
+use pyql_engine::ownership::{Conflict, Mark, ObjectName};
 use pyql_types::Row;
 use pyql_types::encode::encode_key;
 use pyql_types::id::TableId;
@@ -80,6 +80,9 @@ impl ReadableTables {
     /// Sets which tables there should be. A table that the source is bringing has its name already.
     pub(crate) fn want(&mut self, syntax: &Syntax, schema: &Schema, database: Uuid) {
         (self.wanted, self.adopted) = Default::default();
+        if syntax.engine == EngineKind::Postgres {
+            return;
+        }
         let source = schema.source_in(database);
         for table in schema.tables.values() {
             if !schema.is_managed_in(database, table.id)
@@ -89,7 +92,7 @@ impl ReadableTables {
                     .push(ObjectName::relation(table.namespace, &table.name));
             } else if !schema.is_partitioned(table.id) {
                 self.wanted
-                    .insert(table.id, Arc::new(Readable::of(syntax, table, schema)));
+                    .insert(table.id, Arc::new(Readable::of(syntax, table)));
             }
         }
     }
@@ -179,7 +182,6 @@ impl ReadableTables {
     /// the store, and this `total` of rows.
     pub(crate) async fn compare(
         connection: &mut dyn Connection,
-        schema: &Schema,
         table: &Arc<Table>,
         rows: &[Row],
         total: Option<u64>,
@@ -187,7 +189,7 @@ impl ReadableTables {
         let syntax = connection.syntax();
         let mut all = ReadableTables::load(connection).await?;
         all.wanted
-            .insert(table.id, Arc::new(Readable::of(syntax, table, schema)));
+            .insert(table.id, Arc::new(Readable::of(syntax, table)));
         let Some((target, rows)) = all.shown(syntax, table.id, rows) else {
             return Ok(());
         };
@@ -253,7 +255,7 @@ impl ReadableTables {
                 is_current: true,
             };
             if connection.syntax().has_transactional_ddl {
-                build(connection, store, &readable, self.created.get(&id)).await?;
+                build(connection, store, &readable).await?;
                 self.created.insert(id, created);
                 continue;
             }
@@ -271,8 +273,7 @@ impl ReadableTables {
         state::put(connection, entry::READABLE, &self.created).await
     }
 
-    /// Drops the tables that cannot be brought up to date, if they are still pyql's. Others keep the
-    /// views and grants that the database's owner has given them.
+    /// Drops the tables that are not up to date, if they are still pyql's.
     pub(crate) async fn drop_unwanted(&mut self, connection: &mut dyn Connection) -> Result<()> {
         for (id, created) in self.created.clone() {
             if self.is_complete(id) {
@@ -282,36 +283,12 @@ impl ReadableTables {
             if !self.adopted.contains(&old.name)
                 && mark(connection, &old.name).await? == Some(Mark::Fenced)
             {
-                if let Some(wanted) = self.wanted.get(&id)
-                    && can_alter(connection, old, wanted).await?
-                {
-                    continue;
-                }
                 connection.run(&format!("DROP TABLE {}", old.table)).await?;
             }
             self.created.remove(&id);
         }
         Ok(())
     }
-}
-
-/// Whether the table can be altered in place. Another program may have dropped one of its columns.
-async fn can_alter(
-    connection: &mut dyn Connection,
-    old: &Definition,
-    wanted: &Readable,
-) -> Result<bool> {
-    let mut kept = wanted.named.clone();
-    if let Some(any) = wanted.named.columns.first() {
-        let named = old.columns.iter().map(|column| Column {
-            name: column.name.clone(),
-            ..any.clone()
-        });
-        kept.columns = named.collect();
-    }
-    Ok(connection.syntax().engine == EngineKind::Postgres
-        && old.can_become(&wanted.definition)
-        && !connection.layouts(&schema_of([&kept])).await?.is_empty())
 }
 
 async fn expect_free(connection: &mut dyn Connection, name: &ObjectName) -> Result<()> {
@@ -337,42 +314,12 @@ fn creation(syntax: &Syntax, name: &str, definition: &Definition) -> String {
     )
 }
 
-/// Creates a table, or alters the `old` table, in the open transaction.
-async fn build(
-    connection: &mut dyn Connection,
-    store: &Store,
-    readable: &Readable,
-    old: Option<&Created>,
-) -> Result<()> {
+/// Creates a table in the open transaction.
+async fn build(connection: &mut dyn Connection, store: &Store, readable: &Readable) -> Result<()> {
     let new = &readable.definition;
-    let namespace = readable.named.namespace;
     let name = &new.table;
-    let mut statements = Vec::new();
-    let has_rows = old.is_some_and(|old| old.is_current && old.definition == *new);
-    if let Some(old) = old {
-        let gone = old
-            .indexes
-            .keys()
-            .filter(|index| !readable.indexes.contains_key(*index));
-        statements
-            .extend(gone.map(|index| format!("DROP INDEX IF EXISTS {}", namespace.qualify(index))));
-        statements.extend((!has_rows).then(|| format!("DELETE FROM {name}")));
-        let clauses = old.definition.alterations(new);
-        statements.extend(
-            clauses
-                .iter()
-                .map(|clause| format!("ALTER TABLE {name} {clause}")),
-        );
-    } else {
-        expect_free(connection, &new.name).await?;
-        let schema = ObjectName::new(NameClass::Schema, namespace, namespace.name());
-        if connection.syntax().engine == EngineKind::Postgres
-            && mark(connection, &schema).await?.is_none()
-        {
-            statements.push(format!("CREATE SCHEMA {}", quote(namespace.name())));
-        }
-        statements.push(creation(connection.syntax(), name, new));
-    }
+    expect_free(connection, &new.name).await?;
+    let mut statements = vec![creation(connection.syntax(), name, new)];
     statements.extend(
         connection
             .missing_triggers(&schema_of([&readable.named]))
@@ -381,9 +328,7 @@ async fn build(
     for statement in statements {
         connection.run(&statement).await?;
     }
-    if !has_rows {
-        fill(connection, store, readable, name).await?;
-    }
+    fill(connection, store, readable, name).await?;
     for (index, columns) in &readable.indexes {
         connection
             .run(&format!(
