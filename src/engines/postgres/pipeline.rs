@@ -4,6 +4,11 @@
 //! the wake-ups around it cost more than a short statement. So a layer below the driver removes all
 //! but the last Sync of such a *pipeline*, and adds the ReadyForQuery messages that the driver expects.
 //!
+//! The client of pgwire 0.45 could send such a pipeline itself, but cannot take the driver's place. It
+//! lacks SCRAM with channel binding, tries only the first host of a URL, ignores `target_session_attrs`,
+//! and hides its socket, so that TCP keep-alive cannot be set. It also leaves prepared statements, rows
+//! and abandoned requests to its caller.
+//!
 //! Source: PostgreSQL's documentation, "Message Flow", section "Pipelining".
 
 use std::collections::VecDeque;
