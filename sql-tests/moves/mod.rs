@@ -21,6 +21,7 @@ mod other_users;
 mod ownership;
 mod postgres;
 mod privileges;
+mod promotion;
 mod proxy;
 mod proxy_faults;
 mod proxy_mysql;

@@ -83,6 +83,8 @@ pub struct Apply {
     pub attempt: Option<DeliveryAttempt>,
     /// The last committed entry, for the log on the replica's node.
     pub committed: Option<EntryId>,
+    /// Whether a mirror decides first, and so may refuse the entries as a source would.
+    pub decides: bool,
 }
 
 impl Apply {

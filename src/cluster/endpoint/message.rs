@@ -226,6 +226,9 @@ pub struct DeliveryHeader {
     pub attempt: Option<DeliveryAttempt>,
     /// The last committed entry, for the log on the replica's node.
     pub committed: Option<EntryId>,
+    /// See [`super::Apply::decides`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub decides: bool,
 }
 
 impl DeliveryHeader {
@@ -242,6 +245,7 @@ impl DeliveryHeader {
             stable: self.stable,
             attempt: self.attempt,
             committed: self.committed,
+            decides: self.decides,
         }
     }
 }

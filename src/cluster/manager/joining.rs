@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
@@ -419,6 +420,44 @@ impl JoinManager {
             .await_catalog_on_readers()
             .await;
         Ok(())
+    }
+
+    /// Makes a PostgreSQL mirror decide first, or with the source's id, the source again. Fails with
+    /// 42704 if there is no such replica, and with 55000 if it cannot decide.
+    pub async fn promote(&self, cluster: &ClusterState, id: ReplicaId) -> Result<()> {
+        let unknown = || {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("replica {id} does not exist"),
+            )
+        };
+        let replica = cluster.replicas.get(&id).ok_or_else(unknown)?;
+        cluster.schema.check_open()?;
+        let obstacle = if self.group.catalog().common_format() < Format::V0_6 {
+            "a node still runs pyql 0.5.0"
+        } else if replica.state.needs_repair() {
+            "it is not in sync"
+        } else if cluster.schema.is_shared() {
+            "the tables come from several databases, each of which decides about its own"
+        } else if replica.engine != EngineKind::Postgres
+            && !cluster.schema.is_source(replica.endpoint)
+        {
+            "only a PostgreSQL mirror has the definitions of the tables"
+        } else {
+            let cluster = cluster.id;
+            return self
+                .group
+                .agree(Command::Promote {
+                    cluster,
+                    replica: id,
+                })
+                .await;
+        };
+        let message = format!("replica {id} cannot be promoted: {obstacle}");
+        Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            message,
+        ))
     }
 
     /// Removes a replica without telling its agent, which may start again at any time. Its tables

@@ -111,6 +111,10 @@ impl ClusterManager {
                 .flatten()
                 .map(Box::new),
             weight: Some(replica.weight),
+            decides_first: match definition.deciding_mirror() {
+                Some(mirror) => mirror.id == replica.id,
+                None => is_source && !replica.state.needs_repair(),
+            },
             reads: reads.whole + reads.fetched,
             whole_reads: reads.whole,
             id: Some(replica.id),

@@ -58,6 +58,7 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
         | Command::AddReplica { .. }
         | Command::Adopt { .. }
         | Command::SetWeight { .. }
+        | Command::Promote { .. }
         | Command::RemoveReplica { .. }
         | Command::SetEmbedded { .. }
         | Command::TruncateLog(_) => return check_record(bytes),

@@ -134,6 +134,13 @@ pub enum Command {
         /// Relative to the weights of the other replicas.
         weight: u32,
     },
+    /// Lets a mirror decide first. With the source's id, it ends that. Only for `Format::V0_6`.
+    Promote {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// The command is refused with 42704 if there is no such replica.
+        replica: ReplicaId,
+    },
     /// Removes a replica that is not the last in sync. Its tables stay.
     RemoveReplica {
         /// Must be the data cluster of this log, or the command is refused.

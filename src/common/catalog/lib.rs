@@ -342,6 +342,9 @@ pub struct ClusterState {
     pub assignment: Assignment,
     /// The last recovery of this group from the loss of its majority.
     pub epoch: Option<group::Epoch>,
+    /// The mirror that the owner has promoted; see [`ClusterState::deciding_mirror`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<ReplicaId>,
 }
 
 /// The state before a schema change, from which it can be reverted.
@@ -517,6 +520,7 @@ impl ClusterState {
             next_replica: 0,
             assignment: Assignment::default(),
             epoch: None,
+            promoted: None,
         }
     }
 
@@ -530,5 +534,29 @@ impl ClusterState {
         self.replicas
             .values()
             .filter(|replica| replica.state == ReplicaState::InSync)
+    }
+
+    /// The PostgreSQL mirror that decides first in the place of a source.
+    ///
+    /// That is the promoted mirror while it is in sync. Otherwise a mirror only stands in for a
+    /// PostgreSQL server that has left, and only if no embedded replica is in sync.
+    pub fn deciding_mirror(&self) -> Option<&Replica> {
+        let schema = &self.schema;
+        if schema.is_shared() || schema.is_closed() {
+            return None;
+        }
+        let is_mirror =
+            |replica: &Replica| replica.location.is_remote() && !schema.is_source(replica.endpoint);
+        let mut all = self.replicas.values();
+        let has_postgres = match all.find(|replica| schema.is_source(replica.endpoint)) {
+            Some(source) => source.engine == EngineKind::Postgres,
+            None => schema.native.is_on(),
+        };
+        let is_needed = has_postgres && self.in_sync().all(is_mirror);
+        let is_promoted = |replica: &Replica| self.promoted == Some(replica.id);
+        self.in_sync()
+            .filter(|replica| is_mirror(replica) && replica.engine == EngineKind::Postgres)
+            .filter(|replica| is_needed || is_promoted(replica))
+            .min_by_key(|replica| (!is_promoted(replica), replica.since))
     }
 }

@@ -1,5 +1,7 @@
 //! The route by which nodes join the group, and databases a data cluster.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -9,12 +11,12 @@ use pyql_auth::account;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::consent::Consent;
 use pyql_catalog::group::Version;
-use pyql_catalog::{ReplicaState, SYSTEM_CLUSTER};
+use pyql_catalog::{ClusterState, ReplicaState, SYSTEM_CLUSTER};
 use pyql_json::{Json, check_description};
 use pyql_manager::admission::NodeRecord;
 use pyql_manager::joining::{Applicant, Intent, known_replica};
 use pyql_session::joining::{self, JoinOptions, StartFlags};
-use pyql_types::id::{ClusterId, NodeId};
+use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +55,10 @@ pub(super) fn routes() -> Router {
         .route(
             "/cluster/{cluster}/endpoint/{endpoint}/repair",
             post(repair),
+        )
+        .route(
+            "/cluster/{cluster}/endpoint/{endpoint}/promote",
+            post(promote),
         )
         .route("/cluster/{cluster}/embedded", post(set_embedded))
         .route("/cluster/{cluster}/node/{node}", delete(remove_node))
@@ -122,6 +128,37 @@ fn with_notes(message: &str, notes: &[String]) -> Response {
     }
 }
 
+/// Finds the replica at an endpoint, in a data cluster that the caller may change.
+fn changed_replica(
+    http: &Http,
+    caller: &RestCaller,
+    name: &str,
+    endpoint: &str,
+) -> Result<(Arc<ClusterState>, ReplicaId), Failure> {
+    let missing = || no_endpoint(endpoint, name);
+    let NamedCluster::Data(cluster) = changed_cluster(http, caller, name)? else {
+        return Err(missing());
+    };
+    let uuid = uuid::Uuid::parse_str(endpoint).map_err(|_| missing())?;
+    let replica = known_replica(&cluster.state, uuid).ok_or_else(missing)?;
+    Ok((cluster.state.clone(), replica.id))
+}
+
+/// Makes the replica at an endpoint decide first.
+async fn promote(
+    http: Http,
+    caller: RestCaller,
+    Path((name, endpoint)): Path<(String, String)>,
+    _: NoBody,
+) -> Result<Response, Failure> {
+    let (cluster, replica) = changed_replica(&http, &caller, &name, &endpoint)?;
+    let promoted = http.manager()?.joins.promote(&cluster, replica).await;
+    promoted.map_err(|error| Failure::request(&error))?;
+    Ok(ok(
+        &json!({ "message": format!("endpoint {endpoint} decides first") }),
+    ))
+}
+
 /// Sets the share of the reads of the replica at an endpoint.
 async fn set_weight(
     http: Http,
@@ -129,12 +166,7 @@ async fn set_weight(
     Path((name, endpoint)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response, Failure> {
-    let missing = || no_endpoint(&endpoint, &name);
-    let NamedCluster::Data(cluster) = changed_cluster(&http, &caller, &name)? else {
-        return Err(missing());
-    };
-    let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let replica = known_replica(&cluster.state, uuid).ok_or_else(missing)?;
+    let (cluster, replica) = changed_replica(&http, &caller, &name, &endpoint)?;
     let weight = match body.json_of(&["weight"])?.get("weight") {
         Some(Json::Number(number)) => number.as_i64(),
         _ => None,
@@ -142,7 +174,7 @@ async fn set_weight(
     let wrong = || Failure::error(StatusCode::BAD_REQUEST, "weight must be an integer");
     let weight = weight.ok_or_else(wrong)?;
     let joins = &http.manager()?.joins;
-    let set = joins.set_weight(&cluster.state, replica.id, weight).await;
+    let set = joins.set_weight(&cluster, replica, weight).await;
     set.map_err(|error| Failure::request(&error))?;
     let message = format!("endpoint {endpoint} has the weight {weight}");
     Ok(ok(&json!({ "message": message })))

@@ -58,6 +58,8 @@ pub enum Procedure {
     SetDefaultVoters,
     /// Names the role of a PostgreSQL source that gets the privileges of a role of pyql.
     MapRole,
+    /// Makes a mirror decide first in the place of the source.
+    Promote,
 }
 
 /// A parameter of a procedure.
@@ -75,7 +77,7 @@ const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
     /// Every procedure of the schema `pyql`.
-    pub const ALL: [Procedure; 25] = [
+    pub const ALL: [Procedure; 26] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -101,6 +103,7 @@ impl Procedure {
         Procedure::SetNativeMode,
         Procedure::SetDefaultVoters,
         Procedure::MapRole,
+        Procedure::Promote,
     ];
 
     /// The name without the schema, such as `set_limit`.
@@ -131,6 +134,7 @@ impl Procedure {
             Procedure::AcceptArchive => "accept_archive",
             Procedure::SetNativeMode => "set_native_mode",
             Procedure::MapRole => "map_role",
+            Procedure::Promote => "promote",
         }
     }
 
@@ -172,6 +176,7 @@ impl Procedure {
                 parameter("value", Type::Int8, None),
                 parameter("owner", Type::Text, Some(Value::Null)),
             ],
+            Procedure::Promote => vec![parameter("id", Type::Int8, None)],
             Procedure::SetReplicaWeight => vec![
                 parameter("id", Type::Int8, None),
                 parameter("weight", Type::Int4, None),

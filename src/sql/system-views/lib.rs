@@ -377,6 +377,9 @@ pub struct ReplicaView {
     pub reads: u64,
     /// The number of reads that were pushed down to its database.
     pub whole_reads: u64,
+    /// Whether it gets writes before the other replicas, and can make them fail.
+    #[serde(default)]
+    pub decides_first: bool,
     /// Set for the database that is the data cluster's source.
     pub source: Option<Box<source::SourceView>>,
 }

@@ -14,7 +14,7 @@ use super::value::{int, list, oid, optional};
 use super::{CatalogView, ClusterSummary, object};
 
 /// The columns of `pyql.replicas`.
-const REPLICAS: [(&str, Type); 20] = [
+const REPLICAS: [(&str, Type); 21] = [
     ("id", Type::Int8),
     ("endpoint", Type::Uuid),
     ("engine", Type::Text),
@@ -35,6 +35,7 @@ const REPLICAS: [(&str, Type); 20] = [
     ("weight", Type::Int4),
     ("reads", Type::Int8),
     ("whole_reads", Type::Int8),
+    ("decides_first", Type::Bool),
 ];
 
 /// The relations of schema `pyql`.
@@ -245,6 +246,7 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
                 .map_or(Value::Null, |weight| int(weight.into())),
             int(replica.reads),
             int(replica.whole_reads),
+            Value::Bool(replica.decides_first),
         ]
     };
     view.live.replicas().iter().map(row).collect()

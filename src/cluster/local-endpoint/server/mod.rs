@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use builds::IndexBuilds;
 use futures::future::BoxFuture;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
@@ -47,13 +48,12 @@ use pyql_sqlite::{copy, difference};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
+use source::Readers;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
 use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
-use builds::IndexBuilds;
-use source::Readers;
 
 /// The interval at which the server is asked how much of its log is on disk.
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
@@ -414,6 +414,7 @@ impl ApplyEndpoint for ServerEndpoint {
         }
 
         writer.note_sequences(moved_sequences(&request, writer.log_position().applied));
+        writer.set_deciding(request.decides);
 
         // A delivery is valid only for the state that its leader knows, and only if neither a later
         // leader nor a later attempt has come first.

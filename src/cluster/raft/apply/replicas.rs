@@ -63,6 +63,7 @@ impl CommandMachine {
                 replica,
                 weight,
             } => self.set_weight(*cluster, *replica, *weight)?,
+            Command::Promote { cluster, replica } => self.promote(*cluster, *replica)?,
             Command::RemoveReplica { cluster, replica } => {
                 self.remove_replica(*cluster, *replica)?;
             }
@@ -240,6 +241,13 @@ impl CommandMachine {
         Ok(())
     }
 
+    fn promote(&mut self, cluster: ClusterId, id: ReplicaId) -> Result<()> {
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let replica = cluster.replicas.get(&id).ok_or_else(|| no_replica(id))?;
+        cluster.promoted = (!cluster.schema.is_source(replica.endpoint)).then_some(id);
+        Ok(())
+    }
+
     fn remove_replica(&mut self, cluster: ClusterId, id: ReplicaId) -> Result<()> {
         let replicas = &self.cluster(cluster)?.replicas;
         let replica = replicas.get(&id).ok_or_else(|| no_replica(id))?;
@@ -251,6 +259,7 @@ impl CommandMachine {
         }
         if let Some(cluster) = self.cluster_mut(cluster) {
             cluster.replicas.remove(&id);
+            cluster.promoted.take_if(|promoted| *promoted == id);
         }
         Ok(())
     }

@@ -243,6 +243,7 @@ fn order(apply: Apply) -> DeliveryHeader {
         stable: apply.stable,
         attempt: apply.attempt,
         committed: apply.committed,
+        decides: apply.decides,
     }
 }
 

@@ -278,7 +278,7 @@ impl Sender {
             status.last_reported = Some(position.applied);
             status.position = Some(position);
         });
-        if replicas.is_source(handle.id) {
+        if self.source_first().is_first() {
             replicas.source_progress.moved.notify_waiters();
         }
     }
@@ -536,7 +536,7 @@ impl Sender {
                 message,
                 refusal: Some(failure),
             } => {
-                self.handle_refusal(index, transaction, *failure, message)
+                self.handle_refusal(request, (index, transaction), *failure, message)
                     .await
             }
             Fault::Poisoned {
@@ -593,14 +593,21 @@ impl Sender {
     /// rolled the transaction back and accepts other writes.
     async fn handle_refusal(
         &self,
-        index: Index,
-        id: TransactionId,
+        request: &Apply,
+        (index, id): (Index, TransactionId),
         failure: Failure,
         message: String,
     ) -> bool {
         let skipper = self.skipper();
-        // A mirror decides only together with the other replicas, when no source has gone before.
-        if !self.replicas.is_source(self.handle.id) {
+        let order = self.source_first();
+        // Another replica has got the decision meanwhile, and the next delivery follows it.
+        let is_held = self.is_in_sync() && order.limit().is_some_and(|limit| limit < index);
+        if is_held || request.decides && !order.mirror_decides(index) {
+            return true;
+        }
+
+        // Any other mirror decides only together with the other replicas, when no source has gone before.
+        if !request.decides && !self.replicas.is_source(self.handle.id) {
             return match skipper.await_failure_scope(index, id).await {
                 FailureScope::Unknown => true,
                 FailureScope::Everywhere if !skipper.is_acknowledged(index, false) => {
@@ -611,7 +618,7 @@ impl Sender {
         }
 
         // The others decide instead. If they refuse too, the source catches up after their skip.
-        if reports_bad_storage(&failure) && self.source_first().holds_others() {
+        if reports_bad_storage(&failure) && order.holds_others() {
             return self.fail_permanently(message, false).await;
         }
 
@@ -619,6 +626,7 @@ impl Sender {
         // such as a lock or a revoked privilege, can go away, and then the source catches up.
         let is_lasting = blames_values(&failure);
         skipper.skip_refused(index, id, failure).await
+            || request.decides
             || self.fail_permanently(message, is_lasting).await
     }
 
@@ -675,15 +683,14 @@ impl Sender {
         true
     }
 
+    fn is_in_sync(&self) -> bool {
+        let replica = self.replicas.replica(self.handle.id);
+        replica.is_some_and(|replica| replica.state == ReplicaState::InSync)
+    }
+
     fn set_recovered(&self) {
         let replicas = &self.replicas;
-        let definition = replicas.definition();
-        let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
-        if replicas.health.is_stalled()
-            && in_sync
-                .into_iter()
-                .any(|replica| replica.id == self.handle.id)
-        {
+        if replicas.health.is_stalled() && self.is_in_sync() {
             replicas.health.set_stalled(false, &replicas.log);
         }
     }

@@ -111,6 +111,7 @@ impl OutcomeLookup<'_> {
             stable: replicas.stable(),
             attempt: None,
             committed: None,
+            decides: false,
         };
         let applied = replicas
             .runtime

@@ -94,7 +94,9 @@ impl DeliveryBuilder<'_> {
             "a delivery has entries that are not committed, or not after entry {after}"
         )?;
 
+        let first = entries.first().map(|entry| entry.index);
         let request = Apply {
+            decides: first.is_some_and(|index| self.sender.source_first().mirror_decides(index)),
             cluster: replicas.cluster,
             term: replicas.log.own_term(),
             incarnation: position.incarnation,

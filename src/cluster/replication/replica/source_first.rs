@@ -7,6 +7,8 @@
 //!
 //! Holding costs no round trip and no fsync. The others apply one entry while the source applies
 //! the next. Several sources [take turns](super::deciding_source), and are held like the others.
+//! A [mirror](pyql_catalog::ClusterState::deciding_mirror) can take the source's place, and then
+//! counts as the source here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +51,9 @@ impl SourceFirst<'_> {
     /// The deciding source and the index since which it is in sync; `None` if it is not.
     pub(super) fn source(self) -> Option<(ReplicaId, Index)> {
         let definition = self.replicas.definition()?;
+        if let Some(mirror) = definition.deciding_mirror() {
+            return Some((mirror.id, mirror.since));
+        }
         let endpoint = self.replicas.deciding_source.current(&definition.schema)?;
         definition
             .in_sync()
@@ -56,9 +61,28 @@ impl SourceFirst<'_> {
             .map(|replica| (replica.id, replica.since))
     }
 
+    /// Whether this replica decides first.
+    pub(super) fn is_first(self) -> bool {
+        self.source().is_some_and(|(id, _)| id == self.handle.id)
+    }
+
     /// Whether this replica is the source, and other replicas wait for it.
     pub(super) fn holds_others(self) -> bool {
-        self.source().is_some_and(|(id, _)| id == self.handle.id) && self.has_others()
+        self.is_first() && self.has_others()
+    }
+
+    /// Whether this replica is a mirror that may refuse the entries from `index` on. It must take an
+    /// entry that may have been acknowledged, or that another replica is known to have accepted.
+    pub(super) fn mirror_decides(self, index: Index) -> bool {
+        let replicas = self.replicas;
+        let has_accepted = |other: &Arc<ReplicaHandle>| {
+            other.id != self.handle.id && other.status.lock().last_reported >= Some(index)
+        };
+        self.is_first()
+            && !replicas.is_source(self.handle.id)
+            && index > replicas.stable()
+            && Some(index) > replicas.leases().fencing_index()
+            && !replicas.handles.load().values().any(has_accepted)
     }
 
     /// Whether this replica is in sync, and another replica too.

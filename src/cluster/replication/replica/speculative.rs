@@ -97,6 +97,7 @@ impl Sender {
             stable: replicas.stable(),
             attempt: None,
             committed: None,
+            decides: false,
         })
     }
 }

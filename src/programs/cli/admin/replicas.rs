@@ -47,6 +47,12 @@ pub(crate) enum Action {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Makes a PostgreSQL mirror take the source's place, or gives that place back to the source
+    #[command(after_help = examples(&["replicas promote shop 7"]))]
+    Promote {
+        #[command(flatten)]
+        replica: Replica,
+    },
     /// Sets a replica's share of the reads
     #[command(after_help = examples(&["replicas set-weight shop 7 0"]))]
     SetWeight {
@@ -131,6 +137,11 @@ impl Action {
                 let response = client.post(&format!("{path}/repair"), json!({})).await?;
                 let message = cell(&response, "message");
                 client.report(&message, Ok(response))
+            }
+            Action::Promote { replica } => {
+                let path = format!("{}/promote", replica.find(client).await?.0);
+                let promoted = client.post(&path, json!({})).await;
+                client.report(&format!("Replica {} decides first.", replica.id), promoted)
             }
             Action::SetWeight { replica, weight } => {
                 let path = format!("{}/weight", replica.find(client).await?.0);

@@ -9,7 +9,7 @@ use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
-use pyql_catalog::{ClusterState, Replica, SequenceValues, User};
+use pyql_catalog::{ClusterState, DatabasePlace, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
 use pyql_node::recover::{StoppedState, stopped_state};
@@ -30,6 +30,10 @@ use crate::run::{print, print_notes};
 /// moment to notice that a process was killed.
 const WRITER_LOOKS: u32 = 10;
 const WRITER_PAUSE: Duration = Duration::from_millis(200);
+
+const FORMER_SOURCE: &str = "The former source was not released, and may lack writes. If it still exists, release it with --db and --force.\n";
+
+const SOURCE_IS_LOST: &str = "If the source is lost, give a mirror as --db, with --data.";
 
 /// An agent that no node calls.
 struct Offline {
@@ -92,7 +96,10 @@ impl OfflineRelease<'_> {
                 refused(format!("{} does not exist", source.name)).hint("Check the path in --db.")
             );
         }
-        let shards = source.shards(self.runtime).await?;
+        let shards = match source.shards(self.runtime).await {
+            Err(error) if !mirrors.is_empty() => return Err(error.hint(SOURCE_IS_LOST)),
+            read => read?,
+        };
         let parts = if shards.is_empty() {
             std::slice::from_ref(&source)
         } else {
@@ -107,12 +114,7 @@ impl OfflineRelease<'_> {
     async fn release(&self, source: &Database, mirrors: &[Database]) -> Result<()> {
         let runtime = self.runtime;
         let mut risks = Vec::new();
-        if let Some(missing) = self.data.filter(|directory| !directory.exists()) {
-            risks.push(format!(
-                "{} does not exist. If the directory is lost, leave --data out.",
-                missing.display()
-            ));
-        }
+        risks.extend(self.missing_directory());
         let data = self.data.filter(|directory| directory.exists());
         let lock = data.map(|directory| runtime.disk().lock(directory));
         if let Some(Err(error)) = &lock {
@@ -129,23 +131,24 @@ impl OfflineRelease<'_> {
         let log = read_log(data, role.cluster(), &mut risks, runtime).await;
         let state = log.as_ref().and_then(|log| log.cluster.as_ref());
         // The proxy goes on after the release of a copy, or of a mirror.
-        let is_original =
-            matches!(role, Role::Source(_)) && is_source_of(state, source, runtime).await;
+        let successor = successor_standing(source, &role, state, runtime).await?;
+        let is_original = successor.is_some()
+            || matches!(role, Role::Source(_)) && is_source_of(state, source, runtime).await;
         let mut checked = Vec::new();
-        match &role {
-            Role::Free => {
+        match (&role, &successor) {
+            (Role::Free, _) => {
                 print(&self.remove_traces(source, &risks).await?);
                 print_other_databases(data.zip(log.as_ref()), None);
                 return refuse_fenced(mirrors, runtime).await;
             }
-            Role::Mirror(_) => {
+            (Role::Mirror(_), None) => {
                 risks.push("It is a mirror, and other replicas may have later writes.".to_owned())
             }
-            Role::Source(_) if !is_original => risks.push(
+            (Role::Source(_), _) if !is_original => risks.push(
                 "The proxy's source has another URL, so this may be a copy. No mirror is released with it."
                     .to_owned(),
             ),
-            Role::Source(standing) => {
+            (Role::Source(standing), _) | (_, Some(standing)) => {
                 checked = check_mirrors(standing, mirrors, &mut risks, runtime).await;
                 risks.extend(data.and_then(|data| check_log(standing, data, log.as_ref())));
                 risks.extend(log.as_ref().and_then(check_prepared));
@@ -167,12 +170,22 @@ impl OfflineRelease<'_> {
                 "The other mirrors stay as they are. Release each by itself, with --db and --force.\n",
             );
         }
+        if successor.is_some() && state.is_some_and(|state| state.schema.source.is_some()) {
+            print(FORMER_SOURCE);
+        }
         print_only_in_pyql(source, &role, &checked, log.as_ref())?;
         print_other_databases(data.zip(log.as_ref()), role.cluster());
         if self.is_dry_run {
             print("This was a dry run. Nothing was changed.\n");
         }
         Ok(())
+    }
+
+    fn missing_directory(&self) -> Option<String> {
+        let missing = self.data.filter(|directory| !directory.exists())?.display();
+        Some(format!(
+            "{missing} does not exist. If the directory is lost, leave --data out."
+        ))
     }
 
     /// Undoes what an agent has done to a database that has not joined, and describes the outcome.
@@ -278,10 +291,48 @@ async fn is_source_of(
     let places: Vec<_> = sources.filter_map(Replica::place).collect();
     let location = database.engine.source().location();
     let run = database.instance(runtime).await;
-    places.is_empty()
-        || places
-            .iter()
-            .any(|place| place.location == location || run.is_some() && place.run == run)
+    places.is_empty() || places.iter().any(|place| is_at(place, &location, run))
+}
+
+/// Describes a mirror as a source, if the log shows that it has taken the place of one.
+async fn successor_standing(
+    database: &Database,
+    role: &Role,
+    state: Option<&Arc<ClusterState>>,
+    runtime: &Runtime,
+) -> Result<Option<Standing>> {
+    let (Role::Mirror(cluster), Some(state)) = (role, state) else {
+        return Ok(None);
+    };
+    let location = database.engine.source().location();
+    let run = database.instance(runtime).await;
+    let mut in_sync = state.in_sync();
+    let is_given = |replica: &&Replica| {
+        replica
+            .place()
+            .is_some_and(|own| is_at(own, &location, run))
+    };
+    let Some(own) = in_sync.find(is_given) else {
+        return Ok(None);
+    };
+    let is_source = |replica: &Replica| state.schema.is_source(replica.endpoint);
+    if state.promoted != Some(own.id) && state.in_sync().any(is_source) {
+        return Ok(None);
+    }
+    let agent = Offline::open(database, runtime).await?;
+    let position = agent.position(database, *cluster).await;
+    agent.replica.close().await;
+    Ok(Some(Standing {
+        cluster: *cluster,
+        is_leaving: false,
+        position: Some(position?),
+        // The log has all writes of the other replicas.
+        replicas: Some(Vec::new()),
+    }))
+}
+
+fn is_at(place: &DatabasePlace, location: &str, run: Option<u64>) -> bool {
+    place.location == location || run.is_some() && place.run == run
 }
 
 /// Returns a risk if the log has prepared transactions. Their coordinator may have decided to commit.
@@ -424,7 +475,9 @@ async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
     for mirror in mirrors.iter().filter(|mirror| !mirror.is_missing()) {
         if mirror.role(runtime).await?.cluster().is_some() {
             let error = refused(format!("{} still refuses direct writes", mirror.name));
-            return Err(error.hint("Release it by itself, with --db and --force."));
+            return Err(error.hint(format!(
+                "{SOURCE_IS_LOST} Otherwise release it by itself, with --db and --force."
+            )));
         }
     }
     Ok(())
@@ -498,10 +551,8 @@ async fn check_mirror<'a>(
         None if listed.any(|(listed, _)| Some(*listed) == endpoint) => (None, true),
         Some(cluster) if cluster == standing.cluster => {
             let agent = Offline::open(database, runtime).await?;
-            let found = agent.replica.position(cluster).await;
+            let found = agent.position(database, cluster).await?;
             let name = &database.name;
-            let found =
-                found.map_err(|fault| refused(format!("{name} cannot be checked: {fault}")))?;
             // Entries without writes advance the index, but not the checksum.
             let differs = found.checksum != own.checksum;
             if differs && found.applied >= own.applied {
@@ -520,6 +571,17 @@ async fn check_mirror<'a>(
 }
 
 impl Offline {
+    async fn position(&self, mirror: &Database, cluster: ClusterId) -> Result<LogPosition> {
+        let found = self.replica.position(cluster).await;
+        let name = &mirror.name;
+        let found = found.map_err(|fault| refused(format!("{name} cannot be checked: {fault}")))?;
+        Ok(LogPosition {
+            applied: found.applied,
+            checksum: found.checksum,
+            ..LogPosition::default()
+        })
+    }
+
     async fn open(database: &Database, runtime: &Runtime) -> Result<Offline> {
         let unusable =
             |error: std::io::Error| -> Error { failed("use", &std::env::temp_dir(), &error) };

@@ -60,6 +60,7 @@ impl Administration<'_> {
             Procedure::Join
             | Procedure::Remove
             | Procedure::SetEmbedded
+            | Procedure::Promote
             | Procedure::SetReplicaWeight => self.change_replicas(call, parameters).await,
             procedure => {
                 self.command_source(procedure, &self.arguments(call, parameters)?)
@@ -175,9 +176,11 @@ impl Administration<'_> {
             }
             (Procedure::SetReplicaWeight, [Value::Int(id), Value::Int(weight)]) => {
                 let joins = &self.env.services.manager()?.joins;
-                // No replica has the id 0.
-                let replica = ReplicaId(u64::try_from(*id).unwrap_or(0));
-                joins.set_weight(&cluster, replica, *weight).await?;
+                joins.set_weight(&cluster, replica_id(*id), *weight).await?;
+            }
+            (Procedure::Promote, [Value::Int(id)]) => {
+                let joins = &self.env.services.manager()?.joins;
+                joins.promote(&cluster, replica_id(*id)).await?;
             }
             _ => return Err(null_argument()),
         }
@@ -352,4 +355,9 @@ fn boolean(value: &Value) -> Option<bool> {
         Value::Bool(value) => Some(*value),
         _ => None,
     }
+}
+
+/// No replica has the id 0.
+fn replica_id(id: i64) -> ReplicaId {
+    ReplicaId(u64::try_from(id).unwrap_or(0))
 }

@@ -160,6 +160,7 @@ impl Replica {
             stable: Index(0),
             attempt: None,
             committed: None,
+            decides: false,
         }
     }
 

@@ -1,0 +1,246 @@
+//! A PostgreSQL mirror takes the place of its source, and a source that returns gets what it has missed.
+
+use std::process::Command;
+
+use pyql_fixtures::Postgres;
+use tokio_postgres::Client;
+
+use super::proxy::{Server, directly};
+use super::{Kind, failure, output, refused};
+use crate::harness::proxied::Proxied;
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::tests;
+
+const SCHEMA: &str = "
+    CREATE TYPE state AS ENUM ('new');
+    CREATE TABLE people (id serial PRIMARY KEY, name text, age int, state state, fax text);
+    CREATE INDEX by_name ON people (name);
+    CREATE FUNCTION adult(age int) RETURNS bool IMMUTABLE RETURN age >= 18;
+    CREATE VIEW adults AS SELECT id FROM people WHERE adult(age);
+    CREATE TABLE notes (person int REFERENCES people, body text); COMMENT ON TABLE notes IS 'old';
+    CREATE TABLE codes (code int PRIMARY KEY, other int NOT NULL);
+    CREATE TABLE gone (id serial); CREATE UNLOGGED TABLE cache (id int PRIMARY KEY);
+    CREATE TABLE events (day int PRIMARY KEY, what text) PARTITION BY RANGE (day);
+    CREATE TABLE early PARTITION OF events FOR VALUES FROM (0) TO (10);
+    INSERT INTO people (name, age, state) VALUES ('ann', 30, 'new'), ('bob', -1, 'new');
+    INSERT INTO notes VALUES (1, 'a'), (1, 'a'); INSERT INTO codes VALUES (1, 2); INSERT INTO events VALUES (1, 'a');
+    ALTER TABLE people ADD CONSTRAINT born CHECK (age > 0) NOT VALID";
+
+/// Two migrations. The second builds on the first.
+const MIGRATIONS: [&[&str]; 2] = [
+    &[
+        "ALTER TYPE state ADD VALUE 'paid'; ALTER TYPE state ADD VALUE 'sent'",
+        "ALTER TABLE people DROP fax, ADD mail text NOT NULL DEFAULT 'none'; ALTER TABLE people RENAME name TO nick",
+        "CREATE TABLE orders (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, person int REFERENCES people, state state)",
+        "INSERT INTO orders (person, state) VALUES (1, 'sent'); UPDATE people SET state = 'paid' WHERE id = 1",
+        "CREATE OR REPLACE FUNCTION adult(age int) RETURNS bool IMMUTABLE RETURN age >= 21",
+        "ALTER TABLE notes ALTER body TYPE int USING length(body); COMMENT ON TABLE notes IS NULL",
+        "DROP TABLE gone; ALTER TABLE cache SET LOGGED; GRANT SELECT ON people TO PUBLIC",
+        "ALTER TABLE events ADD n int DEFAULT 3; CREATE TABLE late PARTITION OF events DEFAULT; INSERT INTO events VALUES (11)",
+    ],
+    &[
+        "ALTER TABLE orders RENAME TO sales; ALTER TABLE sales ADD total numeric CHECK (total > 0); DROP INDEX by_name",
+        "CREATE SCHEMA old; ALTER TABLE notes SET SCHEMA old; CREATE UNIQUE INDEX ON people (lower(nick))",
+        "CREATE OR REPLACE VIEW adults AS SELECT id, mail FROM people WHERE adult(age); REVOKE ALL ON people FROM PUBLIC",
+        "ALTER TABLE codes DROP CONSTRAINT codes_pkey, ADD PRIMARY KEY (other); ALTER SEQUENCE people_id_seq INCREMENT 2",
+        "ALTER TYPE state RENAME TO status; ALTER TABLE events DROP what",
+    ],
+];
+
+/// A row that is too long for an index on an expression, which only the servers notice.
+const LONG_ROW: &str =
+    "INSERT INTO wide SELECT 1, string_agg(md5(n::text), '') FROM generate_series(1, 90) AS n";
+
+const STATES: &str = "SELECT state, decides_first FROM pyql.replicas ORDER BY id";
+
+/// A proxy with a source and a mirror on two servers, and a database that gets the same statements directly.
+struct Standby {
+    servers: [Server; 2],
+    source: String,
+    mirror: String,
+    direct: String,
+    proxy: Proxied,
+    client: Client,
+}
+
+impl Standby {
+    async fn start() -> Standby {
+        let servers = [
+            Server::start(Kind::Postgres).await,
+            Server::start(Kind::Postgres).await,
+        ];
+        let source = servers[0].create("shop").await;
+        let mirror = servers[1].create("shop").await;
+        let direct = servers[1].create("direct").await;
+        for url in [&source, &direct] {
+            directly(url, SCHEMA).await;
+        }
+        let proxy = Proxied::start(&source, &[&mirror]).await;
+        let client = proxy.client().await;
+        Standby {
+            servers,
+            source,
+            mirror,
+            direct,
+            proxy,
+            client,
+        }
+    }
+
+    async fn migrate(&self, number: usize) {
+        for sql in MIGRATIONS[number] {
+            run(&self.client, sql).await;
+            directly(&self.direct, sql).await;
+        }
+    }
+
+    async fn refuses_long_value(&self) {
+        refused(failure(&self.client, LONG_ROW).await, "54000");
+    }
+
+    async fn add_wide_table(&self) {
+        let create =
+            "CREATE TABLE wide (id int PRIMARY KEY, body text); CREATE INDEX ON wide (lower(body))";
+        run(&self.client, create).await;
+        directly(&self.direct, create).await;
+    }
+
+    fn release(&mut self) -> Result<String, String> {
+        let data = format!("--data={}", self.proxy.data().display());
+        self.proxy.release(&[&data])
+    }
+
+    fn assert_equal(&self, url: &str) {
+        let [found, expected] = [url, &self.direct].map(dump);
+        let lacks: Vec<_> = expected
+            .iter()
+            .filter(|line| !found.contains(line))
+            .collect();
+        let has: Vec<_> = found
+            .iter()
+            .filter(|line| !expected.contains(line))
+            .collect();
+        assert!(
+            found == expected,
+            "{url} lacks {lacks:#?}, and has {has:#?}"
+        );
+    }
+}
+
+/// The sorted lines of a dump, without the positions of sequences.
+fn dump(url: &str) -> Vec<String> {
+    let mut command = Command::new(Postgres::program("pg_dump"));
+    let text = output(command.args([url, "--exclude-schema=pyql_kept"])).expect("it is dumped");
+    let is_compared = |line: &&str| {
+        !["--", "\\", "SELECT pg_catalog.setval"]
+            .iter()
+            .any(|start| line.starts_with(start))
+    };
+    let mut lines: Vec<_> = text
+        .lines()
+        .filter(is_compared)
+        .map(str::to_owned)
+        .collect();
+    lines.sort();
+    lines
+}
+
+async fn source_is_destroyed() {
+    let mut bed = Standby::start().await;
+    bed.servers[0].postgres().stop("-QUIT").await;
+    bed.migrate(0).await;
+    assert_eq!(answer(&bed.client, STATES).await, "out_of_sync f in_sync t");
+
+    let added = bed.servers[1].create("added").await;
+    bed.proxy.databases.push(format!("--mirror={added}"));
+    bed.proxy.restart().await;
+    bed.client = bed.proxy.client().await;
+    becomes(&bed.client, STATES, "out_of_sync f in_sync t in_sync f").await;
+    bed.add_wide_table().await;
+    bed.refuses_long_value().await;
+    bed.migrate(1).await;
+    refused(bed.release(), "If the source is lost");
+
+    bed.proxy.databases = vec![format!("--db={}", bed.mirror), format!("--mirror={added}")];
+    bed.proxy.restart().await;
+    let insert = "INSERT INTO people (nick, age) VALUES ('cy', 40)";
+    run(&bed.proxy.client().await, insert).await;
+    let said = bed.release().expect("it is released");
+    assert!(
+        said.contains("The former source was not released"),
+        "{said}"
+    );
+    for url in [&bed.mirror, &added] {
+        directly(url, "DELETE FROM people WHERE nick = 'cy'").await;
+        bed.assert_equal(url);
+    }
+}
+
+async fn source_restarts() {
+    let mut bed = Standby::start().await;
+    bed.add_wide_table().await;
+    for number in 0..2 {
+        bed.servers[0].postgres().stop("-INT").await;
+        bed.refuses_long_value().await;
+        bed.migrate(number).await;
+        bed.servers[0].postgres().wait();
+        becomes(&bed.client, STATES, "in_sync t in_sync f").await;
+    }
+    bed.release().expect("it is released");
+    bed.assert_equal(&bed.source);
+    bed.assert_equal(&bed.mirror);
+}
+
+/// A direct write keeps the source from replaying the log.
+async fn quarantined_source_misses_migrations() {
+    let mut bed = Standby::start().await;
+    let oid = "SELECT 'people'::regclass::oid::int8";
+    let before = directly(&bed.source, oid).await;
+    for number in 0..2 {
+        let edit = "UPDATE pyql.guard SET refuses = false; DELETE FROM people WHERE id = 2; UPDATE pyql.guard SET refuses = true";
+        directly(&bed.source, edit).await;
+        becomes(&bed.client, STATES, "quarantined f in_sync t").await;
+        bed.migrate(number).await;
+        run(&bed.client, "CALL pyql.repair_source()").await;
+        becomes(&bed.client, STATES, "in_sync t in_sync f").await;
+        assert_eq!(directly(&bed.source, "TABLE pyql.pending").await, "");
+    }
+    assert_eq!(directly(&bed.source, "TABLE pyql_kept.codes").await, "1 2");
+    assert_eq!(directly(&bed.source, oid).await, before);
+    bed.add_wide_table().await;
+    bed.release().expect("it is released");
+    bed.assert_equal(&bed.source);
+}
+
+async fn mirror_is_promoted() {
+    let mut bed = Standby::start().await;
+    bed.add_wide_table().await;
+    let ids = answer(&bed.client, "SELECT id FROM pyql.replicas ORDER BY id").await;
+    let (source, mirror) = ids.split_once(' ').expect("there are two");
+    refused(failure(&bed.client, "CALL pyql.promote(99)").await, "42704");
+    for number in 0..2 {
+        run(&bed.client, &format!("CALL pyql.promote({mirror})")).await;
+        assert_eq!(answer(&bed.client, STATES).await, "in_sync f in_sync t");
+        bed.refuses_long_value().await;
+        bed.servers[0].postgres().stop("-INT").await;
+        bed.migrate(number).await;
+        let back = format!("CALL pyql.promote({source})");
+        refused(failure(&bed.client, &back).await, "not in sync");
+        bed.servers[0].postgres().wait();
+        becomes(&bed.client, STATES, "in_sync f in_sync t").await;
+        run(&bed.client, &back).await;
+        assert_eq!(answer(&bed.client, STATES).await, "in_sync t in_sync f");
+        bed.refuses_long_value().await;
+        run(&bed.client, "UPDATE people SET age = age WHERE id = 1").await;
+    }
+    bed.release().expect("it is released");
+    bed.assert_equal(&bed.source);
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    mirrors_go_on_and_are_released_without_their_source: source_is_destroyed().await,
+    source_replays_the_migrations_that_it_has_missed: source_restarts().await,
+    repair_gives_a_source_the_definitions_that_it_has_missed: quarantined_source_misses_migrations().await,
+    promoted_mirror_decides_until_the_source_is_promoted: mirror_is_promoted().await,
+}
