@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::direct::Direct;
 use super::proxy::{Server, directly};
-use super::{FOLLOW, Kind, Move, PHASE, STATE, failure, refused};
+use super::{FOLLOW, Kind, Move, PHASE, STATE, failure, output, refused};
 use crate::cluster::upgrades::{assert_no_divergence, previous_program, previous_release};
 use crate::harness::agent::Agent;
 use crate::harness::group::{PASSWORD, join_token};
@@ -23,6 +23,8 @@ const TABLES: &str =
     CREATE TABLE notes (item int); CREATE VIEW cheap AS SELECT id FROM items WHERE price < 9;
     CREATE TABLE written (id int PRIMARY KEY); INSERT INTO written VALUES (0);
     CREATE VIEW positive AS SELECT id FROM written WHERE id > 0";
+
+const OLD_MANAGED: &str = "has managed tables of pyql 0.5.0";
 
 const TOTALS: &str = "SELECT count(*), max(id) FROM cheap JOIN notes ON item = id";
 
@@ -53,6 +55,7 @@ struct Upgrade {
     moved: Move,
     /// The flags with which the source joins.
     flags: &'static [&'static str],
+    mirror_flags: &'static [&'static str],
     mirror_url: String,
     mirror: Option<Agent>,
     rows: usize,
@@ -114,6 +117,47 @@ async fn old_forms_are_followed() {
     }
 }
 
+/// Both sources have managed tables in the old form, so both are removed, and come back as mirrors.
+async fn two_sources() {
+    const OTHER: &str = "CREATE TABLE tags (id serial PRIMARY KEY, name text NOT NULL UNIQUE); INSERT INTO tags (name) VALUES ('a')";
+    let mut upgrade = Upgrade::start(Kind::Postgres, &["--action=init"]).await;
+    remove_mirror(&upgrade.in_sync().await, &upgrade.mirror_url).await;
+    upgrade.moved.bed.create("other", OTHER).await;
+    upgrade.mirror_url = upgrade.mirror_url.replace("/copy", "/other");
+    upgrade.mirror_flags = upgrade.flags;
+    upgrade.forget_agent(Process::Mirror);
+    let previous = previous_program();
+    upgrade.start_agent(Process::Mirror, &previous).await.expect("it joins");
+    let writes = "CREATE TABLE links (tag int REFERENCES tags, n int CHECK (n > 0)); INSERT INTO links VALUES (1, 1)";
+    run(&upgrade.in_sync().await, writes).await;
+
+    let both = [Process::Source, Process::Mirror];
+    for (process, url) in both.into_iter().zip([upgrade.moved.url(), upgrade.mirror_url.clone()]) {
+        let checked = output(Command::new(crate::program()).args(["doctor", "--db", &url]));
+        refused(checked, OLD_MANAGED);
+        let refusal = upgrade.start_agent(process, crate::program()).await;
+        assert!(refusal.is_err_and(|said| said.contains(OLD_MANAGED)));
+        upgrade.start_agent(process, &previous).await.expect("the source is unchanged");
+    }
+    let client = upgrade.in_sync().await;
+    for endpoint in answer(&client, "SELECT endpoint FROM pyql.source").await.split(' ') {
+        run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
+    }
+    upgrade.upgrade(Process::Node).await;
+    upgrade.flags = &["--replace", "--tables="];
+    upgrade.mirror_flags = upgrade.flags;
+    for process in both {
+        upgrade.forget_agent(process);
+        upgrade.start_agent(process, crate::program()).await.expect("it joins as a mirror");
+    }
+    run(&upgrade.in_sync().await, "INSERT INTO tags (name) VALUES ('b')").await;
+    let kept = "SELECT (SELECT count(*) FROM written), (SELECT count(*) FROM tags), (SELECT n FROM links), \
+        (SELECT count(*) FROM pg_constraint WHERE conrelid IN ('tags'::regclass, 'links'::regclass) AND contype IN ('p', 'u', 'c'))";
+    for url in [upgrade.moved.url(), upgrade.mirror_url.clone()] {
+        assert_eq!(directly(&url, kept).await, "1 2 1 3");
+    }
+}
+
 impl Upgrade {
     async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
         let previous = previous_program();
@@ -128,6 +172,7 @@ impl Upgrade {
         let mut upgrade = Upgrade {
             moved,
             flags,
+            mirror_flags: &[],
             mirror_url,
             mirror: None,
             rows: 0,
@@ -145,7 +190,7 @@ impl Upgrade {
     async fn start_agent(&mut self, process: Process, program: &str) -> Result<(), String> {
         let (url, flags, slot) = match process {
             Process::Source => (self.moved.url(), self.flags, &mut self.moved.agent),
-            _ => (self.mirror_url.clone(), &self.flags[..0], &mut self.mirror),
+            _ => (self.mirror_url.clone(), self.mirror_flags, &mut self.mirror),
         };
         *slot = None;
         let bed = &self.moved.bed;
@@ -174,6 +219,16 @@ impl Upgrade {
         slot.insert(Agent { child, log }).says("It joined").await
     }
 
+    /// Stops an agent, and removes its directory.
+    fn forget_agent(&mut self, process: Process) {
+        match process {
+            Process::Source => self.moved.agent = None,
+            _ => self.mirror = None,
+        }
+        let data = self.moved.bed.directory.path().join(format!("{process:?}"));
+        std::fs::remove_dir_all(data).expect("the agent has a directory");
+    }
+
     async fn upgrade(&mut self, process: Process) {
         if process == Process::Node {
             assert!(self.moved.bed.node.terminate(), "it stops cleanly");
@@ -189,14 +244,14 @@ impl Upgrade {
 
     /// This version refuses a PostgreSQL mirror of 0.5.0, so the mirror is removed and an empty one added.
     async fn replace_mirror(&mut self) {
+        let check = ["doctor", "--db", &self.mirror_url];
+        refused(output(Command::new(crate::program()).args(check)), OLD_MIRROR);
         let refusal = self.start_agent(Process::Mirror, crate::program()).await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
         let previous = self.start_agent(Process::Mirror, &previous_program()).await;
         previous.expect("the mirror is unchanged");
         remove_mirror(&self.in_sync().await, &self.mirror_url).await;
-        self.mirror = None;
-        let data = self.moved.bed.directory.path().join("Mirror");
-        std::fs::remove_dir_all(data).expect("the agent has a directory");
+        self.forget_agent(Process::Mirror);
         self.moved.bed.create("second_copy", "").await;
         self.mirror_url = self.mirror_url.replace("/copy", "/second_copy");
         let joined = self.start_agent(Process::Mirror, crate::program()).await;
@@ -438,6 +493,7 @@ tests! {
     mysql_is_followed_with_the_node_upgraded_first_nightly: following(Kind::Mysql, NODE_FIRST).await,
     mysql_is_followed_with_the_agents_upgraded_first_nightly: following(Kind::Mysql, NODE_LAST).await,
     proxy_of_postgresql_with_a_mirror_is_upgraded_nightly: proxy(Kind::Postgres, true).await,
+    two_postgresql_sources_come_back_as_mirrors_nightly: two_sources().await,
     proxy_of_mysql_is_upgraded_nightly: proxy(Kind::Mysql, false).await,
     proxy_of_sqlite_is_upgraded_nightly: proxy(Kind::File, false).await,
 }
