@@ -115,6 +115,17 @@ pub(crate) fn applications_work_through_proxy() -> Result<(), String> {
     run_with(&python, "../applications/proxied.py", &arguments)
 }
 
+/// Runs the migration histories of five applications through `pyql proxy`, destroys the source half
+/// way, and compares the released databases with a database that was migrated directly.
+pub(crate) fn migrations_survive_lost_source() -> Result<(), String> {
+    require("pkill");
+    let python = environment("migrated", APPLICATIONS, IMPORTS)?;
+    let programs = Postgres::program("postgres").with_file_name("");
+    let programs = programs.to_string_lossy();
+    let arguments = [crate::program(), &*programs];
+    run_with(&python, "../applications/migrated.py", &arguments)
+}
+
 /// Runs all applications but NetBox.
 pub(crate) async fn applications_work() -> Vec<String> {
     through_follower("applications", APPLICATIONS, IMPORTS).await
