@@ -259,7 +259,9 @@ pub(super) const AFTER_ROWS: &str = "
              WHERE (classid, objid, refclassid, deptype) = (classoid, objoid, 'pg_class'::regclass, 'a'))),
         'comment on ' || target, format('COMMENT ON %s IS %L', target, description), format('COMMENT ON %s IS NULL', target), 'p'
     FROM pg_description, pg_identify_object(classoid, objoid, objsubid) AS o,
-        LATERAL (SELECT regexp_replace(regexp_replace(o.type, '^.* (column|constraint)$', '\\1'), ' object$', '') || ' ' || o.identity) AS t (target)
+        LATERAL (SELECT regexp_replace(regexp_replace(o.type, '^.* (column|constraint)$', '\\1'), ' object$', '') || ' '
+            || CASE o.type WHEN 'domain constraint' THEN (SELECT format('%I on domain %s', conname, contypid::regtype) FROM pg_constraint WHERE oid = objoid)
+                ELSE o.identity END) AS t (target)
     WHERE objoid >= 16384 AND (classoid, objoid) NOT IN (SELECT * FROM members) AND o.identity !~ '(^|[.])_pyql_'
         AND (o.schema IN (SELECT quote_ident(nspname) FROM spaces) OR o.type IN ('trigger', 'policy')
             OR o.type = 'schema' AND objoid IN (SELECT oid FROM spaces))
@@ -303,6 +305,11 @@ pub(super) const STORAGE_OPTIONS: &str = ",
     FROM pg_sequence JOIN relations c ON c.oid = seqrelid
     LEFT JOIN pg_depend ON objid = c.oid AND classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
     LEFT JOIN relations t ON t.oid = refobjid WHERE seqcache > 1
+    UNION ALL
+    SELECT t.root, format('storage parameter %s of index %s', option_name, i.flat),
+        format('ALTER INDEX %s SET (%I = %L)', i.qualified, option_name, option_value), format('ALTER INDEX %s RESET (%I)', i.qualified, option_name), 'p'
+    FROM pg_constraint JOIN named i ON i.oid = conindid AND i.relkind = 'i' AND NOT i.relispartition
+    JOIN relations t ON t.oid = conrelid, pg_options_to_table(i.reloptions) WHERE contype IN ('p', 'u')
     ORDER BY 2";
 
 /// The materialized views. Each refresh updates the row in `pg_class`, also with CONCURRENTLY.
