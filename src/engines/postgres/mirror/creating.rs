@@ -96,6 +96,15 @@ impl Editor<'_> {
         if matches!(part, Part::ColumnType(..) | Part::Collation(..)) {
             self.discard_dependents(part, schema).await?;
         }
+        // Once the table has its key, pyql's replica identity could not be told from the owner's.
+        if let Part::Index(table, id) = part
+            && schema
+                .table(table)
+                .is_some_and(|own| own.indexes.iter().all(|index| index.id != id))
+            && !schema.is_partitioned(table)
+        {
+            self.discard(Part::RowIdentity(table), schema).await?;
+        }
         let mut done = self.attempt(&sql, schema).await?;
         if done.as_ref().is_err_and(is_duplicate) {
             if matches!(part, Part::Namespace(_) | Part::Extension(_)) {
