@@ -195,7 +195,23 @@ impl Editor<'_> {
                 self.repartition(table, true, schema).await?;
             }
         }
+        self.set_unlogged(schema).await?;
         self.complete(schema).await
+    }
+
+    /// Makes tables UNLOGGED without their foreign keys, since a cycle of these allows no order.
+    async fn set_unlogged(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        for table in schema.tables.values() {
+            let is_unlogged = schema.relation_properties(table.id.0).is_unlogged;
+            if is_unlogged && self.account.is_due(Part::Durability(table.id.0)) {
+                for key in &table.foreign_keys {
+                    self.discard(Part::ForeignKey(table.id, key.id), schema)
+                        .await?;
+                }
+            }
+        }
+        self.create_due(schema, |part| !matches!(part, Part::ForeignKey(..)))
+            .await
     }
 
     /// Makes ordinary tables of a tree of partitions in which a column is plain. The server converts no
