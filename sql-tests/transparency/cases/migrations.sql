@@ -175,3 +175,9 @@ insert into t values (1);
 create view nothing as select from t;
 select count(*) from nothing;
 -- direct: select count(*) from nothing;
+
+-- varchar-in-list [pg] the server prints a list of varchar values as in a direct run
+create table t (id int primary key, s varchar(20) check (s in ('a', 'b')));
+create index i on t (id) where s not in ('a', 'b');
+create view v as select id from t where s in ('a', 'b');
+-- direct: select pg_get_indexdef('i'::regclass), pg_get_constraintdef(oid), pg_get_viewdef('v'::regclass) from pg_constraint where conname = 't_s_check';

@@ -166,6 +166,7 @@ impl Environment {
             limits: self.control.limits().clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
+            prints_for_server: false,
         })
     }
 

@@ -62,6 +62,8 @@ pub struct Context {
     pub binder: &'static dyn StoredBinder,
     /// How user-defined routines are called.
     pub calling: Calling,
+    /// Whether definitions are printed for a PostgreSQL server to run, and not for a client to read.
+    pub prints_for_server: bool,
     /// The limits on the resources of an evaluation.
     pub limits: Arc<Limits>,
     /// The work that may still be spent on constant expressions while the
@@ -125,6 +127,7 @@ impl Context {
             effects: None,
             binder,
             calling: Default::default(),
+            prints_for_server: true,
             limits: Arc::default(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
@@ -211,6 +214,7 @@ impl Context {
             effects: self.effects.clone(),
             binder: self.binder,
             calling: self.calling.clone(),
+            prints_for_server: self.prints_for_server,
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),

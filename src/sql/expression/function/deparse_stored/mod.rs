@@ -438,6 +438,10 @@ impl Printer<'_> {
                     self.push("::character varying");
                 }
                 self.push("]");
+                // Otherwise the server moves the cast to the elements, and prints another text.
+                if self.context.prints_for_server && self.form != Form::Stored {
+                    self.push("::character varying[]");
+                }
                 self.mark(")");
                 self.push("::text[]");
             }
