@@ -141,6 +141,9 @@ install_programs() {
         need /usr/share/doc/libdbd-pg-perl libdbd-pg-perl
         need dpkg-shlibdeps dpkg-dev
         has "${MYSQL8_BIN:-$tools/mysql-8/bin}/mysqld" || conda_install "$tools/mysql-8" mysql-server=8.4 || not_installed "MySQL 8"
+        for version in 14 18; do
+            has "$tools/postgresql-$version/bin/initdb" || conda_install "$tools/postgresql-$version" postgresql=$version || not_installed "PostgreSQL $version"
+        done
         # NetBox needs a newer Python than Debian 12 has, and compiles its driver.
         need /usr/include/postgresql/libpq-fe.h libpq-dev
         has "$tools/netbox/bin/redis-server" || conda_install "$tools/netbox" python=3.12 pip redis-server || not_installed NetBox

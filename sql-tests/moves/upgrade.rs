@@ -127,20 +127,32 @@ async fn two_sources() {
     upgrade.mirror_flags = upgrade.flags;
     upgrade.forget_agent(Process::Mirror);
     let previous = previous_program();
-    upgrade.start_agent(Process::Mirror, &previous).await.expect("it joins");
+    upgrade
+        .start_agent(Process::Mirror, &previous)
+        .await
+        .expect("it joins");
     let writes = "CREATE TABLE links (tag int REFERENCES tags, n int CHECK (n > 0)); INSERT INTO links VALUES (1, 1)";
     run(&upgrade.in_sync().await, writes).await;
 
     let both = [Process::Source, Process::Mirror];
-    for (process, url) in both.into_iter().zip([upgrade.moved.url(), upgrade.mirror_url.clone()]) {
+    for (process, url) in both
+        .into_iter()
+        .zip([upgrade.moved.url(), upgrade.mirror_url.clone()])
+    {
         let checked = output(Command::new(crate::program()).args(["doctor", "--db", &url]));
         refused(checked, OLD_MANAGED);
         let refusal = upgrade.start_agent(process, crate::program()).await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MANAGED)));
-        upgrade.start_agent(process, &previous).await.expect("the source is unchanged");
+        upgrade
+            .start_agent(process, &previous)
+            .await
+            .expect("the source is unchanged");
     }
     let client = upgrade.in_sync().await;
-    for endpoint in answer(&client, "SELECT endpoint FROM pyql.source").await.split(' ') {
+    for endpoint in answer(&client, "SELECT endpoint FROM pyql.source")
+        .await
+        .split(' ')
+    {
         run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
     }
     upgrade.upgrade(Process::Node).await;
@@ -148,9 +160,16 @@ async fn two_sources() {
     upgrade.mirror_flags = upgrade.flags;
     for process in both {
         upgrade.forget_agent(process);
-        upgrade.start_agent(process, crate::program()).await.expect("it joins as a mirror");
+        upgrade
+            .start_agent(process, crate::program())
+            .await
+            .expect("it joins as a mirror");
     }
-    run(&upgrade.in_sync().await, "INSERT INTO tags (name) VALUES ('b')").await;
+    run(
+        &upgrade.in_sync().await,
+        "INSERT INTO tags (name) VALUES ('b')",
+    )
+    .await;
     let kept = "SELECT (SELECT count(*) FROM written), (SELECT count(*) FROM tags), (SELECT n FROM links), \
         (SELECT count(*) FROM pg_constraint WHERE conrelid IN ('tags'::regclass, 'links'::regclass) AND contype IN ('p', 'u', 'c'))";
     for url in [upgrade.moved.url(), upgrade.mirror_url.clone()] {
@@ -245,7 +264,10 @@ impl Upgrade {
     /// This version refuses a PostgreSQL mirror of 0.5.0, so the mirror is removed and an empty one added.
     async fn replace_mirror(&mut self) {
         let check = ["doctor", "--db", &self.mirror_url];
-        refused(output(Command::new(crate::program()).args(check)), OLD_MIRROR);
+        refused(
+            output(Command::new(crate::program()).args(check)),
+            OLD_MIRROR,
+        );
         let refusal = self.start_agent(Process::Mirror, crate::program()).await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
         let previous = self.start_agent(Process::Mirror, &previous_program()).await;

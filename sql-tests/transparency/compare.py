@@ -18,6 +18,7 @@ import traceback
 import answers
 import databases
 from embedded import ComparisonWithEmbedded
+from other_servers import ComparisonOnOtherServer, has_superuser, is_on_other_server
 from proxy import Proxy
 from regression import scheduled
 
@@ -30,10 +31,12 @@ def files(source):
 
 
 def failures(program, ports, name, path):
-    direct, = databases.create_anew(ports[0], "shop")
-    twin, = databases.create_anew(ports[1], "shop")
-    source, mirror = databases.create_anew(ports[2], "shop", "mirror")
-    comparison = (ComparisonWithEmbedded if answers.is_regression_file(name) else answers.Comparison)(name, path)
+    is_superuser = has_superuser(name)
+    direct, = databases.create_anew(ports[0], is_superuser, "shop")
+    twin, = databases.create_anew(ports[1], is_superuser, "shop")
+    source, mirror = databases.create_anew(ports[2], is_superuser, "shop", "mirror")
+    kind = ComparisonWithEmbedded if answers.is_regression_file(name) else answers.Comparison
+    comparison = (ComparisonOnOtherServer if is_on_other_server(name) else kind)(name, path)
     comparison.run_before(direct, twin, source)
     with contextlib.closing(Proxy(program, source, mirror)) as proxy:
         if problem := proxy.start():
@@ -45,7 +48,7 @@ def failures(program, ports, name, path):
         if problem := proxy.release():
             yield "release", problem
             return
-    yield from databases.failures(direct, twin, source, mirror)
+    yield from databases.failures(*(url.replace("//admin:", "//test:") for url in (direct, twin, source, mirror)))
 
 
 def run(program, *arguments):

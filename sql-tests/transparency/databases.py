@@ -20,14 +20,6 @@ LEFTOVERS = """
 
 HEADER = re.compile(r"(?m)^-- Name: (.*); Type: (.*); Schema: (.*); Owner: .*\n")
 
-# The parts of a dump that pyql is known to leave out in any script. Each is a check of its own, so that the
-# list of expected failures needs one line for it, and any other difference in the same object still fails.
-OMISSIONS = {
-    "generated columns": r" GENERATED ALWAYS AS \(.*\) STORED|CREATE TRIGGER zz_generate_columns .*|(?s:CREATE FUNCTION \S+\.generate_columns_\d+\(.*)",
-    "storage options": r"(?<=CREATE )UNLOGGED |(?<=\))\sWITH \([\w.]+=[^()]*\)|\nALTER TABLE ONLY .* (?:SET (?:STORAGE|COMPRESSION|STATISTICS)|REPLICA IDENTITY) .*",
-    "comments on routines": r"(?s)^COMMENT ON (?:FUNCTION|PROCEDURE|AGGREGATE) .*",
-}
-
 RELATIONS = """
     SELECT format('%I.%I', nspname, relname), relkind FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'm', 'S') AND relispopulated AND nspname !~ '^(pg_|information_schema$)' ORDER BY 1"""
@@ -44,8 +36,8 @@ def run(session, sql):
     return answer.rows
 
 
-def create_anew(port, *names):
-    """Removes what the last script has left on a server. Returns the URLs of new databases of the superuser `admin`."""
+def create_anew(port, is_superuser, *names):
+    """Removes what the last script has left on a server. Returns the URLs of new databases of the user `admin`."""
     url = f"postgres://test@127.0.0.1:{port}/postgres"
     with contextlib.closing(Session(url, None)) as server:
         run(server, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename <> 'test'")
@@ -54,9 +46,11 @@ def create_anew(port, *names):
                 run(inside, f"ROLLBACK PREPARED {gid}")
         for (sql,) in run(server, LEFTOVERS):
             run(server, sql)
-        run(server, "CREATE USER admin SUPERUSER; CREATE USER postgres")
+        privileges = "SUPERUSER" if is_superuser else "CREATEROLE; GRANT SET ON PARAMETER session_replication_role TO admin"
+        run(server, f"CREATE USER admin {privileges}; CREATE USER postgres")
+        strategy = "STRATEGY FILE_COPY" if server.connection.info.server_version >= 150000 else ""
         for name in names:
-            run(server, f"CREATE DATABASE {name} OWNER admin STRATEGY FILE_COPY")
+            run(server, f"CREATE DATABASE {name} OWNER admin {strategy}")
     return [f"postgres://admin:{PASSWORD}@127.0.0.1:{port}/{name}" for name in names]
 
 
@@ -69,6 +63,8 @@ def schema(url):
     _, *parts = HEADER.split(dumped.stdout)
     for name, kind, namespace, text in zip(*[iter(parts)] * 4):
         key = "privileges" if kind.endswith("ACL") else f"{kind} {name}" if namespace in ("-", "public") else f"{kind} {namespace}.{name}"
+        # pyql does not know the names that PostgreSQL 18 gives to NOT NULL constraints; see the known issues.
+        text = re.sub(r" CONSTRAINT \w+_not_null\d* NOT NULL", " NOT NULL", text) if kind == "TABLE" else text
         for line in text.splitlines():
             if re.fullmatch(r"ALTER .* OWNER TO .*;", line):
                 objects["owners"] += [] if line.endswith(" admin;") else [line]
@@ -77,26 +73,14 @@ def schema(url):
     return objects
 
 
-def without(omissions, lines):
-    text = "\n".join(lines)
-    for pattern in omissions:
-        text = re.sub(pattern, "", text)
-    return text.strip()
-
-
 def schema_differences(direct, twin, replicas):
-    """Names each object that differs. If it differs only by the `OMISSIONS`, it names those instead."""
+    """Names each object that differs."""
     for key in sorted(set(direct).union(*replicas.values())):
         wrong = []
         for replica, dumped in replicas.items():
             if direct[key] == twin[key] != dumped[key]:
                 difference = "\n".join(list(difflib.unified_diff(direct[key], dumped[key], "direct", replica, n=1, lineterm=""))[1:40])
-                omissions = {name: pattern for name, pattern in OMISSIONS.items() if re.search(pattern, "\n".join(direct[key] + dumped[key]))}
-                if omissions and without(omissions.values(), direct[key]) == without(omissions.values(), dumped[key]):
-                    alone = [name for name, pattern in omissions.items() if re.findall(pattern, "\n".join(direct[key])) != re.findall(pattern, "\n".join(dumped[key]))]
-                    yield from ((f"{replica} lacks {name}", difference) for name in alone or omissions)
-                else:
-                    wrong.append((replica, difference))
+                wrong.append((replica, difference))
         if wrong:
             yield f"{'both' if wrong[1:] else wrong[0][0]} {key}", "\n".join(difference for _, difference in wrong)
 

@@ -30,7 +30,11 @@ fn compare(list: &str, name: &str, failures: &[Failure]) -> Vec<String> {
             .collect()
     };
     let listed = listed_for(name);
-    let allowed = &listed | &listed_for("*");
+    // On another version of PostgreSQL, a script may also fail as it does on the reference version.
+    let allowed = match name.split_once('/') {
+        Some((version, script)) if version.parse::<u32>().is_ok() => &listed | &listed_for(script),
+        _ => listed.clone(),
+    };
     let new = failures
         .iter()
         .filter(|failure| !allowed.contains(failure.check.as_str()))
@@ -54,9 +58,8 @@ fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
 
 #[test]
 fn new_and_fixed_failures_are_reported() {
-    let list = "# a cause\ndo,views source VIEW v  # a remark\nviews sync\n\nenums answer 1\n\
-                * release\n* join\n";
-    let failures = ["source VIEW v", "answer 1", "join"].map(|check| Failure {
+    let list = "# a cause\ndo,views source VIEW v  # a remark\nviews sync\n\nenums answer 1\n";
+    let failures = ["source VIEW v", "answer 1"].map(|check| Failure {
         check: check.to_owned(),
         detail: "differs".to_owned(),
     });
@@ -66,5 +69,9 @@ fn new_and_fixed_failures_are_reported() {
             "views answer 1\ndiffers",
             "views sync\nhas passed: remove it from expected-failures.txt"
         ]
+    );
+    assert_eq!(
+        compare(list, "14/views", &failures),
+        ["14/views answer 1\ndiffers"]
     );
 }

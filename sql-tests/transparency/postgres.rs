@@ -27,15 +27,19 @@ tests! {
     #![ignore = "run by ./test"]
     created_objects_are_transparent: run_all(object_scripts("")),
     imported_objects_are_transparent: run_all(object_scripts("imported/")),
+    objects_are_transparent_without_a_superuser: run_on(15),
 }
 
 tests! {
     #![ignore = "run by ./test all"]
     regression_files_are_transparent_nightly: run_all(regression_files()),
+    objects_are_transparent_on_postgresql_14_nightly: run_on(14),
+    objects_are_transparent_on_postgresql_18_nightly: run_on(18),
 }
 
 struct Script {
     /// The name in the lists. After `imported/`, the script's first half runs before the proxy starts.
+    /// A number, as in `14/views`, is the version of the servers.
     name: String,
     path: PathBuf,
 }
@@ -77,15 +81,25 @@ fn choose(scripts: Vec<Script>) -> Vec<Script> {
     }
 }
 
+/// See `other_servers.py`.
+fn run_on(version: u32) -> Vec<String> {
+    run(object_scripts(&format!("{version}/")), version)
+}
+
 fn run_all(scripts: Vec<Script>) -> Vec<String> {
+    run(scripts, Postgres::REFERENCE_VERSION)
+}
+
+fn run(scripts: Vec<Script>, version: u32) -> Vec<String> {
     let chosen = choose(scripts);
     if chosen.is_empty() {
         return Vec::new();
     }
 
     // Scripts create roles, so the direct database, its twin and the source each need a server.
-    let servers = [(); 3].map(|()| Postgres::reference());
+    let servers = [(); 3].map(|()| Postgres::of_version(version));
     let mut command = compare("run");
+    command.env("PATH", Postgres::path_of(version));
     command.arg(crate::program());
     command.args(servers.iter().map(|server| server.port.to_string()));
     for Script { name, path } in &chosen {
@@ -119,7 +133,6 @@ fn compare(step: &str) -> Command {
     command
         .args(["-B", COMPARE, step])
         .env("PYTHONPATH", SUITES)
-        .env("PATH", Postgres::reference_path())
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit());
     command

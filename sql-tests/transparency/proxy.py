@@ -21,7 +21,7 @@ PAUSE = 0.05
 TROUBLE = re.compile(r"(?m)^.*(out of sync|quarantined|\(XX001\)|panicked).*$")
 
 # On a busy machine, a replica may fall behind. It then catches up from the log.
-LATE = re.compile(r"silent for too long|much slower than the majority")
+LATE = re.compile(r"silent for too long|much slower than the (?:majority|others)|that the others already have")
 
 
 def wait_until(condition):
