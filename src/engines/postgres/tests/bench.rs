@@ -1,6 +1,7 @@
 //! Measures how fast entries are applied. Run by hand.
 
 use pyql_types::encode::row_hash;
+use pyql_types::name::joined;
 use pyql_types::write::{Assigned, Assignment, RowChange};
 
 use super::*;
@@ -97,16 +98,9 @@ async fn plain(pair: &Pair) {
     let started = std::time::Instant::now();
     for entry in 0..ENTRIES {
         let numbers = entry * BATCH..(entry + 1) * BATCH;
-        let rows: Vec<Row> = numbers
-            .map(|n| vec![Value::Int(n as i64), Value::text(format!("name {n}"))])
-            .collect();
-        let table = pair.table("p");
-        session.queue("BEGIN", Vec::new()).await.unwrap();
-        crate::rows::insert(&mut session, &table, "public.plain", &rows)
-            .await
-            .unwrap();
-        session.queue("COMMIT", Vec::new()).await.unwrap();
-        session.send().await.unwrap();
+        let rows = joined(numbers.map(|n| format!("({n}, 'name {n}')")));
+        let insert = format!("INSERT INTO public.plain VALUES {rows}");
+        session.run(&insert).await.unwrap();
     }
     report("plain inserts, two indexes", started);
 }
