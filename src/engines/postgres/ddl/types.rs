@@ -132,25 +132,29 @@ fn alter(old: &UserType, new: &UserType, context: &Context) -> Vec<String> {
 fn labels(old: &Defined, new: &Defined) -> Vec<String> {
     let text = |value: &str| quote_literal(label::text(value));
     let has = new.labels();
-    let mut actions = Vec::new();
+    let rename = |from: &str, to: &str| format!("RENAME VALUE {from} TO {to}");
+    // A label is free before another takes it.
+    let [mut vacating, mut renaming, mut adding] = [(); 3].map(|()| Vec::new());
     // A new label is placed before the next, which may be new too.
     for (position, label) in has.iter().enumerate().rev() {
+        let wanted = text(&label.value);
         match old.labels().iter().find(|old| old.oid == label.oid) {
-            Some(old) if old.value == label.value => {}
-            Some(old) => actions.push(format!(
-                "RENAME VALUE {} TO {}",
-                text(&old.value),
-                text(&label.value)
-            )),
+            Some(own) if text(&own.value) == wanted => {}
+            Some(own) if old.labels().iter().any(|old| text(&old.value) == wanted) => {
+                let interim = format!("'_pyql_{position}'");
+                vacating.push(rename(&text(&own.value), &interim));
+                renaming.push(rename(&interim, &wanted));
+            }
+            Some(own) => vacating.push(rename(&text(&own.value), &wanted)),
             None => {
                 let place = has
                     .get(position + 1)
                     .map_or_else(String::new, |next| format!("BEFORE {}", text(&next.value)));
-                actions.push(format!("{ADD_LABEL} {} {place}", text(&label.value)));
+                adding.push(format!("{ADD_LABEL} {wanted} {place}"));
             }
         }
     }
-    actions
+    [vacating, renaming, adding].concat()
 }
 
 /// The actions of ALTER TYPE that change the attributes of a composite type.

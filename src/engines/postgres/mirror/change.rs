@@ -394,8 +394,10 @@ impl Editor<'_> {
         {
             self.renew(object, before).await?;
         }
-        let may_alter =
-            self.account.owns(object) && self.account.has(part) && !self.lacks_roles(part, after);
+        // A source has brought the privileges of its schema `public`, which is not pyql's otherwise.
+        let is_own = self.account.owns(object)
+            || self.account.is_source() && object == Part::Namespace(Namespace::Public.oid());
+        let may_alter = is_own && self.account.has(part) && !self.lacks_roles(part, after);
         if !(may_alter && self.translate(step).await?) {
             self.renew(part, before).await?;
         }

@@ -189,11 +189,21 @@ impl Editor<'_> {
         } else {
             self.retire(had, old).await?;
         }
-        let sequences = new.sequences_of(id).map(|sequence| sequence.id.0);
-        for oid in sequences.chain([id.0]) {
-            for part in parts::of_object(oid, new) {
-                self.account.set_due(part);
+        let mut due = parts::of_object(id.0, new);
+        for sequence in new.sequences_of(id) {
+            // A sequence that is no longer owned has stayed where it was, with its position.
+            let had = old.sequences.get(&sequence.id);
+            let has_stayed = self.account.has_adopted(id.0)
+                && had.is_some_and(|had| identity_column(had, old).is_none())
+                && identity_column(sequence, new).is_none();
+            if has_stayed {
+                due.push(Part::SequenceOwner(sequence.id));
+            } else {
+                due.extend(parts::of_object(sequence.id.0, new));
             }
+        }
+        for part in due {
+            self.account.set_due(part);
         }
         Ok(())
     }
@@ -250,7 +260,8 @@ impl Editor<'_> {
         for (_, column) in has.visible().filter(|own| had.column(own.1.id).is_none()) {
             last.extend(table::add_filled(had, column, &Value::Null, &context));
         }
-        let mut statements = if self.is_attached(had.id, old) {
+        let keeps_parent = old.partition_parent(had.id) == new.partition_parent(had.id);
+        let mut statements = if keeps_parent && self.is_attached(had.id, old) {
             Vec::new()
         } else {
             [first, last].concat()
