@@ -27,6 +27,7 @@ mod rows;
 mod sequences;
 mod spellings;
 mod tables;
+mod tampering;
 mod undo;
 mod writer;
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
@@ -33,38 +32,32 @@ use super::{read_back, referenced, repair, rows};
 use crate::arrival;
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
-use crate::fingerprint::{shape_statements, stored_shapes, upgrade_shapes};
+use crate::fingerprint::{shape_statements, upgrade_shapes};
 use crate::keyless;
 use crate::layout::{Layout, is_keyless, stores_rows};
-use crate::ownership;
 use crate::shard_tables;
 use crate::state::{self, claim_of, entry};
 use crate::statement::{Action, Statement};
 use crate::suspend::unaltered;
 use crate::switch::run_each;
 
-/// The least time between two checks of the source's definitions, and the factor by which the time
-/// is longer than the last check.
-const SHAPE_PERIOD: Duration = Duration::from_secs(1);
-const SHAPE_PAUSE_FACTOR: u32 = 50;
-
 pub(super) struct Writer {
     pub(super) tables: Tables,
     pub(super) readable: ReadableTables,
     pub(super) reader_layouts: Arc<LayoutCache>,
     /// Whether [`Writer::finish_changes`] may have something to do.
-    is_unfinished: bool,
-    runtime: Runtime,
+    pub(super) is_unfinished: bool,
+    pub(super) runtime: Runtime,
     may_repair: Arc<AtomicBool>,
     pub(super) altering: SchemaEntry,
     /// The oids of the objects that the open schema entry has defined.
     redefined: BTreeSet<u32>,
     /// When the source's definitions are checked next.
-    shapes_due: Instant,
+    pub(super) shapes_due: Instant,
     /// The shapes that the open schema entry must keep, so that the next check fails.
     pub(super) lost_shapes: BTreeMap<TableId, u64>,
     /// The foreign keys of the tables that were not imported, as of the last such check.
-    outside_keys: Vec<ForeignKey>,
+    pub(super) outside_keys: Vec<ForeignKey>,
     own: OwnTables,
     sequences: SequenceEntries,
     pub(super) batch: Batch,
@@ -105,64 +98,6 @@ impl Writer {
 
     pub(super) fn connection(&mut self) -> &mut dyn Connection {
         &mut *self.tables.connection
-    }
-
-    /// Fails if another program has changed the columns of a table, or removed its write fence.
-    async fn check_shapes(&mut self) -> Result<()> {
-        // The check is too slow to precede every transaction. And while there is a journal, an
-        // interrupted schema entry has changed tables whose new shapes are not stored yet.
-        let began = self.runtime.now();
-        if began < self.shapes_due
-            || state::get::<Journal>(self.connection(), entry::JOURNAL)
-                .await?
-                .is_some()
-        {
-            return Ok(());
-        }
-
-        let schema = unaltered(&mut *self.tables.connection, &self.tables.present).await?;
-        let is_fenced = self
-            .connection()
-            .missing_triggers(&schema)
-            .await?
-            .is_empty();
-        if !is_fenced {
-            // A table that was replaced needs other advice than a fence that was damaged.
-            ownership::check_tables(self.connection(), &schema).await?;
-        }
-
-        // Changed columns are reported before a damaged fence, since that error can name the table.
-        let stored = stored_shapes(self.connection()).await?;
-        let found = shapes(&schema, &self.connection().layouts(&schema).await?)?;
-        if let Some(table) = schema
-            .tables
-            .values()
-            .find(|table| stored.get(&table.id) != found.get(&table.id))
-        {
-            return Err(StorageError::tampered(format!(
-                "the columns of table {} were changed",
-                table.flat_name()
-            )));
-        }
-        if !is_fenced {
-            return Err(StorageError::tampered("a table has lost its guard"));
-        }
-
-        // The owner may also have added foreign keys or changed readable tables, which is no
-        // failure. A mirror takes its rows despite such keys.
-        if !self.tables.is_mirror {
-            self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
-        }
-        self.readable
-            .check(&mut *self.tables.connection, &self.tables.store)
-            .await?;
-        self.is_unfinished |= self.readable.is_due();
-
-        // The pause grows with the duration of the check, so that a large schema does not slow
-        // writes.
-        let now = self.runtime.now();
-        self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
-        Ok(())
     }
 
     async fn record_versions(&mut self) -> Result<()> {
