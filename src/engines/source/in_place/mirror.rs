@@ -1,4 +1,4 @@
-//! The connection that writes to a [mirror](crate::mirror).
+//! The connection that writes to a mirror (see [`crate::mirror`]).
 //!
 //! It adds to the [`Writer`] of sources what a database without a claim needs.
 
