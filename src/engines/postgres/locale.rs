@@ -17,7 +17,7 @@ pub(crate) const LOCALE: &str = "
     SELECT CASE d ->> 'datlocprovider' WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END,
         coalesce(d ->> 'datlocale', d ->> 'daticulocale', '') || CASE WHEN d ->> 'daticurules' <> '' THEN ' with rules' ELSE '' END,
         d ->> 'datcollate', d ->> 'datctype'
-    FROM pg_database AS listed, to_jsonb(listed) AS d WHERE datname = current_database()";
+    FROM pg_database AS listed, pg_catalog.to_jsonb(listed) AS d WHERE datname = current_database()";
 
 /// The locale in a row of [`LOCALE`]. The encoding is left out, since a data cluster has only UTF-8.
 pub(crate) fn locale(

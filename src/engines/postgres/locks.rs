@@ -8,7 +8,7 @@ use crate::errors::RowFields;
 /// The sessions with locks on a replica's tables, the oldest transaction first. Their
 /// statements are left out, since these may contain secrets.
 const HOLDERS: &str = "
-SELECT format('process %s (user %s, %s) on %s', a.pid, a.usename, coalesce(a.state, 'state unknown'),
+SELECT pg_catalog.format('process %s (user %s, %s) on %s', a.pid, a.usename, coalesce(a.state, 'state unknown'),
     string_agg(DISTINCT l.relation::regclass::text, ', '))
 FROM pg_locks AS l
 JOIN pg_stat_activity AS a ON a.pid = l.pid AND a.datname = current_database()

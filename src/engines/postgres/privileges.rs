@@ -87,9 +87,9 @@ pub(super) fn restore(namespace: Namespace, name: &str) -> String {
 
 /// Fails if the session's user could not create a replica's tables.
 pub(super) async fn check(session: &mut Session) -> Result<(), StorageError> {
-    let sql = "SELECT format('GRANT CREATE ON SCHEMA public TO %I', current_user) \
+    let sql = "SELECT pg_catalog.format('GRANT CREATE ON SCHEMA public TO %I', current_user) \
                WHERE NOT has_schema_privilege('public', 'CREATE') UNION ALL \
-               SELECT format('GRANT CREATE ON DATABASE %I TO %I', current_database(), current_user) \
+               SELECT pg_catalog.format('GRANT CREATE ON DATABASE %I TO %I', current_database(), current_user) \
                WHERE NOT has_database_privilege(current_database(), 'CREATE')";
     match session.fetch(sql, Vec::new()).await?.first() {
         None => Ok(()),
