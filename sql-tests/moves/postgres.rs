@@ -244,10 +244,9 @@ async fn an_opened_guard_is_left_to_the_owner(moved: &Move) {
             side.to_string()
         );
         refused(failure(&client, "CALL pyql.cutback()").await, "not in sync");
-        refused(
-            failure(&client, "ALTER TABLE t RENAME TO u").await,
-            "not in sync",
-        );
+        // Migrations go on without the source.
+        run(&client, "ALTER TABLE t RENAME TO u").await;
+        run(&client, "ALTER TABLE u RENAME TO t").await;
         run(&client, step).await;
         becomes(
             &client,
