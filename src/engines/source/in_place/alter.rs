@@ -60,7 +60,7 @@ pub(crate) async fn accept(
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
         // Such a change needs no DDL on the user's tables, but may write to pyql's own.
         if !is_made_in_place(connection.syntax().engine, database, &before, change) {
-            has_managed |= change.table().is_some();
+            has_managed |= change.table().is_some() && !before.concerns(database, change);
             before = after;
             continue;
         }
