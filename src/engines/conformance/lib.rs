@@ -266,6 +266,7 @@ impl<R: TestServer> ReplicaPair<R> {
     /// Compares all rows of both replicas. Returns their number.
     pub async fn compare(&self, what: &str) -> usize {
         let mut session = self.config.reading(&Runtime::real()).await.unwrap();
+        session.load_schema().await.unwrap();
         let mut count = 0;
         for table in self.embedded.schema().tables.values() {
             let expected = self.rows(table);

@@ -87,6 +87,7 @@ fn verbatim(sql: &str) -> PushdownQuery {
 async fn reader(pair: &Pair) -> Box<dyn QueryConnection> {
     let mut reader = pair.config.reading(&Runtime::real()).await.unwrap();
     reader.open_snapshot().await.unwrap();
+    reader.load_schema().await.unwrap();
     reader
 }
 
