@@ -142,7 +142,9 @@ impl OfflineRelease<'_> {
                 return refuse_fenced(mirrors, runtime).await;
             }
             (Role::Mirror(_), None) => {
-                risks.push("It is a mirror, and other replicas may have later writes.".to_owned())
+                risks.push("It is a mirror, and other replicas may have later writes.".to_owned());
+                let advice = "If the source is lost, name the proxy's directory with --data. Its log tells whether the mirror has all writes.";
+                risks.extend(self.data.is_none().then(|| advice.to_owned()));
             }
             (Role::Source(_), _) if !is_original => risks.push(
                 "The proxy's source has another URL, so this may be a copy. No mirror is released with it."
@@ -161,7 +163,13 @@ impl OfflineRelease<'_> {
         } else {
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
-            if is_original && let Some((data, cluster)) = data.zip(role.cluster()) {
+            let goes_on = matches!(role, Role::Source(_))
+                && checked.is_empty()
+                && state.is_some_and(|state| has_only_mirrors(state));
+            if is_original
+                && !goes_on
+                && let Some((data, cluster)) = data.zip(role.cluster())
+            {
                 Progress::note_release(data, cluster, runtime)?;
             }
         }
@@ -292,6 +300,12 @@ async fn is_source_of(
     let location = database.engine.source().location();
     let run = database.instance(runtime).await;
     places.is_empty() || places.iter().any(|place| is_at(place, &location, run))
+}
+
+/// Whether mirrors serve in the place of a source that is out of sync.
+fn has_only_mirrors(state: &ClusterState) -> bool {
+    let is_source = |replica: &Replica| state.schema.is_source(replica.endpoint);
+    state.in_sync().next().is_some() && !state.in_sync().any(is_source)
 }
 
 /// Describes a mirror as a source, if the log shows that it has taken the place of one.
