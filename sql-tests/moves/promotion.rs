@@ -105,6 +105,19 @@ impl Standby {
         directly(&self.direct, create).await;
     }
 
+    /// A direct write keeps the source from replaying the log.
+    async fn quarantine_source(&self) {
+        let edit = "UPDATE pyql.guard SET refuses = false; DELETE FROM people WHERE id = 2; UPDATE pyql.guard SET refuses = true";
+        directly(&self.source, edit).await;
+        becomes(&self.client, STATES, "quarantined f in_sync t").await;
+    }
+
+    async fn repair_source(&self) {
+        run(&self.client, "CALL pyql.repair_source()").await;
+        becomes(&self.client, STATES, "in_sync t in_sync f").await;
+        assert_eq!(directly(&self.source, "TABLE pyql.pending").await, "");
+    }
+
     fn release(&mut self) -> Result<String, String> {
         let data = format!("--data={}", self.proxy.data().display());
         self.proxy.release(&[&data])
@@ -191,25 +204,57 @@ async fn source_restarts() {
     bed.assert_equal(&bed.mirror);
 }
 
-/// A direct write keeps the source from replaying the log.
 async fn quarantined_source_misses_migrations() {
     let mut bed = Standby::start().await;
     let oid = "SELECT 'people'::regclass::oid::int8";
     let before = directly(&bed.source, oid).await;
     for number in 0..2 {
-        let edit = "UPDATE pyql.guard SET refuses = false; DELETE FROM people WHERE id = 2; UPDATE pyql.guard SET refuses = true";
-        directly(&bed.source, edit).await;
-        becomes(&bed.client, STATES, "quarantined f in_sync t").await;
+        bed.quarantine_source().await;
         bed.migrate(number).await;
-        run(&bed.client, "CALL pyql.repair_source()").await;
-        becomes(&bed.client, STATES, "in_sync t in_sync f").await;
-        assert_eq!(directly(&bed.source, "TABLE pyql.pending").await, "");
+        bed.repair_source().await;
     }
     assert_eq!(directly(&bed.source, "TABLE pyql_kept.codes").await, "1 2");
     assert_eq!(directly(&bed.source, oid).await, before);
     bed.add_wide_table().await;
     bed.release().expect("it is released");
     bed.assert_equal(&bed.source);
+}
+
+/// Objects, and a migration that changes them in ways that a comparison of names would not find.
+const RENAMED: [&str; 2] = [
+    "CREATE TYPE mood AS ENUM ('a', 'b', 'c'); CREATE FUNCTION twice(int) RETURNS int IMMUTABLE RETURN $1 * 2;
+     CREATE SCHEMA s; CREATE SCHEMA emptied; CREATE VIEW emptied.v AS SELECT 1 AS n;
+     CREATE TABLE s.one (id serial PRIMARY KEY, m mood, g int GENERATED ALWAYS AS (twice(id)) STORED);
+     CREATE TABLE s.two (id serial PRIMARY KEY, v text); CREATE TABLE moved (id serial PRIMARY KEY, v text);
+     INSERT INTO s.one (m) VALUES ('b'); INSERT INTO moved (v) VALUES ('x'), ('y');
+     GRANT CREATE ON SCHEMA public TO PUBLIC; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC",
+    "ALTER TYPE mood RENAME VALUE 'a' TO 'x'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'; ALTER TYPE mood RENAME VALUE 'x' TO 'b';
+     ALTER TYPE mood RENAME VALUE 'c' TO 'old'; ALTER TYPE mood ADD VALUE 'c'; ALTER TYPE mood RENAME TO temper;
+     ALTER FUNCTION twice RENAME TO doubled; ALTER SCHEMA s RENAME TO t;
+     ALTER TABLE t.one RENAME TO x; ALTER TABLE t.two RENAME TO one; ALTER TABLE t.x RENAME TO two;
+     CREATE SCHEMA filled; ALTER VIEW emptied.v SET SCHEMA filled; DROP SCHEMA emptied;
+     ALTER TABLE moved ALTER v TYPE int USING length(v);
+     ALTER TABLE events DETACH PARTITION early; ALTER TABLE early DROP what, ADD archived date;
+     CREATE TABLE secret (id int PRIMARY KEY); REVOKE ALL ON secret FROM PUBLIC; REVOKE CREATE ON SCHEMA public FROM PUBLIC",
+];
+
+async fn quarantined_source_misses_renames() {
+    let mut bed = Standby::start().await;
+    run(&bed.client, RENAMED[0]).await;
+    directly(&bed.direct, RENAMED[0]).await;
+    for url in [&bed.source, &bed.direct] {
+        directly(url, "CREATE VIEW report AS SELECT m, twice(id) FROM s.one").await;
+    }
+    bed.quarantine_source().await;
+    run(&bed.client, RENAMED[1]).await;
+    directly(&bed.direct, RENAMED[1]).await;
+    bed.repair_source().await;
+    bed.release().expect("it is released");
+    bed.assert_equal(&bed.source);
+    let insert = "INSERT INTO moved (v) VALUES (1) RETURNING id > 2";
+    assert_eq!(directly(&bed.source, insert).await, "t");
+    directly(&bed.direct, "DROP VIEW report").await;
+    bed.assert_equal(&bed.mirror);
 }
 
 async fn mirror_is_promoted() {
@@ -242,5 +287,6 @@ tests! {
     mirrors_go_on_and_are_released_without_their_source: source_is_destroyed().await,
     source_replays_the_migrations_that_it_has_missed: source_restarts().await,
     repair_gives_a_source_the_definitions_that_it_has_missed: quarantined_source_misses_migrations().await,
+    repair_renames_in_place_and_keeps_privileges_revoked: quarantined_source_misses_renames().await,
     promoted_mirror_decides_until_the_source_is_promoted: mirror_is_promoted().await,
 }

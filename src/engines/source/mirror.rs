@@ -15,6 +15,7 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
+use pyql_plan::Planner;
 use pyql_types::Value;
 use pyql_types::id::{ClusterId, Index, TableId};
 
@@ -60,8 +61,12 @@ pub trait Mirror: Send {
 
     /// Gives a source the definitions of the schema `new`, for a repair of its rows. It has those of
     /// `old`, except that the `damaged` tables have other columns.
-    async fn begin_repair(&mut self, schemas: [&Arc<Schema>; 2], damaged: &[TableId])
-    -> Result<()>;
+    async fn begin_repair(
+        &mut self,
+        schemas: [&Arc<Schema>; 2],
+        damaged: &[TableId],
+        planner: Planner,
+    ) -> Result<()>;
 
     /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy.
     async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;

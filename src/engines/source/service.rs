@@ -132,6 +132,7 @@ impl SourceService {
             self.engine.clone(),
             self.database,
             self.may_repair.clone(),
+            self.planner,
         ))
     }
 

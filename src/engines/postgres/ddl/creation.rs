@@ -122,10 +122,13 @@ impl<'a> Generator<'a> {
                 let others = properties::without_durability(&own);
                 Some(properties::properties(on, &others, &own, schema)?)
             }
-            Part::Access(oid) if schema.privileges.contains_key(&oid) => {
+            Part::Access(oid) => {
                 let mut out = Alteration::default();
-                privileges::translate(oid, step, (self.roles, context), &mut out)?;
-                Some([out.now, out.at_end].concat())
+                if schema.privileges.contains_key(&oid) {
+                    privileges::translate(oid, step, (self.roles, context), &mut out)?;
+                }
+                let reset = privileges::without_defaults(oid, schema, self.roles, context);
+                Some([reset, out.now, out.at_end].concat())
             }
             Part::DefaultGrants(id) => Some(privileges::defaults(id, step, self.roles)),
             _ => None,

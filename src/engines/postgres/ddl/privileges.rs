@@ -212,6 +212,30 @@ pub(super) fn translate(
     Ok(())
 }
 
+/// Revokes what the server's default privileges may have given on an object that it has just created.
+/// The object may be older than these in pyql, or may have lost the privileges since.
+pub(super) fn without_defaults(
+    oid: u32,
+    schema: &Schema,
+    server: &ServerRoles,
+    context: &Context,
+) -> Vec<String> {
+    let Some((kind, on, _)) = Securable::find(oid, schema, context).and_then(|own| own.granted)
+    else {
+        return Vec::new();
+    };
+    let access = Access::of(oid, schema, server);
+    let usual = kind.usual_grants();
+    let defaults = schema.default_grants.values();
+    let holders = defaults
+        .filter(|own| own.kind == kind)
+        .flat_map(|own| own.grants.roles())
+        .filter(|role| !access.is_owners_alias(*role) && usual.roles().all(|own| own != *role));
+    let names: BTreeSet<_> = holders.filter_map(|role| access.roles.name(role)).collect();
+    let revoke = |name| format!("REVOKE ALL ON {on} FROM {name}");
+    names.into_iter().map(revoke).collect()
+}
+
 /// Takes from all roles what pyql has given them on an object, and what everybody has unless it is revoked.
 pub(super) fn withdrawal(
     oid: u32,

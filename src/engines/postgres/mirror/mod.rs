@@ -21,6 +21,7 @@ mod own_tables;
 mod rebuild;
 mod refusal;
 mod release;
+mod renaming;
 mod repair;
 mod sequences;
 pub(crate) mod staging;
@@ -34,6 +35,7 @@ use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_macros::boxed_async;
+use pyql_plan::Planner;
 use pyql_source::engine::{Queries, SchemaStep};
 use pyql_source::mirror::Mirror;
 use pyql_types::id::TableId;
@@ -185,9 +187,10 @@ impl Mirror for SourceConnection {
         &mut self,
         schemas: [&Arc<Schema>; 2],
         damaged: &[TableId],
+        planner: Planner,
     ) -> Result<()> {
         let mut editor = Editor::open(self).await?;
-        editor.begin_repair(schemas, damaged).await?;
+        editor.begin_repair(schemas, damaged, planner).await?;
         editor.suspend();
         Ok(())
     }

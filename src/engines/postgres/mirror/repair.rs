@@ -12,12 +12,13 @@ use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::{NamedObject, ObjectChange};
 use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::routine::Routine;
-use pyql_catalog::schema::{Schema, Sequence, Table, View};
+use pyql_catalog::schema::{Namespace, Schema, Sequence, Table, View};
 use pyql_catalog::user_type::UserType;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::name_of_object;
 use pyql_expression::function::partition::key_text;
+use pyql_plan::Planner;
 use pyql_source::engine::SchemaStep;
 use pyql_types::Value;
 use pyql_types::id::{ObjectId, TableId};
@@ -40,11 +41,13 @@ impl Editor<'_> {
         &mut self,
         logged: Schemas<'_>,
         damaged: &[TableId],
+        planner: Planner,
     ) -> Result<()> {
         let has_new_roles = self.account.learn(logged[1]);
         let [old, new] = &logged.map(|schema| self.account.view(schema));
-        refuse_renamed_namespace([old, new])?;
         self.note_lost_objects([old, new]).await?;
+        let old = &self.follow_renames([old, new], planner).await?;
+        refuse_renamed_namespace([old, new])?;
         if has_new_roles {
             self.renew_access(old).await?;
         }
@@ -58,12 +61,15 @@ impl Editor<'_> {
         let differs = |part: &Part| generators[0].create(*part) != generators[1].create(*part);
         let changed: BTreeSet<_> = kept.iter().copied().filter(differs).collect();
 
-        // Until the objects are edited, they have their old names.
         for part in had.iter().rev().copied() {
             let is_edited =
                 matches!(part, Part::Table(_)) || redefinition(part, [old, new]).is_some();
             if !kept.contains(&part) && !is_carried(part, [old, new]) {
-                self.discard(part, old).await?;
+                // The objects of a schema may go later.
+                if !self.discard(part, old).await? && matches!(part, Part::Namespace(_)) {
+                    let sql = self.removal(part, old);
+                    self.account.leftovers.push(sql);
+                }
             } else if changed.contains(&part) && !is_edited
                 || kept.contains(&part) && is_not_valid(part, new)
             {
@@ -167,7 +173,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Gives a table its new name and columns, or makes a successor due.
+    /// Gives a table its new columns, or makes a successor due.
     async fn redefine_table(&mut self, id: TableId, [old, new]: Schemas<'_>) -> Result<()> {
         let part = Part::Table(id);
         let (Some(had), Some(has), true) = (old.table(id), new.table(id), self.account.has(part))
@@ -220,6 +226,7 @@ impl Editor<'_> {
             .primary_key()
             .is_some_and(|key| Some(key) != had.primary_key())
             || keys[0] != keys[1]
+            || had.qualified() != has.qualified()
         {
             return Ok(false);
         }
@@ -261,22 +268,9 @@ impl Editor<'_> {
             last.extend(table::add_filled(had, column, &Value::Null, &context));
         }
         let keeps_parent = old.partition_parent(had.id) == new.partition_parent(had.id);
-        let mut statements = if keeps_parent && self.is_attached(had.id, old) {
-            Vec::new()
-        } else {
-            [first, last].concat()
-        };
-        if had.name != has.name {
-            statements.push(alter(format!("RENAME TO {}", quote(&has.name))));
-        }
-        if had.namespace != has.namespace {
-            let renamed = had.namespace.qualify(&has.name);
-            statements.push(format!(
-                "ALTER TABLE {renamed} SET SCHEMA {}",
-                quote(has.namespace.name())
-            ));
-        }
-        Ok(self.attempt(&statements.join("; "), new).await?.is_ok())
+        let is_inherited = keeps_parent && self.is_attached(had.id, old);
+        let sql = [first, last].concat().join("; ");
+        Ok(is_inherited || self.attempt(&sql, new).await?.is_ok())
     }
 
     /// Fails if the owner uses the name of a due table. An earlier table of pyql is moved aside.
@@ -309,12 +303,12 @@ fn step<'a>(change: &'a SchemaChange, [old, new]: Schemas<'a>) -> SchemaStep<'a>
 /// All statements for the old schema would name a schema that no longer exists.
 fn refuse_renamed_namespace([old, new]: Schemas<'_>) -> Result<()> {
     let mut all = old.namespaces();
-    match all
-        .find(|own| parts::namespace(own.oid(), new).is_some_and(|now| now.name() != own.name()))
-    {
+    let renamed =
+        |own: Namespace| parts::namespace(own.oid(), new).filter(|now| now.name() != own.name());
+    match all.find_map(renamed) {
         None => Ok(()),
         Some(own) => Err(StorageError::failed(format!(
-            "the source has missed the renaming of schema {0}. Rename it back to {0} through pyql, and repeat the repair",
+            "the source cannot follow the renaming of a schema to {}. Free that name in the source, or rename the schema back through pyql, and repeat the repair",
             own.name()
         ))),
     }

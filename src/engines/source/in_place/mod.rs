@@ -41,6 +41,7 @@ use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnectio
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
+use pyql_plan::Planner;
 use pyql_types::id::Index;
 
 pub(crate) use self::alter::accept;
@@ -59,6 +60,7 @@ pub(crate) struct InPlace {
     layouts: Arc<LayoutCache>,
     /// Whether the owner has asked that the rows which differ are overwritten.
     may_repair: Arc<AtomicBool>,
+    planner: Planner,
 }
 
 impl InPlace {
@@ -66,12 +68,14 @@ impl InPlace {
         engine: Arc<dyn Engine>,
         database: uuid::Uuid,
         may_repair: Arc<AtomicBool>,
+        planner: Planner,
     ) -> InPlace {
         InPlace {
             engine,
             database,
             layouts: Arc::default(),
             may_repair,
+            planner,
         }
     }
 }
@@ -106,13 +110,15 @@ impl Server for InPlace {
 
     async fn writing(&self, runtime: &Runtime, _: Index) -> Result<Box<dyn WriteConnection>> {
         let connection = self.engine.connect(runtime).await?;
-        Ok(Box::new(writer::Writer::new(
+        let mut writer = writer::Writer::new(
             connection,
             self.database,
             self.may_repair.clone(),
             self.layouts.clone(),
             runtime,
-        )))
+        );
+        writer.planner = Some(self.planner);
+        Ok(Box::new(writer))
     }
 }
 

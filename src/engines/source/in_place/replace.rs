@@ -85,9 +85,9 @@ impl Writer {
 
     /// Gives the database the definitions of a copy, if its engine can.
     async fn redefine(&mut self, schema: &Arc<Schema>) -> Result<()> {
-        if self.connection().mirror().is_none() {
+        let (Some(planner), Some(_)) = (self.planner, self.connection().mirror()) else {
             return Ok(());
-        }
+        };
         let stored = state::schema(self.connection()).await?.unwrap_or_default();
         self.tables.use_schema(&stored);
         let present = self.tables.present.clone();
@@ -111,7 +111,7 @@ impl Writer {
         self.connection().plan_for_scans().await?;
         self.mirroring.is_unfinished = true;
         self.mirror()?
-            .begin_repair([&stored, schema], &damaged)
+            .begin_repair([&stored, schema], &damaged, planner)
             .await
     }
 

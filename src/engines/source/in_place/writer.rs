@@ -17,6 +17,7 @@ use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
+use pyql_plan::Planner;
 use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::{Row, Type, Value};
 
@@ -65,6 +66,8 @@ pub(super) struct Writer {
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
     pub(super) mirroring: Mirroring,
+    /// Plans the renames of a repair. Only a source has one, since a mirror is filled anew.
+    pub(super) planner: Option<Planner>,
 }
 
 impl Writer {
@@ -93,6 +96,7 @@ impl Writer {
             sequences: SequenceEntries::default(),
             can_roll_back: true,
             mirroring: Mirroring::default(),
+            planner: None,
         }
     }
 
