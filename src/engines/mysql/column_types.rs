@@ -323,8 +323,8 @@ impl fmt::Display for Literal<'_> {
             Literal::Null => f.write_str("NULL"),
             Literal::Integer(number) => number.fmt(f),
             Literal::Number(number) => f.write_str(number),
-            Literal::Text(text) if text.contains('\'') => {
-                write!(f, "'{}'", text.replace('\'', "''"))
+            Literal::Text(text) if text.contains(['\'', '\\']) => {
+                write!(f, "'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
             }
             Literal::Text(text) => write!(f, "'{text}'"),
             Literal::Bytes(bytes) => {

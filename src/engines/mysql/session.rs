@@ -2,7 +2,8 @@
 //!
 //! Statements are queued and sent as one text, so that a batch takes two round trips: one that
 //! begins the transaction and fetches rows, and one that writes and commits. The server stops
-//! at the first that fails. Names are in double quotes, and backslashes have no meaning.
+//! at the first that fails. Names are in double quotes. Backslashes escape, since the server reads the
+//! checks and defaults of its tables in the mode of the session that opens them.
 //!
 //! While an answer is late, another connection asks the server whether it is working on one.
 //! A call that is abandoned closes the connection.
@@ -55,7 +56,7 @@ const PAGE_BYTES: usize = 4 << 20;
 
 /// Settings of every session. Locks are waited for two seconds.
 pub(super) const SETTINGS: &str = "SET NAMES utf8mb4; SET \
-    sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_BACKSLASH_ESCAPES,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
+    sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
     time_zone = '+00:00', autocommit = 1, completion_type = 'NO_CHAIN', sql_auto_is_null = 0, \
     sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
     max_sort_length = 8192, sort_buffer_size = 2097152, \

@@ -67,7 +67,7 @@ fn literal(value: &Value, ty: &Type, is_mariadb: bool) -> Result<String> {
             format!("MySQL has no value {}", to_text(value, ty, Io::stored())),
         ));
     }
-    let literal = literal.to_string().replace('\\', "\\\\");
+    let literal = literal.to_string();
     Ok(match value {
         Value::Timestamptz(_) => format!("convert_tz({literal}, '+00:00', @@time_zone)"),
         Value::Json(_) | Value::Jsonb(_) if !is_mariadb => format!("CAST({literal} AS JSON)"),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use pyql_engine::source::message::Scope;
 use pyql_introspection::{Refusal, Table, advice_with_statement};
 
+use crate::column_types::Literal;
 use crate::names::{OWN, backquoted, folded};
 
 /// The storage engines that keep the rows of a table themselves.
@@ -320,7 +321,7 @@ impl ListedColumn {
     /// The clause that changes the column to this type, without generation, AUTO_INCREMENT or
     /// check.
     pub(crate) fn modified(&self, declared: &str) -> String {
-        let text = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
+        let text = |text: &str| Literal::text(text).to_string();
         let mut change = format!("MODIFY {} {declared}", backquoted(&self.name));
         if !self.collation.is_empty() {
             change += &format!(" COLLATE {}", self.collation);

@@ -130,9 +130,6 @@ impl Catalog for SourceConnection {
     async fn examine(&mut self, scope: &Scope, planner: Planner) -> Result<Examination> {
         // A change after this is noticed, whether the queries below have seen it or not.
         let fingerprint = self.fingerprint().await?;
-        let session = self.session().await?;
-        // With NO_BACKSLASH_ESCAPES, MySQL cannot open a table whose expressions have a quote.
-        session.run("SET sql_mode = 'ANSI_QUOTES'").await?;
         let Listing {
             database,
             catalog,
@@ -144,7 +141,6 @@ impl Catalog for SourceConnection {
         triggers.retain(|trigger| names.contains(&trigger.table));
         let session = self.session().await?;
         let found = existing::examine(session, &catalog, &names, scope).await?;
-        session.run(crate::session::SETTINGS).await?;
         for trigger in &mut triggers {
             fence::read_exactly(self, trigger).await?;
         }
@@ -198,10 +194,7 @@ impl Catalog for SourceConnection {
         } else {
             format!("max_execution_time = {}", VIEW_TIME_MAX.as_millis())
         };
-        // NO_BACKSLASH_ESCAPES would change the meaning of LIKE.
-        session
-            .run(&format!("SET sql_mode = 'ANSI_QUOTES', {limit}"))
-            .await?;
+        session.run(&format!("SET {limit}")).await?;
         let columns: Vec<_> = heading.columns.iter().map(values::of_view).collect();
         let list = joined(
             columns
