@@ -590,6 +590,11 @@ impl Writer {
         first: &Arc<Schema>,
         changes: &[SchemaChange],
     ) -> Result<Arc<Schema>, StorageError> {
+        if self.session.shows_changes_at_once() {
+            let tables = changes.iter().filter_map(|own| misread_table(own, first));
+            self.recent
+                .announce(first, first, &tables.collect::<Vec<_>>());
+        }
         let mut before = Arc::clone(first);
         for change in changes {
             let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
@@ -603,12 +608,6 @@ impl Writer {
                     },
                 )
                 .await?;
-            // The next change may give a freed name to another column or table.
-            if self.session.shows_changes_at_once()
-                && !matches!(change, SchemaChange::AddColumn { .. })
-            {
-                self.recent.announce(&before, &after, &[]);
-            }
             before = after;
         }
         // All changes together increase the schema version by one.
@@ -758,6 +757,23 @@ impl Writer {
 /// Whether the server has answered a statement with an error, other than for a lock.
 fn is_refusal(error: &StorageError) -> bool {
     error.is_rejection() && !matches!(error, StorageError::Locked { .. })
+}
+
+/// The table that a reader with the schema `first` must not read once the server has made a change.
+fn misread_table(change: &SchemaChange, first: &Schema) -> Option<TableId> {
+    match change {
+        // Another column or table may get the name.
+        SchemaChange::RenameTable { table, .. }
+        | SchemaChange::RenameColumn { table, .. }
+        | SchemaChange::DropColumn { table, .. } => Some(*table),
+        // The copies of its rows get longer.
+        SchemaChange::AddColumn { table, .. } => first
+            .table(*table)?
+            .primary_key()
+            .is_none()
+            .then_some(*table),
+        _ => change.rewritten_table(first),
+    }
 }
 
 /// The tables whose definitions differ.
