@@ -21,6 +21,7 @@ pub mod defaults;
 pub mod definitions;
 pub mod extension;
 pub mod footprint;
+pub mod generated;
 pub mod group;
 mod import;
 mod index;

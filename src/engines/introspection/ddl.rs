@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use pyql_catalog::generated::{ASSIGNING_TRIGGER, Assignment, assigning_body};
 use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
-use pyql_types::name::{joined, public, quote};
+use pyql_types::name::{public, quote};
 
 use super::definitions::{Cascade, Definition, Importance};
-use super::generated::ASSIGNING_TRIGGER;
 use super::{Collation, Column, Constraint, ConstraintKind, Existing, Table, translate};
 
 impl Existing {
@@ -124,45 +124,22 @@ impl Table {
             .columns
             .iter()
             .filter(|column| column.generated.is_none());
-        let row = |side: &str| {
-            joined(
-                written
-                    .clone()
-                    .map(|column| format!("{side}.{}", quote(&column.name))),
-            )
+        let columns: Vec<_> = written
+            .map(|column| (&*column.name, column.assignment))
+            .collect();
+        let assignments: Vec<_> = columns.iter().filter_map(|column| column.1).collect();
+        let events = match assignments[..] {
+            [] => return Vec::new(),
+            _ if assignments.contains(&Assignment::TrimScale) => "INSERT OR UPDATE",
+            _ => "UPDATE",
         };
-        let mut always = String::new();
-        let mut on_update = String::new();
-        for column in &self.columns {
-            let name = quote(&column.name);
-            if let Some(value) = &column.on_update {
-                on_update += &format!(
-                    "IF NEW.{name} IS NOT DISTINCT FROM OLD.{name} THEN NEW.{name} := {value}; END IF; "
-                );
-            }
-            if let Some(function) = column.normalization {
-                always += &format!("NEW.{name} := {function}(NEW.{name}); ");
-            }
-        }
-        let events = match (always.is_empty(), on_update.is_empty()) {
-            (true, true) => return Vec::new(),
-            (true, false) => "UPDATE",
-            (false, _) => "INSERT OR UPDATE",
-        };
-        if !on_update.is_empty() {
-            let new = row("NEW");
-            let old = row("OLD");
-            always += &format!(
-                "IF TG_OP = 'UPDATE' AND ROW({new})::text <> ROW({old})::text THEN {on_update}END IF; "
-            );
-        }
         let head = format!("BEFORE {events}");
         translate::trigger_definitions(
             format!("{}_{ASSIGNING_TRIGGER}", self.name),
             ASSIGNING_TRIGGER,
             &self.name,
             &head,
-            &(always + "RETURN NEW;"),
+            &assigning_body(&columns),
         )
         .into()
     }

@@ -14,13 +14,13 @@ pub mod closure;
 mod ddl;
 pub mod definitions;
 mod form;
-pub mod generated;
 pub mod outline;
 pub mod tokens;
 pub mod translate;
 
 use std::fmt;
 
+use pyql_catalog::generated::Assignment;
 use pyql_catalog::schema::Action;
 use pyql_types::Type;
 
@@ -174,10 +174,8 @@ pub struct Column {
     pub ignores_case: bool,
     /// Set if the column needs a nondeterministic collation.
     pub collation: Option<Collation>,
-    /// The value that the column gets when an UPDATE changes others.
-    pub on_update: Option<String>,
-    /// The function of PostgreSQL that gives a value the form in which the database stores it.
-    pub normalization: Option<&'static str>,
+    /// What the source assigns to the column by itself.
+    pub assignment: Option<Assignment>,
     /// How SQLite stores the values.
     pub form: Form,
     /// The name of the collation in MySQL, also if it is not carried.

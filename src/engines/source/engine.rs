@@ -7,6 +7,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::consent::Finding;
+use pyql_catalog::generated::{assigning_routine, is_generated};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::{Result, Schemas};
@@ -16,11 +17,10 @@ use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{
     Change, Counter, Following, LargeObjectOwners, Position, Scope, SourceError,
 };
-use pyql_introspection::generated::is_generated;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Row;
-use pyql_types::id::TableId;
+use pyql_types::id::{ObjectId, TableId};
 use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
@@ -520,19 +520,11 @@ impl<'a> SchemaStep<'a> {
         let is_gone = |table| self.last.table(table).is_none();
         match self.change {
             SchemaChange::DropConstraint { table, constraint } => {
-                let checks = self
-                    .before
-                    .table(*table)
-                    .into_iter()
-                    .flat_map(|table| &table.checks);
-                let columns =
-                    |schema: &Schema| schema.table(*table).map(|table| table.columns.len());
-                // A limit only goes with its column.
-                checks
-                    .into_iter()
-                    .any(|check| check.id == *constraint && is_generated(&check.name))
-                    && columns(self.last) < columns(self.before)
+                self.limit_ends(*table, *constraint)
             }
+            SchemaChange::PutRoutine(routine) => self.before.tables.keys().any(|table| {
+                assigning_routine(self.before, *table).is_some_and(|own| own.id == routine.id)
+            }),
             SchemaChange::PutTriggers { table, .. } => is_gone(*table),
             SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => self
                 .last
@@ -553,6 +545,25 @@ impl<'a> SchemaStep<'a> {
                     .any(|schema| schema.is_progress_table(id.0))
             }),
         }
+    }
+
+    /// Whether a check is a limit of an import, and goes with its column or with the column's type.
+    fn limit_ends(&self, table: TableId, check: ObjectId) -> bool {
+        let Some(old) = self.before.table(table) else {
+            return false;
+        };
+        let mut limits = old.checks.iter().filter(|own| is_generated(&own.name));
+        let Some(limit) = limits.find(|own| own.id == check) else {
+            return false;
+        };
+        let new = self.last.table(table);
+        let is_restated = new.is_some_and(|new| new.checks.iter().any(|own| own.id == check));
+        is_restated
+            || old.columns.iter().any(|column| {
+                let kept = new.and_then(|new| new.column(column.id));
+                limit.expression.uses_column(column.id)
+                    && kept.is_none_or(|kept| kept.ty != column.ty)
+            })
     }
 
     /// The collations that the change declares, other than those which order by bytes.

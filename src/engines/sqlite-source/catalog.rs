@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::generated::RANGE_LIMIT;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -11,7 +12,6 @@ use pyql_engine::source::message::{Counter, Scope};
 use pyql_executor::sizes::estimate_named;
 use pyql_introspection::closure::crossing_triggers;
 use pyql_introspection::definitions::{Importance, Report};
-use pyql_introspection::generated::RANGE_LIMIT;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Constraint, ConstraintKind, Existing};
 use pyql_macros::boxed_async;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use pyql_catalog::generated::Assignment;
 use pyql_db_server::connection::Result;
 use pyql_introspection::{Column, Form};
 use pyql_source::layout::PLAIN;
@@ -75,8 +76,8 @@ pub(super) fn choose(
     for (column, candidates) in columns.iter_mut().zip(all) {
         let ty = candidates.best(column);
         column.form = candidates.form_as(&ty);
-        column.normalization =
-            (ty == Type::NUMERIC && column.declared != DIGITS_TYPE).then_some("trim_scale");
+        column.assignment = (ty == Type::NUMERIC && column.declared != DIGITS_TYPE)
+            .then_some(Assignment::TrimScale);
         column.ty = Some(ty);
     }
     Ok(with_null)

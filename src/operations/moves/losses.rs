@@ -1,12 +1,12 @@
 //! What a database would lack if the data cluster were released to it.
 
 use pyql_catalog::collation::Definition;
+use pyql_catalog::generated::is_generated;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, Replica};
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
-use pyql_introspection::generated::is_generated;
 
 use crate::failure::{Result, refuse_any};
 

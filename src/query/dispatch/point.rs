@@ -217,7 +217,7 @@ impl PointContext<'_> {
                 locks.push((LockKey::table(leaf.table.id), Mode::Intent));
                 row = leaf.admit(&row, self.context)?;
             }
-            rules.generated.fill(&mut row, self.context)?;
+            rules.generated.fill(None, &mut row, self.context)?;
             rules.check(&row, self.context)?;
 
             // The locks make the write wait for open transactions that hold one of its keys, or are

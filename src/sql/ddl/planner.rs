@@ -188,6 +188,7 @@ fn define_with(
         _ => return Err(Error::unsupported("this statement")),
     };
     planner.authorize_changes(is_allowed)?;
+    planner.follow_imported_tables(statement.cascades())?;
     planner.follow_inlined_routines()?;
     planner.own_new_objects()?;
     planner.follow_row_types(statement.cascades())?;
@@ -232,7 +233,7 @@ impl<'a> DdlPlanner<'a> {
     }
 
     /// Returns the tables that the statement changes.
-    fn touched(&self) -> Vec<TableId> {
+    pub(crate) fn touched(&self) -> Vec<TableId> {
         let tables = self.changes.iter().filter_map(SchemaChange::table);
         tables.collect()
     }

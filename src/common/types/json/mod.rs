@@ -8,6 +8,7 @@
 
 pub mod build;
 pub mod change;
+pub mod mysql;
 pub mod navigate;
 pub mod parse;
 

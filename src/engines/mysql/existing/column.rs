@@ -1,5 +1,6 @@
 //! Describes a column with its default and its numbering.
 
+use pyql_catalog::generated::Assignment;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Column, Existing, Identity, TypeDefinition, translate};
 use pyql_types::Type;
@@ -49,9 +50,9 @@ impl SourceColumn<'_> {
             generated: None,
             ignores_case: field.ignores_case(),
             collation: None,
-            on_update: field.has_on_update().then(|| match field.scale {
-                0 => "date_trunc('second', statement_timestamp())".to_owned(),
-                _ => "statement_timestamp()".to_owned(),
+            assignment: field.has_on_update().then_some(match field.scale {
+                0 => Assignment::UpdateSecond,
+                _ => Assignment::UpdateTime,
             }),
             declared_collation: field.collation.clone(),
             ..Column::default()

@@ -1,7 +1,7 @@
 //! Describes the keys, indexes and foreign keys of a table.
 
+use pyql_catalog::generated::UNIQUE_LIMIT;
 use pyql_introspection::definitions::Importance;
-use pyql_introspection::generated::UNIQUE_LIMIT;
 use pyql_introspection::{Constraint, ConstraintKind, Existing, Index, Table};
 use pyql_types::name::quote;
 

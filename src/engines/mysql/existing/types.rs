@@ -1,10 +1,8 @@
 //! Maps MySQL column types to a data cluster's, with the checks that preserve their ranges.
 
+use pyql_catalog::generated::{LENGTH_LIMIT, RANGE_LIMIT, SCALE_LIMIT, TEXT_LIMIT, VALUES_LIMIT};
 use pyql_expression::function::string::quote_literal;
 use pyql_introspection::MAX_NAME_BYTES;
-use pyql_introspection::generated::{
-    LENGTH_LIMIT, RANGE_LIMIT, SCALE_LIMIT, TEXT_LIMIT, VALUES_LIMIT,
-};
 use pyql_types::Type;
 use pyql_types::interval::IntervalModifier;
 use pyql_types::name::{joined, quote};

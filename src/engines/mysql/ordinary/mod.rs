@@ -7,12 +7,12 @@ mod field;
 
 use std::sync::Arc;
 
+use pyql_catalog::generated::repeats_primary_key;
 use pyql_catalog::schema::{
     Action, Check, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::stored;
-use pyql_introspection::generated::repeats_primary_key;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 

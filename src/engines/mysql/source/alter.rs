@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
+use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, Namespace, Table};
 use pyql_db_server::connection::Result;
-use pyql_introspection::generated::is_generated;
 use pyql_source::engine::{Alteration, SchemaStep, Translation};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId};

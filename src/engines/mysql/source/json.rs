@@ -1,14 +1,14 @@
-//! Prints MySQL's binary JSON with the values that a query would return.
+//! Prints MySQL's binary JSON with the values that a query would return, and writes documents.
 //!
 //! The driver's own conversion makes strings of decimals, and gives other numbers another scale.
 
 use std::io;
 
 use mysql_common::binlog::jsonb::{JsonContainer, JsonDom, JsonNumber, JsonScalar, Value};
-use pyql_types::json::quote;
+use pyql_types::json::mysql::{double_text, stored_double, stored_number};
+use pyql_types::json::{self, Json, quote};
 
-/// From this size, the server prints a whole double with an exponent in place of `.0`.
-const EXPONENT_FROM: f64 = 1e15;
+use crate::column_types::Literal;
 
 /// The number of characters after which the server breaks a line of base 64.
 const LINE_CHARACTERS: usize = 76;
@@ -20,6 +20,56 @@ const DEPTH_MAX: usize = 128;
 pub(super) fn text(document: Value<'_>, mut bytes: usize) -> io::Result<String> {
     check_size(&document, 0, &mut bytes)?;
     Ok(print(&document.parse()?))
+}
+
+/// Writes a document so that the server stores exactly its numbers. The server's parser for JSON rounds
+/// the last digit of a long number wrongly and knows no decimals, so such numbers are written in SQL.
+pub(super) fn literal(text: &str) -> Option<String> {
+    let mut replacements = String::new();
+    let mut left = Vec::new();
+    if has_doubtful_number(text) {
+        left.push(("$".to_owned(), json::parse(text).ok()?));
+    }
+    while let Some((path, value)) = left.pop() {
+        match value {
+            Json::Array(items) => {
+                let items = items.into_iter().enumerate();
+                left.extend(items.map(|(at, item)| (format!("{path}[{at}]"), item)));
+            }
+            Json::Object(members) => {
+                let members = members.into_iter();
+                left.extend(members.map(|(key, own)| (format!("{path}.{}", string(&key)), own)));
+            }
+            Json::Number(number) => {
+                let digits = number.to_string();
+                let path = Literal::text(&path);
+                match stored_double(&number) {
+                    _ if !has_doubtful_number(&digits) => {}
+                    Some(double) if stored_number(&number).to_string() == digits => {
+                        replacements += &format!(", {path}, {double:e}");
+                    }
+                    Some(_) => replacements += &format!(", {path}, {digits}"),
+                    None => {}
+                }
+            }
+            Json::Null | Json::Bool(_) | Json::String(_) => {}
+        }
+    }
+    let document = format!("CAST({} AS JSON)", Literal::text(text));
+    Some(if replacements.is_empty() {
+        document
+    } else {
+        format!("json_replace({document}{replacements})")
+    })
+}
+
+/// Whether a text may have a number that the server's parser would change.
+pub(super) fn has_doubtful_number(text: &str) -> bool {
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit() && character != '.');
+    numbers.any(|number| {
+        let fraction = number.split_once('.').unwrap_or_default().1;
+        number.len() > f64::DIGITS as usize || fraction.len() > 1 && fraction.ends_with('0')
+    })
 }
 
 /// The driver recurses without a limit, and lets several offsets point to the same value. In a
@@ -70,10 +120,7 @@ fn print(value: &JsonDom) -> String {
 fn number(value: &JsonNumber) -> String {
     match value {
         JsonNumber::Decimal(decimal) => decimal.to_string(),
-        JsonNumber::Double(double) if double.fract() == 0.0 && double.abs() < EXPONENT_FROM => {
-            format!("{double:.1}")
-        }
-        JsonNumber::Double(double) => format!("{double:e}"),
+        JsonNumber::Double(double) => double_text(*double),
         JsonNumber::Int(integer) => integer.to_string(),
         JsonNumber::Uint(integer) => integer.to_string(),
     }

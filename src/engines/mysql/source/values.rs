@@ -8,15 +8,16 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use pyql_catalog::generated::SCALE_LIMIT;
 use pyql_catalog::schema::{Column, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
-use pyql_introspection::generated::SCALE_LIMIT;
 use pyql_source::layout::{ANY_VALUE, Assignment, NUL_SUBSTITUTE, PLAIN, StoredColumn};
 use pyql_types::name::joined;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, label, text};
 
+use super::json;
 use crate::column_types::{self, Literal, Native};
 use crate::existing::charset::Charset;
 use crate::existing::listed::ListedColumn;
@@ -141,17 +142,8 @@ fn described(table: &Table, column: &Column, field: &ListedColumn) -> StoredColu
     }
 }
 
-/// Whether a document may have a number that MySQL prints differently. It stores fractions and large
-/// integers as doubles, so that 19.90 becomes 19.9.
 fn has_doubtful_number(document: &Value) -> bool {
-    let Value::Jsonb(text) = document else {
-        return true;
-    };
-    let mut numbers = text.split(|character: char| !character.is_ascii_digit() && character != '.');
-    numbers.any(|number| {
-        let fraction = number.split_once('.').unwrap_or_default().1;
-        number.len() > f64::DIGITS as usize || fraction.len() > 1 && fraction.ends_with('0')
-    })
+    !matches!(document, Value::Jsonb(text) if !json::has_doubtful_number(text))
 }
 
 /// Describes a column of a view, which is only read.
@@ -245,9 +237,7 @@ pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
         _ if detail == AS_INFINITY && printed() == "-infinity" => {
             return Some(ZERO_DATE.to_owned());
         }
-        Value::Jsonb(json) if base == "jsonb" => {
-            return Some(format!("CAST({} AS JSON)", Literal::text(json)));
-        }
+        Value::Jsonb(text) if base == "jsonb" => return json::literal(text),
         _ => {}
     }
     match Native::of(ty).nearest(value, ty) {

@@ -59,14 +59,19 @@ impl WriteExecutor<'_> {
     }
 
     /// Computes the generated columns of a row.
-    pub(super) async fn generate(&mut self, rules: &Rules, row: &mut Row) -> Result<()> {
+    pub(super) async fn generate(
+        &mut self,
+        rules: &Rules,
+        old: Option<&Row>,
+        row: &mut Row,
+    ) -> Result<()> {
         if !rules.needs_session {
-            return rules.generated.fill(row, &self.context);
+            return rules.generated.fill(old, row, &self.context);
         }
         let given = &*row;
         let filled = self.computed(|context, _| {
             let mut row = given.clone();
-            rules.generated.fill(&mut row, context).map(|()| row)
+            rules.generated.fill(old, &mut row, context).map(|()| row)
         });
         *row = Box::pin(filled).await?;
         Ok(())

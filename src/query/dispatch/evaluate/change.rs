@@ -147,7 +147,7 @@ impl WriteExecutor<'_> {
 
             // The checks follow PostgreSQL's order: policies, constraints, then WITH CHECK OPTION.
             if let Some(new) = &mut new {
-                self.generate(rules, new).await?;
+                self.generate(rules, Some(&old), new).await?;
                 rules.check_bounds(new, &self.context)?;
                 let checks = change.checks;
                 let target = (change.relation, &**change.table);

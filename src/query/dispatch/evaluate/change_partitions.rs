@@ -147,7 +147,7 @@ impl WriteExecutor<'_> {
         // decided after them.
         let stays = match &mut new {
             Some(new) => {
-                self.generate(rules, new).await?;
+                self.generate(rules, Some(&old), new).await?;
                 rules.partition_constraint.encloses(new, &self.context)?
             }
             None => true,

@@ -144,7 +144,7 @@ impl WriteExecutor<'_> {
                 continue;
             };
             let (TargetTable { rules, .. }, mut row) = self.route(&rules, row).await?;
-            self.generate(&rules, &mut row).await?;
+            self.generate(&rules, None, &mut row).await?;
             bytes += row_bytes(&row);
             let (_, rows) = tables.entry(rules.table.id).or_insert((rules, Vec::new()));
             rows.push(row);

@@ -191,7 +191,7 @@ impl WriteExecutor<'_> {
             && let Some(result) = results.next()
         {
             let mut row = row_of_result(&insert.source, &result, &self.parameters, &self.context)?;
-            rules.generated.fill(&mut row, &self.context)?;
+            rules.generated.fill(None, &mut row, &self.context)?;
             bytes += row_bytes(&row);
             rows.push(row);
         }

@@ -294,7 +294,7 @@ impl WriteExecutor<'_> {
             }
 
             if let Some(new) = &mut new {
-                self.generate(&rules, new).await?;
+                self.generate(&rules, Some(&child), new).await?;
                 let table = rules.table.id;
                 let key = reference.key.id;
                 let is_inherited = self.schema.object_lineage(table, key).nth(1).is_some();

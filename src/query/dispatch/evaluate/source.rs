@@ -244,7 +244,7 @@ impl WriteExecutor<'_> {
         match asked.await? {
             Ok(()) => Ok(()),
             Err(SourceError::Refused(reason)) => {
-                let hint = "Make the change in the source after CALL pyql.cutback(), or remove the source.";
+                let hint = "Write the change in a way that the source supports, or make it directly in the source after `pyql release`.";
                 Err(
                     Error::unsupported(format!("{reason} in a data cluster with this source"))
                         .hint(hint),
@@ -299,7 +299,7 @@ impl WriteExecutor<'_> {
 
     /// Computes the generated columns of a row.
     pub fn fill_generated(&self, rules: &Rules, row: &mut Row) -> Result<()> {
-        rules.generated.fill(row, &self.context)
+        rules.generated.compute(row, &self.context)
     }
 
     /// Returns `Some` if the transaction has written or deleted the row with a primary key.

@@ -116,7 +116,7 @@ impl WriteExecutor<'_> {
             let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        self.generate(rules, row).await?;
+        self.generate(rules, None, row).await?;
         Ok(true)
     }
 

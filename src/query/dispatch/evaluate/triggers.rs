@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
+use pyql_catalog::generated::ASSIGNING_TRIGGER;
 use pyql_catalog::trigger::{Event, SET_TIME, SUPPRESS_REDUNDANT};
 use pyql_expression::binding::{NEW, OLD};
 use pyql_expression::context::Context;
@@ -269,6 +270,10 @@ impl WriteExecutor<'_> {
             .trigger
             .is_enabled_for(self.context.calling.is_replica)
         {
+            return Ok(None);
+        }
+        // MySQL's ON UPDATE CURRENT_TIMESTAMP ignores the actions of foreign keys.
+        if self.fired.follows_key && armed.trigger.name == ASSIGNING_TRIGGER {
             return Ok(None);
         }
         if let Some(condition) = &armed.condition {

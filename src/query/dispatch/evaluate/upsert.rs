@@ -210,7 +210,7 @@ impl WriteExecutor<'_> {
         touched.insert(key);
 
         // As in PostgreSQL, ON CONFLICT cannot move a row to another partition.
-        self.generate(rules, &mut new).await?;
+        self.generate(rules, Some(&existing), &mut new).await?;
         if !rules.partition_constraint.encloses(&new, &self.context)? {
             let error = Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,

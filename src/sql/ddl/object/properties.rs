@@ -149,7 +149,14 @@ impl DdlPlanner<'_> {
             self.column(table, column)?.id,
         ));
         (properties.storage, properties.compression) = (None, None);
-        let collation = self.declared_collation(&self.declared_type(name)?, collate)?;
+        let ty = self.declared_type(name)?;
+        // As in MySQL, a text that only gets another length goes on ignoring case.
+        let id = self.column(table, column)?.id;
+        let is_text = ty.is_string() || ty.is_citext();
+        if is_text && collate.is_none() && self.schema.mysql_collator(table, id).is_some() {
+            return Ok(());
+        }
+        let collation = self.declared_collation(&ty, collate)?;
         self.set_collation(table, column, collation)
     }
 

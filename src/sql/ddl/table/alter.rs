@@ -123,6 +123,7 @@ impl DdlPlanner<'_> {
                 collation,
                 using,
             } => {
+                self.drop_limits(&table, self.column(&table, column)?, &self.type_name(ty)?)?;
                 self.retype_properties(&table, column, ty, collation.as_ref())?;
                 let table = self.current(table.id)?;
                 self.set_type(&table, column, ty, using.as_ref())?;

@@ -9,6 +9,7 @@ pub(crate) mod create;
 pub(crate) mod drop;
 pub(crate) mod exclusion;
 pub(crate) mod generated;
+mod imported;
 pub(crate) mod sequence;
 pub(crate) mod statistics;
 pub(crate) mod storage_parameter;

@@ -1,9 +1,10 @@
-//! Computes generated columns, and brings keys into the form in which they are stored.
+//! Computes generated columns, and brings keys and documents into the form in which they are stored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
+use pyql_catalog::generated::is_mysql_json;
 use pyql_catalog::schema::Table;
 use pyql_expression::binding::{self, Binding};
 use pyql_expression::coerce::{Strength, coerce};
@@ -12,7 +13,7 @@ use pyql_expression::evaluate::{RowScope, Total};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
-use pyql_types::{Row, Type};
+use pyql_types::{Row, Type, Value, json};
 
 const OWN_ROW: RelationId = RelationId(0);
 
@@ -23,6 +24,8 @@ pub struct Generated {
     values: Vec<(usize, Expression, RelationId)>,
     /// The positions of the generated columns and of their inputs.
     involved: BTreeSet<usize>,
+    /// The positions of the documents whose numbers a MySQL source converts.
+    documents: Vec<usize>,
 }
 
 impl Generated {
@@ -38,6 +41,9 @@ impl Generated {
         all.values.extend(plain.into_iter().map(trim));
         for (position, column) in table.visible() {
             let Some(text) = &column.generated else {
+                if is_mysql_json(table, column) {
+                    all.documents.push(position);
+                }
                 continue;
             };
             let (value, relation) = binding::source_expression(text, table, binding)?;
@@ -55,13 +61,28 @@ impl Generated {
         Ok(all)
     }
 
-    /// Whether an assignment to this column requires recomputing the generated columns.
+    /// Whether an assignment to this column requires [`Generated::fill`].
     pub fn involves(&self, position: usize) -> bool {
-        self.involved.contains(&position)
+        self.involved.contains(&position) || self.documents.contains(&position)
     }
 
     /// Computes the generated columns of a new or changed row.
-    pub fn fill(&self, row: &mut Row, context: &Context) -> Result<()> {
+    /// The documents that it has in common with the `old` row stay as they are.
+    pub fn fill(&self, old: Option<&Row>, row: &mut Row, context: &Context) -> Result<()> {
+        for &position in &self.documents {
+            if let Value::Jsonb(text) = &row[position]
+                && old.is_none_or(|old| old[position] != row[position])
+            {
+                let mut document = json::parse(text)?;
+                json::mysql::convert_numbers(&mut document);
+                row[position] = Value::Jsonb(document.to_text().into());
+            }
+        }
+        self.compute(row, context)
+    }
+
+    /// Like [`Generated::fill`], for a row that a source has stored already.
+    pub fn compute(&self, row: &mut Row, context: &Context) -> Result<()> {
         let mut total = Total::default();
         for (position, value, relation) in &self.values {
             let scope = RowScope {
