@@ -438,10 +438,6 @@ impl Printer<'_> {
                     self.push("::character varying");
                 }
                 self.push("]");
-                // Otherwise the server moves the cast to the elements, and prints another text.
-                if self.context.prints_for_server && self.form != Form::Stored {
-                    self.push("::character varying[]");
-                }
                 self.mark(")");
                 self.push("::text[]");
             }
@@ -479,6 +475,15 @@ impl Printer<'_> {
             _ => {
                 self.mark("(");
                 self.operand(operand, Around::Other);
+                // This is what IN becomes. Without the inner cast, the server would move the outer
+                // cast to the elements, and print another text.
+                let is_varchar = |item: &Expr| matches!(&item.node, Node::Cast { ty, .. } if type_named(ty) == Some(Type::Varchar(None)));
+                if self.context.prints_for_server
+                    && self.form != Form::Stored
+                    && matches!(&operand.node, Node::Array(items) if items.iter().all(is_varchar))
+                {
+                    self.push("::character varying[]");
+                }
                 self.mark(")");
             }
         }
