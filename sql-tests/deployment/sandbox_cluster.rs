@@ -1,6 +1,6 @@
 //! `pyql sandbox --nodes 3`, driven by the commands that it prints.
 
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -33,11 +33,16 @@ fn shell(command: &str) -> Result<String, String> {
 
 /// Starts a sandbox, and waits until it is ready.
 async fn start(data: &Path) -> (Supervisor, ServerLog) {
+    // A node binds its ports seconds after they were chosen. On 127.0.0.1, other tests may take them first.
+    let mut hosts = ["127.0.0.77", "127.0.0.1"].into_iter();
+    let host = hosts
+        .find(|host| TcpListener::bind((*host, 0)).is_ok())
+        .unwrap();
     let log = ServerLog::create();
     let started = Command::new(program())
         .args(["sandbox", "--nodes=3", "--data"])
         .arg(data)
-        .args(["pg", "http", "peer"].map(|flag| format!("--{flag}=127.0.0.1:0")))
+        .args(["pg", "http", "peer"].map(|flag| format!("--{flag}={host}:0")))
         .stdout(log.writer())
         .stderr(log.writer())
         .spawn();
