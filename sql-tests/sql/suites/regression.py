@@ -36,7 +36,7 @@ SHARE_MIN = 0.87
 # The statements that cannot be taken back by a savepoint.
 CONTROL = re.compile(
     r"(?is)(begin|start|commit|end|rollback|abort|savepoint|release|prepare\s+transaction|drop database)\b"
-    r"|(re)?set\s+(\w+\s+)?transaction|copy\b.*\bfreeze")
+    r"|(re)?set\s+(\w+\s+)?transaction(?!_timeout)|copy\b.*\bfreeze")
 
 
 def settings(name):
