@@ -45,6 +45,11 @@ use super::route::{Attempt, OwnRead, Route, Routing, is_weighted};
 /// The maximum time that a read waits for a replica that can answer.
 const READ_WAIT_MAX: Scaled = Scaled::from_secs(5);
 
+/// The maximum time that a read waits for a replica which is altering its tables, as it would wait for a
+/// lock in PostgreSQL, and the pause between its rounds after [`READ_WAIT_MAX`].
+const MIGRATION_WAIT_MAX: Duration = Duration::from_secs(3600);
+const MIGRATION_ROUND_WAIT: Duration = Duration::from_millis(200);
+
 /// The time for which a page waits for the replica of the other pages, as when its lease has lapsed.
 const PAGE_WAIT_MAX: Scaled = Scaled::from_secs(1);
 
@@ -292,6 +297,8 @@ pub(crate) struct ReplicaSearch<'a> {
     /// run as well.
     schema: SchemaVersion,
     deadline: Instant,
+    /// A later deadline, which moves on while a replica applies a schema change.
+    migrating_until: Instant,
     /// Whether a round has ended. The first one does not count towards the deadline, because a
     /// replica may fail after it has worked on the query for long.
     has_tried_all: bool,
@@ -314,6 +321,7 @@ impl<'a> ReplicaSearch<'a> {
             cluster,
             schema,
             deadline: cluster.runtime.now() + READ_WAIT_MAX.get(),
+            migrating_until: cluster.runtime.now(),
             has_tried_all: false,
             behind: false,
             reason: None,
@@ -415,7 +423,13 @@ impl<'a> ReplicaSearch<'a> {
         {
             return Err(damaged_page().into());
         }
-        if lost || follows || is_late {
+        let is_migrating = behind
+            && !self.cluster.replicas.health.is_stalled()
+            && self.cluster.runtime.now() < self.deadline + MIGRATION_WAIT_MAX;
+        if is_migrating {
+            self.migrating_until = self.cluster.runtime.now() + READ_WAIT_MAX.get();
+        }
+        if lost || follows || is_late && self.cluster.runtime.now() >= self.migrating_until {
             let error = self.cluster.replicas.health.unavailable(refused);
             // If the data cluster is lost or stalled, the error says why.
             let is_explained = lost || self.cluster.replicas.health.stall_reason().is_some();
@@ -424,7 +438,12 @@ impl<'a> ReplicaSearch<'a> {
                 _ => error.into(),
             });
         }
-        self.cluster.runtime.sleep(ROUND_WAIT).await;
+        let pause = if is_late {
+            MIGRATION_ROUND_WAIT
+        } else {
+            ROUND_WAIT
+        };
+        self.cluster.runtime.sleep(pause).await;
         Ok(())
     }
 }

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 
 use pgwire::messages::response::EmptyQueryResponse;
-use pyql_base::error::{Error, SqlState};
+use pyql_base::error::{Error, ErrorCause, SqlState};
 use pyql_plan::Plan;
+use pyql_plan::statement::Statement;
 use pyql_session::{Reply, Tag};
 
 use super::connection::Connection;
@@ -70,8 +71,11 @@ impl Connection {
         check_quotes(sql, self.encoding())?;
         if is_single(sql) {
             self.is_last_of_query = Some(true);
-            let end = self.statement(sql).await?;
-            return self.end_query(&end).await;
+            let mut end = self.statement(sql).await;
+            if end.as_ref().is_err_and(|stop| self.is_overtaken(sql, stop)) {
+                end = Box::pin(self.statement(sql)).await;
+            }
+            return self.end_query(&end?).await;
         }
         let statements = self.session.planner().split(sql)?;
         let count = statements.len();
@@ -101,6 +105,16 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Whether a query has waited for a migration that changed its columns, and can run again. The client
+    /// of a simple query has not been told the old columns.
+    fn is_overtaken(&mut self, sql: &str, stop: &Stop) -> bool {
+        matches!(stop, Stop::Statement(error) if error.is_caused_by(ErrorCause::ChangedResult))
+            && self.session.status() == pyql_session::TransactionStatus::Idle
+            && self
+                .plan_literals(sql)
+                .is_ok_and(|(plan, _)| matches!(plan.statement, Statement::Query(_)))
     }
 
     /// Commits the implicit transaction, and then ends the result of the last statement.
