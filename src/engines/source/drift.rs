@@ -132,7 +132,7 @@ pub(crate) async fn find(connection: &mut dyn Connection) -> Result<Option<Strin
     let column = layouts.values().find_map(|layout| {
         Some(format!(
             "column {} of table {} was added directly in the source, so pyql lacks its values. \
-             Drop it there, or import it with a cutback",
+             Drop it there, or import it by releasing the source and joining it again",
             layout.unknown_column.as_ref()?,
             layout.table.flat_name()
         ))
@@ -140,7 +140,7 @@ pub(crate) async fn find(connection: &mut dyn Connection) -> Result<Option<Strin
     let object = object.map(|name| {
         format!(
             "{name} was changed or refreshed in the source, and pyql still uses its earlier version. \
-             Repeat that statement through pyql, or import the change with a cutback"
+             Repeat that statement through pyql, or import the change by releasing the source and joining it again"
         )
     });
     Ok(partition.or(column).or(object))
@@ -164,7 +164,7 @@ async fn changed_partition(
             (_, Some(parent)) => {
                 return Ok(Some(format!(
                     "partition {} of table {} was added directly in the source, so pyql lacks its rows and does not fence it. \
-                     Drop it and create it through pyql, or import it with a cutback",
+                     Drop it and create it through pyql, or import it by releasing the source and joining it again",
                     child.name,
                     parent.flat_name()
                 )));

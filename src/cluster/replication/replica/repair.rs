@@ -55,11 +55,7 @@ const DOUBLINGS_MAX: u32 = 7;
 const MANAGED_COPIES_MAX: u32 = 6;
 
 /// What the owner of a source can do if only a copy could repair it.
-const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ and refills lost tables. \
-    If it still has its tables, CALL pyql.cutback(discard => true) can import its rows instead. A row that it refuses must first be changed in the data cluster";
-
-/// Replaces [`ADVICE`] if the source has not brought all tables, which rules out a cutback.
-const SHARED_ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ in all quarantined sources, \
+const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ and refills lost tables in all quarantined sources, \
     or CALL pyql.remove(endpoint) gives it back with its rows. A row that it refuses must first be changed in the data cluster";
 
 /// Brings one replica back in sync.
@@ -631,17 +627,12 @@ impl Repair<'_> {
                 .await;
             return;
         }
-        let is_shared = self
-            .replicas
-            .definition()
-            .is_some_and(|definition| definition.schema.is_shared());
-        let advice = if is_shared { SHARED_ADVICE } else { ADVICE };
-        tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {advice}");
+        tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {ADVICE}");
         handle.update(|status| {
             status.failed_copies = 0;
             (status.position, status.progress, status.copying_after) = (None, None, None)
         });
-        let reason = Some(format!("{reason}. {advice}"));
+        let reason = Some(format!("{reason}. {ADVICE}"));
         self.replicas
             .in_sync_set()
             .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
