@@ -199,11 +199,13 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
         let (Some(own), Some(referred)) = (table.column(*own), parent.column(*referred)) else {
             continue;
         };
+        // The collation decides what is equal, so it does not matter which end is citext.
+        let is_collated = key.is_collated && own.collation.is_some_and(|own| !own.is_basic());
         let own = &own.ty;
         let referred = &referred.ty;
         let exact = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
         let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
-        let text = |ty: &Type| ty.is_string() && *ty != Type::Name;
+        let text = |ty: &Type| ty.is_string() && *ty != Type::Name || is_collated && ty.is_citext();
         let alike = own.same_base(referred)
             || (text(own) && text(referred))
             || (exact(own) && exact(referred))

@@ -151,9 +151,7 @@ impl DdlPlanner<'_> {
             let has_order = index.options.method == IndexMethod::Btree && pattern_class.is_none();
             let collator = self.key_collator(table, &part.key, named)?;
             if let Some(name) = pattern_class
-                && collator
-                    .as_ref()
-                    .is_some_and(|collator| !collator.is_deterministic)
+                && collator.as_ref().is_some_and(Collator::requires_keys)
             {
                 return Err(unsupported_for(&format!("operator class \"{name}\"")));
             }

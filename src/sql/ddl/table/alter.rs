@@ -12,7 +12,7 @@ use pyql_expression::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_parser::syntax::{
     AlterAction, AlterTable, ColumnDefinition, Expr, Location, Name, PartitionAction,
-    SecurityAction, TableConstraintKind, TypeName,
+    SecurityAction, TableConstraintKind,
 };
 use pyql_plan::statement::{ColumnFill, SchemaCheck};
 use pyql_types::id::TableId;
@@ -123,10 +123,12 @@ impl DdlPlanner<'_> {
                 collation,
                 using,
             } => {
-                self.drop_limits(&table, self.column(&table, column)?, &self.type_name(ty)?)?;
+                let old = self.column(&table, column)?;
+                let new = self.type_name(ty)?;
+                self.drop_limits(&table, old, &new)?;
                 self.retype_properties(&table, column, ty, collation.as_ref())?;
                 let table = self.current(table.id)?;
-                self.set_type(&table, column, ty, using.as_ref())?;
+                self.set_type(&table, column, new, using.as_ref())?;
                 self.redeclare(&table, column, ty)
             }
             AlterAction::AddIdentity {
@@ -481,15 +483,14 @@ impl DdlPlanner<'_> {
         }
     }
 
-    fn set_type(
+    pub(crate) fn set_type(
         &mut self,
         table: &Arc<Table>,
         name: &Name,
-        ty: &TypeName,
+        ty: Type,
         using: Option<&Expr>,
     ) -> Result<()> {
         let column = self.column(table, name)?.clone();
-        let ty = self.type_name(ty)?;
 
         if column.generated.is_some() && using.is_some() {
             let message = "cannot specify USING when altering type of generated column";

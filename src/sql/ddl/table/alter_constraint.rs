@@ -60,6 +60,11 @@ impl DdlPlanner<'_> {
                 })
             }
             TableConstraintKind::ForeignKey { columns, reference } => {
+                for (name, column) in self.like_parents(table, constraint) {
+                    self.set_collation(&self.current(table.id)?, &name, column.collation)?;
+                    self.set_type(&self.current(table.id)?, &name, column.ty, None)?;
+                }
+                let table = &self.current(table.id)?;
                 let mut key = self.foreign_key(table, columns, reference, given)?;
                 key.not_valid = constraint.not_valid;
                 if !key.not_valid {

@@ -385,7 +385,7 @@ impl DdlPlanner<'_> {
 
     /// Returns the referenced columns of the parent: those named, or its
     /// primary key.
-    fn referenced(&self, parent: &Table, names: &[Name]) -> Result<Vec<ColumnId>> {
+    pub(crate) fn referenced(&self, parent: &Table, names: &[Name]) -> Result<Vec<ColumnId>> {
         if !names.is_empty() {
             return self.referencing(parent, names);
         }

@@ -532,7 +532,14 @@ impl DdlPlanner<'_> {
     /// Adds the constraints, a hidden key if the table has no primary key, and
     /// the schema changes.
     fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
-        for constraint in in_order(std::mem::take(&mut draft.constraints)) {
+        let constraints = in_order(std::mem::take(&mut draft.constraints));
+        for constraint in &constraints {
+            for (_, column) in self.like_parents(&draft.table, constraint) {
+                let at = draft.table.position(column.id).unwrap_or_default();
+                draft.edit().columns[at] = column;
+            }
+        }
+        for constraint in constraints {
             self.draft_constraint(&mut draft, &constraint)?;
         }
         if let (Some(model), PrimaryKey::Declared { id, .. }) =

@@ -9,6 +9,7 @@ use pyql_catalog::generated::{
 };
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Column, Index, IndexKey, Table};
+use pyql_parser::syntax::{Name, TableConstraint, TableConstraintKind};
 use pyql_types::Type;
 use pyql_types::id::ColumnId;
 
@@ -34,6 +35,42 @@ impl DdlPlanner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// MySQL needs the same collation at both ends of a foreign key. Returns the referencing columns that
+    /// declare none as an import would find them, if their parents have a collation of MySQL.
+    pub(crate) fn like_parents(
+        &self,
+        table: &Table,
+        constraint: &TableConstraint,
+    ) -> Vec<(Name, Column)> {
+        let TableConstraintKind::ForeignKey { columns, reference } = &constraint.kind else {
+            return Vec::new();
+        };
+        // The foreign key reports what is wrong with its names.
+        let Ok(Some(parent)) = self.heading(&reference.table) else {
+            return Vec::new();
+        };
+        let referenced = self
+            .referenced(&parent, &reference.columns)
+            .unwrap_or_default();
+        let adapted = columns.iter().zip(referenced).filter_map(|(name, id)| {
+            self.binding.context.actor.user.as_ref()?;
+            self.schema.mysql_collator(&parent, id)?;
+            let other = parent.column(id)?;
+            let mut column = table.column_named(&name.text)?.1.clone();
+            if column.collation.is_some()
+                || !matches!(column.declared(), Type::Text | Type::Varchar(_))
+            {
+                return None;
+            }
+            column.collation = other.collation;
+            if other.ty.is_citext() {
+                column.ty = other.ty.clone();
+            }
+            Some((name.clone(), column))
+        });
+        adapted.collect()
     }
 
     /// Derives the added objects of the changed tables again. An import does that by itself.

@@ -194,6 +194,8 @@ impl Reference {
 fn as_key_of(ty: &Type, value: &Value) -> Value {
     match (value, ty) {
         (Value::Int(number), Type::Numeric(_)) => Value::Numeric(Numeric::from_i64(*number)),
+        (Value::Citext(text), Type::Text | Type::Varchar(_)) => Value::Text(text.clone()),
+        (Value::Text(text), _) if ty.is_citext() => Value::Citext(text.clone()),
         (Value::Numeric(number), _) if ty.is_integer() => {
             let integer = number.trimmed().to_string().parse();
             integer.map_or_else(|_| value.clone(), Value::Int)
