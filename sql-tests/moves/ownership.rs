@@ -386,14 +386,16 @@ async fn impossible_tables_are_refused(client: &Client) {
     ] {
         assert_eq!(answer(client, sql).await, "0A000", "{sql}");
     }
-    assert_eq!(answer(client, &wide_table()).await, "42P16");
+    let changes = format!("CREATE INDEX ON users (id); {}", wide_table());
+    assert_eq!(answer(client, &changes).await, "42P16");
     becomes(client, STATE, "in_sync").await;
 }
 
 async fn discard_forgets_a_missed_table(moved: &Move, client: &Client) {
-    // The server commits the first change, so the transaction can no longer be refused.
-    let changes = format!("CREATE INDEX ON users (id); {}", wide_table());
-    run(client, &changes).await;
+    run(client, "BEGIN; CREATE TABLE missed (id int PRIMARY KEY)").await;
+    let edit = "UPDATE _pyql_guard SET refuses = false; INSERT INTO users VALUES (9)";
+    moved.direct().await.run(edit).await;
+    run(client, "COMMIT").await;
     becomes(client, STATE, "quarantined").await;
     refused(moved.step(&["repair"]), "still quarantined");
     run(client, "CALL pyql.cutback(discard => true)").await;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_db_server::connection::{Result, SMALL_BYTES, failed};
+use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
 use pyql_engine::index_build::PlannedChange;
 use pyql_engine::ownership::ObjectName;
 use pyql_macros::boxed_async;
-use pyql_source::engine::SchemaStep;
+use pyql_source::migration::Migration;
 use pyql_types::name::{joined, quote};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -174,17 +174,9 @@ impl OnlineBuilder {
             let mut clauses = alter::clauses(&old, &new, &Fills::new()).unwrap_or_default();
             return Ok((old.name, clauses.pop()));
         }
-        let change = &planned.change;
-        let after = &Arc::new(schema.apply(std::slice::from_ref(change)).map_err(failed)?);
-        let step = SchemaStep {
-            change,
-            first: schema,
-            before: schema,
-            after,
-            last: after,
-            end: after,
-        };
-        let clause = source::alter::clause(session, step, &planned.table).await?;
+        let database = schema.adopter(planned.table.id.0).unwrap_or_default();
+        let migration = Migration::new(database, schema, std::slice::from_ref(&planned.change))?;
+        let clause = source::migration::only_clause(session, &migration).await?;
         Ok((planned.table.name.clone(), clause))
     }
 

@@ -99,6 +99,14 @@ pub(super) fn backquoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// The name in a token with backquotes or double quotes; `None` for any other token.
+pub(super) fn unquoted(token: &str) -> Option<String> {
+    ["`", "\""].into_iter().find_map(|mark| {
+        let inner = token.strip_prefix(mark)?.strip_suffix(mark)?;
+        Some(inner.replace(&mark.repeat(2), mark))
+    })
+}
+
 /// A name that pyql has made loses its first character, so that it is not reserved any more.
 pub(super) fn unreserved(name: &str) -> String {
     name[usize::from(name.starts_with(OWN))..].to_owned()

@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 
 use super::config::{Config, SessionName};
 use crate::errors::{error_number, is_broken_trigger, storage_error};
+use crate::names::backquoted;
 
 /// The oldest supported versions, which change tables atomically and tell what is on disk.
 const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
@@ -304,6 +305,17 @@ impl Session {
             let _ = pages.send(page).await;
         }
         Ok(())
+    }
+
+    /// The result of SHOW CREATE for a kind of object, with names in backquotes.
+    pub(super) async fn shown(&mut self, kind: &str, name: &str) -> Result<Vec<Record>> {
+        self.queue("SET sql_mode = '', sql_quote_show_create = 1")
+            .await?;
+        let shown = self
+            .fetch(&format!("SHOW CREATE {kind} {}", backquoted(name)))
+            .await;
+        self.run(SETTINGS).await?;
+        shown
     }
 
     /// Returns the first value of a query; `None` if it has no row or the value is NULL.

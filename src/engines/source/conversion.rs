@@ -56,6 +56,11 @@ impl RowConversion {
         Ok(RowConversion { columns, count: 0 })
     }
 
+    /// Passes the next row through conversions in their order.
+    pub fn convert_all(all: &mut [RowConversion], row: Row) -> Result<Row> {
+        all.iter_mut().try_fold(row, |row, own| own.convert(&row))
+    }
+
     /// Converts the next row, which has all columns of the old table.
     pub fn convert(&mut self, row: &Row) -> Result<Row> {
         self.count += 1;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::error::Error;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
@@ -25,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
 use crate::layout::{Layouts, StoredColumn, Syntax};
+use crate::migration::Migrator;
 use crate::mirror::Mirror;
 use crate::statement::{Statement, Text, expect_written, texts};
 
@@ -274,8 +276,16 @@ pub trait Catalog: Send {
         None
     }
 
-    /// Translates a schema change. The inner error names what the database cannot do.
-    async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>>;
+    /// The same session, if its engine has no transactional DDL.
+    fn migrator(&mut self) -> Option<&mut dyn Migrator> {
+        None
+    }
+
+    /// Translates a schema change, unless the engine is a [`Migrator`]. The inner error names what the
+    /// database cannot do.
+    async fn alteration(&mut self, _step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
+        Ok(Err("a schema change within a transaction".to_owned()))
+    }
 }
 
 /// What tells two versions of an object apart.
@@ -324,6 +334,11 @@ impl ForeignKey {
 /// A translation, or the description of what has none.
 pub type Translation<T> = std::result::Result<T, String>;
 
+/// The error for a logged change that has no translation, as after the owner has changed the source.
+pub fn untranslatable(construct: String) -> pyql_engine::StorageError {
+    pyql_engine::StorageError::rejected(Error::unsupported(format!("in the source, {construct}")))
+}
+
 /// A schema change with the schemas around it.
 #[derive(Clone, Copy)]
 pub struct SchemaStep<'a> {
@@ -344,9 +359,9 @@ pub struct SchemaStep<'a> {
 /// The statements that make a schema change.
 #[derive(Default)]
 pub struct Alteration {
-    /// At most one statement, unless DDL is transactional.
+    /// The statements that run at once.
     pub now: Vec<String>,
-    /// The statements that follow the rows of the transaction, if DDL is transactional.
+    /// The statements that follow the rows of the transaction.
     pub at_end: Vec<String>,
 }
 
@@ -530,7 +545,7 @@ impl<'a> SchemaStep<'a> {
                 .last
                 .sequences
                 .get(&sequence.id)
-                .is_some_and(|sequence| sequence.owner.is_some()),
+                .is_none_or(|sequence| sequence.owner.is_some()),
             SchemaChange::SetCollation { collation, .. } => {
                 collation.is_none_or(Collation::is_basic)
             }

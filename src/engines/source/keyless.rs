@@ -207,3 +207,27 @@ pub(crate) async fn rewrite(
         change(connection, &changes).await?;
     }
 }
+
+/// The statement that saves the rows of a table under the negative of its id.
+pub(crate) fn backup(syntax: &Syntax, table: TableId) -> String {
+    let own = syntax.own("source_rows");
+    format!(
+        "INSERT INTO {own} SELECT -table_id, row_key, hash, content FROM {own} WHERE table_id = {table}"
+    )
+}
+
+pub(crate) fn backup_removal(syntax: &Syntax) -> String {
+    format!(
+        "DELETE FROM {} WHERE table_id < 0",
+        syntax.own("source_rows")
+    )
+}
+
+/// The statements that put each [`backup`] in the place of its table's rows, in MySQL's SQL.
+pub(crate) fn restoration(syntax: &Syntax) -> String {
+    let own = syntax.own("source_rows");
+    format!(
+        "DELETE {own} FROM (SELECT DISTINCT -table_id AS id FROM {own} WHERE table_id < 0) AS saved \
+         STRAIGHT_JOIN {own} ON table_id = id; UPDATE {own} SET table_id = -table_id WHERE table_id < 0"
+    )
+}

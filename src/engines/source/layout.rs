@@ -309,7 +309,7 @@ impl Syntax {
     }
 
     /// The condition for the rows with this key, or with all these values if the table has no key.
-    pub(crate) fn same_row(&self, layout: &Layout, row: &Row) -> Result<String> {
+    pub fn same_row(&self, layout: &Layout, row: &Row) -> Result<String> {
         let is_keyless = is_keyless(&layout.table);
         let positions = if is_keyless {
             (0..layout.columns.len()).collect()

@@ -29,6 +29,7 @@ mod in_place;
 mod keyless;
 pub mod layout;
 pub mod lineage;
+pub mod migration;
 pub mod mirror;
 mod ownership;
 pub mod refill;

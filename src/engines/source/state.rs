@@ -69,8 +69,6 @@ pub(crate) mod entry {
     pub(crate) const REPLICAS: &str = "replicas";
     /// Exists while changes are captured, and has the facts that this relies on.
     pub(crate) const CAPTURE: &str = "capture";
-    /// The progress of a schema change that is not transactional.
-    pub(crate) const JOURNAL: &str = "journal";
 }
 
 pub(crate) const IDENTITY_COLUMNS: &str = "id integer PRIMARY KEY, uuid varchar(36) NOT NULL";

@@ -170,7 +170,6 @@ impl Switch<'_> {
     async fn check_settled(&mut self) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
         let fence = syntax.own("guard");
-        let entries = syntax.own("source");
         let is_open = self
             .exists(&format!("{fence} WHERE NOT (is_closed AND refuses)"))
             .await?;
@@ -180,10 +179,7 @@ impl Switch<'_> {
                  UPDATE {fence} SET is_closed = true, refuses = true"
             )));
         }
-        if self
-            .exists(&format!("{entries} WHERE name = '{}'", entry::JOURNAL))
-            .await?
-        {
+        if crate::migration::is_committed(self.connection).await? == Some(false) {
             return Err(SourceError::Busy(
                 "the source is in the middle of a schema change".to_owned(),
             ));

@@ -22,6 +22,7 @@ use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
 use crate::layout::is_keyless;
+use crate::migration;
 use crate::shard_tables;
 use crate::state::{self, Claim, entry};
 
@@ -258,6 +259,7 @@ impl Switch<'_> {
 
     /// The replica ends first, so that no late delivery fires the user's triggers.
     async fn open(&mut self, number: u64) -> Result<(), SourceError> {
+        migration::settle(self.connection).await?;
         let syntax = self.connection.syntax();
         let entries = [
             entry::POSITION,
@@ -265,7 +267,6 @@ impl Switch<'_> {
             entry::SHAPES,
             entry::SHARED_SCHEMA,
             entry::ARRIVED,
-            entry::JOURNAL,
             entry::ALTERED,
             entry::SEQUENCES,
             entry::COUNTERS,
@@ -369,6 +370,7 @@ impl Switch<'_> {
         );
         self.transaction(i64::MAX as u64, &end).await?;
         self.undo_join().await?;
+        migration::settle(self.connection).await?;
         crate::mirror::release_in_source(self.connection, values).await?;
         if state::schema(self.connection).await?.is_some() {
             self.release_counters(values).await?;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, Reservation};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
+use pyql_catalog::schema::Schema;
 use pyql_raft::command::ChunkList;
 use pyql_types::id::TableId;
 use pyql_types::overlay::Overlay;
@@ -71,6 +72,14 @@ impl WrittenRows {
                 .earlier
                 .iter()
                 .all(|earlier| earlier.write_set.is_empty())
+    }
+
+    /// Whether any step has written rows of a table that a schema has.
+    pub fn has_changed(&self, schema: &Schema) -> bool {
+        let earlier = self.earlier.iter().map(|earlier| &earlier.write_set);
+        earlier
+            .chain([&self.write_set])
+            .any(|step| step.has_changed(|table| schema.table(table).is_some()))
     }
 
     /// The estimated bytes that the transaction adds to a replica.

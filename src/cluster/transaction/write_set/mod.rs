@@ -87,6 +87,17 @@ impl WriteSet {
         self.overlay.tables.is_empty() && self.bulk.as_ref().is_none_or(|bulk| bulk.is_empty())
     }
 
+    /// Whether rows of such a table may have been written. Rows that were only loaded count only in
+    /// a scratch file that also has changes.
+    pub(crate) fn has_changed(&self, is_wanted: impl Fn(TableId) -> bool) -> bool {
+        let spilled = self.bulk.iter().filter(|bulk| bulk.mark() > 0);
+        let written = self.before.keys().map(|(table, _)| *table);
+        written
+            .chain(self.emptied.iter().copied())
+            .chain(spilled.flat_map(|bulk| bulk.tables()))
+            .any(is_wanted)
+    }
+
     /// Returns the approximate size in memory.
     pub fn bytes(&self) -> usize {
         self.bytes

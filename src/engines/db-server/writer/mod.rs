@@ -18,7 +18,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{PrimaryKey, Schema};
 use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
 };
@@ -767,11 +767,9 @@ fn misread_table(change: &SchemaChange, first: &Schema) -> Option<TableId> {
         | SchemaChange::RenameColumn { table, .. }
         | SchemaChange::DropColumn { table, .. } => Some(*table),
         // The copies of its rows get longer.
-        SchemaChange::AddColumn { table, .. } => first
-            .table(*table)?
-            .primary_key()
-            .is_none()
-            .then_some(*table),
+        SchemaChange::AddColumn { table, .. } => {
+            matches!(first.table(*table)?.key, PrimaryKey::Hidden { .. }).then_some(*table)
+        }
         _ => change.rewritten_table(first),
     }
 }

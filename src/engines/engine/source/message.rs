@@ -47,7 +47,7 @@ pub enum SourceRequest {
         schema: Arc<Schema>,
         /// The changes in the order in which they would be made.
         changes: Vec<SchemaChange>,
-        /// Whether their transaction has written rows before.
+        /// Whether their transaction has written rows before, other than to tables that it has created.
         has_written: bool,
     },
     /// Makes the release of a replica that pyql has filled remove the database's identity, too.

@@ -34,10 +34,6 @@ use failure::reported;
 /// The timeout for getting a working connection. After it, the request fails.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// The settings of every connection. Backslashes escape, as for most programs. Otherwise MySQL
-/// cannot open a table that has a quote in a default or check.
-const SETTINGS: &str = "SET sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ANSI_QUOTES'";
-
 /// The time zone of queries.
 const IN_UTC: &str = "SET time_zone = '+00:00'";
 
@@ -124,12 +120,6 @@ impl Pool {
             .await
     }
 
-    async fn connect_as_others(&self) -> Result<Session, StorageError> {
-        let mut session = self.connect().await?;
-        session.run(SETTINGS).await?;
-        Ok(session)
-    }
-
     /// Connects for the first time, and removes what a killed agent has left. Unlike later
     /// errors, those of this login are for the operator. Fails with 0A000 if connections share the
     /// sessions of the server.
@@ -155,7 +145,7 @@ impl Pool {
                     return Ok(session);
                 }
             }
-            let mut session = self.connect_as_others().await?;
+            let mut session = self.connect().await?;
             session.run(zone).await?;
             Ok(session)
         });
@@ -244,7 +234,7 @@ impl Database for MysqlDatabase {
             {
                 return Ok(session);
             }
-            self.pool.connect_as_others().await
+            self.pool.connect().await
         });
         let mut session = session.await.map_err(unreadable)?;
         let read = self

@@ -119,6 +119,23 @@ impl<'a> Expressions<'a> {
         self.truth(&self.bind(text)?)
     }
 
+    pub(super) fn scalar(&self, text: &str) -> Option<String> {
+        self.write(&self.bind(text)?)
+    }
+
+    /// The position of the column that an expression consists of, apart from casts to `ty` and to text.
+    pub(super) fn cast_column(&self, text: &str, ty: &Type) -> Option<usize> {
+        let mut inner = &self.bind(text)?;
+        loop {
+            let is_harmless = [ty, &ty.without_modifier(), &Type::Text].contains(&&inner.ty);
+            match &inner.kind {
+                Kind::Cast { operand, .. } if is_harmless => inner = operand,
+                Kind::Column { column, .. } => return Some(*column),
+                _ => return None,
+            }
+        }
+    }
+
     /// Whether a condition only limits a column to the range of one of the server's integer types.
     pub(super) fn is_integer_range(&self, text: &str, field: &OrdinaryColumn) -> bool {
         let is_bound = |comparison: &Expression| {
@@ -324,9 +341,7 @@ impl<'a> Expressions<'a> {
     /// The servers store expressions as text, and read some characters back as others.
     fn stored(&self, literal: &Literal<'_>) -> Option<String> {
         let is_kept = |character: char| {
-            character != '\\'
-                && !character.is_control()
-                && (self.is_mariadb || character != '\'' && character.len_utf8() < 4)
+            !character.is_control() && (self.is_mariadb || character.len_utf8() < 4)
         };
         match literal {
             Literal::Text(text) if !text.chars().all(is_kept) => None,

@@ -71,6 +71,12 @@ impl OrdinaryColumn {
         field
     }
 
+    /// Gives the column the type that it has in a source. The default of a long column is an expression.
+    pub(crate) fn declare(&mut self, declared: &str, is_long: bool) {
+        self.declared = declared.to_uppercase();
+        self.bytes = (!is_long).then_some(self.bytes.unwrap_or(KEY_BYTES_MAX));
+    }
+
     fn change(&mut self, native: Native, reason: &'static str) {
         (self.native, self.declared, self.bytes) = (native, native.to_string(), native.bytes());
         self.reason = self.reason.or(Some(reason));

@@ -206,6 +206,17 @@ impl Ordinary {
         all
     }
 
+    /// Translates the expression of a generated column; `None` if the server cannot express it.
+    pub(super) fn value(&self, sql: &StoredSql) -> Option<String> {
+        self.expressions().scalar(&self.text(sql))
+    }
+
+    /// Whether the SQL of a conversion is a column itself, or its cast to a type.
+    pub(super) fn only_casts(&self, using: &str, id: ColumnId, ty: &pyql_types::Type) -> bool {
+        let found = self.expressions().cast_column(using, ty);
+        found.is_some() && found == self.table.position(id)
+    }
+
     /// The text of one of the table's expressions, in PostgreSQL's SQL.
     pub(super) fn text(&self, sql: &StoredSql) -> String {
         stored::text(sql, Some(&self.table), &self.schema)

@@ -12,24 +12,23 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{
-    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
-};
+use pyql_source::engine::{Catalog, Creation, ForeignKey, Queries};
 use pyql_source::fingerprint::Fingerprint;
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
+use pyql_source::migration::Migrator;
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_types::name::{joined, quote};
 
 use super::capture::LoggedNames;
 use super::connection::{AFTER_SETTINGS, SourceConnection};
-use super::{added, alter, fence, fingerprint, remainder, requirements, values};
+use super::{added, fence, fingerprint, remainder, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
 use crate::names::backquoted;
 use crate::ownership;
 
-const VIEWS: &str = "SELECT table_name, view_definition, check_option FROM information_schema.views WHERE table_schema = database() ORDER BY 1";
+pub(super) const VIEWS: &str = "SELECT table_name, view_definition, check_option FROM information_schema.views WHERE table_schema = database() ORDER BY 1";
 
 /// All that the definitions depend on.
 struct Listing {
@@ -270,7 +269,7 @@ impl Catalog for SourceConnection {
             else {
                 continue;
             };
-            let shown = match fence::shown(self, "TABLE", &table.name).await {
+            let shown = match self.session().await?.shown("TABLE", &table.name).await {
                 // That needs the privilege SHOW VIEW.
                 Err(_) if schema.views.contains_key(&id) => continue,
                 shown => shown?,
@@ -290,8 +289,8 @@ impl Catalog for SourceConnection {
         Ok(creation)
     }
 
-    async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
-        alter::translate(self, step).await
+    fn migrator(&mut self) -> Option<&mut dyn Migrator> {
+        Some(self)
     }
 }
 

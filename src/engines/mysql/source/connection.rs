@@ -21,6 +21,7 @@ use super::reading::ReaderState;
 use super::values;
 use crate::Config;
 use crate::errors::is_among;
+use crate::names::unquoted;
 use crate::ownership::proof;
 use crate::session::{Record, SETTINGS, Session};
 
@@ -82,6 +83,10 @@ struct OpenQuery {
 impl SourceConnection {
     pub(super) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut session = Session::connect(config, runtime).await?;
+        // Otherwise a migration may give a TIMESTAMP a default and ON UPDATE.
+        session
+            .run("SET explicit_defaults_for_timestamp = 1")
+            .await?;
         if !session.is_mariadb {
             // Otherwise the positions of AUTO_INCREMENT may be a day old.
             session
@@ -148,14 +153,6 @@ pub(super) fn closed() -> StorageError {
     StorageError::failed("the connection to MySQL is closed")
 }
 
-/// Undoes [`quote`].
-fn unquoted(name: &str) -> String {
-    let inner = name
-        .strip_prefix('"')
-        .and_then(|rest| rest.strip_suffix('"'));
-    inner.unwrap_or(name).replace("\"\"", "\"")
-}
-
 fn decoded(record: &Record, columns: &[StoredColumn]) -> Result<Row> {
     let mut row = Row::with_capacity(columns.len() + 1);
     for (position, column) in columns.iter().enumerate() {
@@ -199,7 +196,11 @@ impl Queries for SourceConnection {
                 && !matches!(action, Action::Search { .. })
                 && proven.insert(&target.name)
             {
-                let sql = proof(&unquoted(&target.name), session.config.shard, true);
+                let sql = proof(
+                    &unquoted(&target.name).unwrap_or_default(),
+                    session.config.shard,
+                    true,
+                );
                 session.queue(&sql).await?;
             }
             for text in parts {

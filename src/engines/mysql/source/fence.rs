@@ -5,6 +5,8 @@
 //!
 //! Not handled: TRUNCATE and other DDL, which fire no trigger. They are noticed afterwards.
 
+use std::collections::BTreeMap;
+
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
@@ -22,8 +24,6 @@ use serde::{Deserialize, Serialize};
 use super::connection::{AFTER_SETTINGS, SourceConnection};
 use crate::column_types::Literal;
 use crate::errors::error_number;
-use crate::names::backquoted;
-use crate::session::Record;
 
 /// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
 const PREFIX: &str = "guard_";
@@ -31,11 +31,17 @@ const PREFIX: &str = "guard_";
 /// The entry with the triggers that were set aside.
 const SET_ASIDE: &str = "triggers";
 
-/// The name of the lock that a session holds while it writes for a data cluster.
-fn writer_lock(shard: Shard) -> String {
+/// The events for which a table's write fence has triggers.
+pub(super) const EVENTS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
+
+/// The lock that a session holds while it writes for a data cluster.
+const WRITER_LOCK: &str = "source";
+
+/// The expression for the name of one of a shard's locks.
+pub(super) fn lock_name(shard: Shard, lock: &str) -> String {
     format!(
         "concat('pyql {} ', left(sha2(database(), 256), 32))",
-        shard.name("source")
+        shard.name(lock)
     )
 }
 
@@ -81,19 +87,32 @@ pub(super) async fn user_triggers(connection: &mut SourceConnection) -> Result<V
     Ok(triggers.collect())
 }
 
-/// The result of SHOW CREATE for a kind of object.
-pub(super) async fn shown(
+/// The tables that have a write fence, by the names of its triggers.
+pub(super) async fn fenced_tables(
     connection: &mut SourceConnection,
-    kind: &str,
-    name: &str,
-) -> Result<Vec<Record>> {
-    // MySQL quotes the names in its answer as the session's mode says, not the trigger's.
-    connection.run("SET sql_mode = ''").await?;
-    let shown = connection
-        .records(&format!("SHOW CREATE {kind} {}", backquoted(name)))
-        .await;
-    connection.run(crate::session::SETTINGS).await?;
-    shown
+) -> Result<BTreeMap<String, String>> {
+    let prefix = connection.syntax().own(PREFIX);
+    let rows = connection.records(TRIGGERS).await?;
+    let pairs = rows.iter().map(|row| (row.string(0), row.string(1)));
+    Ok(pairs
+        .filter(|(name, _)| name.starts_with(&prefix))
+        .collect())
+}
+
+/// The name of a new trigger of a table's write fence, and the statement that creates it.
+pub(super) fn new_trigger(
+    connection: &SourceConnection,
+    table: &str,
+    event: &str,
+) -> (String, String) {
+    let prefix = connection.syntax().own(PREFIX);
+    let name = format!("{prefix}{:016x}", connection.runtime.random_u64());
+    let body = body(connection.config.shard);
+    let statement = format!(
+        "CREATE TRIGGER {name} BEFORE {event} ON {} FOR EACH ROW {body}",
+        quote(table)
+    );
+    (name, statement)
 }
 
 /// Gives a trigger its `sql_mode`, and its text as it was written. The body in `information_schema`
@@ -102,7 +121,12 @@ pub(super) async fn read_exactly(
     connection: &mut SourceConnection,
     trigger: &mut ForeignTrigger,
 ) -> Result<()> {
-    for row in shown(connection, "TRIGGER", &trigger.name).await? {
+    for row in connection
+        .session()
+        .await?
+        .shown("TRIGGER", &trigger.name)
+        .await?
+    {
         (trigger.mode, trigger.body) = (row.string(1), row.string(2));
     }
     Ok(())
@@ -110,7 +134,7 @@ pub(super) async fn read_exactly(
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct SetAside {
-    name: String,
+    pub(super) name: String,
     pub(super) table: String,
     /// The statement that creates the trigger, after the settings under which it was created.
     pub(super) create: String,
@@ -151,7 +175,6 @@ impl WriteFence for SourceConnection {
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let prefix = self.syntax().own(PREFIX);
-        let body = body(self.config.shard);
         let found = self.records(TRIGGERS).await?;
         let found: Vec<_> = found
             .iter()
@@ -164,13 +187,12 @@ impl WriteFence for SourceConnection {
             .values()
             .filter(|table| stores_rows(schema, table.id))
         {
-            for event in ["INSERT", "UPDATE", "DELETE"] {
+            for event in EVENTS {
                 if !found
                     .iter()
                     .any(|(name, own)| *name == table.name && own == event)
                 {
-                    let number = self.runtime.random_u64();
-                    statements.push(format!("CREATE TRIGGER {prefix}{number:016x} BEFORE {event} ON {} FOR EACH ROW {body}", quote(&table.name)));
+                    statements.push(new_trigger(self, &table.name, event).1);
                 }
             }
         }
@@ -178,17 +200,11 @@ impl WriteFence for SourceConnection {
     }
 
     async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
-        let prefix = self.syntax().own(PREFIX);
-        let mut found = self.records(TRIGGERS).await?;
-        found.retain(|row| {
-            row.string(0).starts_with(&prefix)
-                && schema
-                    .table_named(Namespace::Public, &row.string(1))
-                    .is_none()
-        });
+        let mut found = fenced_tables(self).await?;
+        found.retain(|_, table| schema.table_named(Namespace::Public, table).is_none());
         Ok(found
-            .iter()
-            .map(|row| format!("DROP TRIGGER IF EXISTS {}", quote(&row.string(0))))
+            .keys()
+            .map(|name| format!("DROP TRIGGER IF EXISTS {}", quote(name)))
             .collect())
     }
 
@@ -248,7 +264,7 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
-        let lock = writer_lock(self.config.shard);
+        let lock = lock_name(self.config.shard, WRITER_LOCK);
         let writer = self.config.shard.name("writer");
         *self.config.shared.writer.lock() = Some(self.reader.name);
         self.run(&format!(
@@ -259,7 +275,7 @@ impl WriteFence for SourceConnection {
     }
 
     async fn has_writer(&mut self) -> Result<bool> {
-        let lock = writer_lock(self.config.shard);
+        let lock = lock_name(self.config.shard, WRITER_LOCK);
         let sql = format!("SELECT is_used_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
     }
@@ -280,7 +296,7 @@ impl WriteFence for SourceConnection {
             triggers.into_iter().map(|trigger| trigger.trigger)
         {
             statements.push(format!("DROP TRIGGER IF EXISTS {}", quote(&name)));
-            for row in shown(self, "TRIGGER", &name).await? {
+            for row in self.session().await?.shown("TRIGGER", &name).await? {
                 let mode = row.string(1);
                 let text = row.string(2);
                 let collation = row.string(4);
@@ -324,15 +340,6 @@ impl WriteFence for SourceConnection {
             .chain([state::removal(self.syntax(), SET_ASIDE)])
             .collect())
     }
-}
-
-/// Whether a table has triggers that are set aside, which must still fit it when they come back.
-pub(super) async fn has_triggers_aside(
-    connection: &mut SourceConnection,
-    table: &str,
-) -> Result<bool> {
-    let all = triggers_aside(connection).await?;
-    Ok(all.iter().any(|pending| pending.table == table))
 }
 
 pub(super) async fn triggers_aside(connection: &mut SourceConnection) -> Result<Vec<SetAside>> {

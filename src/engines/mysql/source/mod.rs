@@ -4,7 +4,6 @@
 //! server keeps that log as long as its own settings say, whatever pyql has read.
 
 mod added;
-pub(crate) mod alter;
 mod binlog;
 mod capture;
 mod catalog;
@@ -13,6 +12,7 @@ mod connection;
 mod fence;
 mod fingerprint;
 mod json;
+pub(crate) mod migration;
 mod reading;
 mod remainder;
 mod requirements;

@@ -57,9 +57,35 @@ pub(super) async fn check(
             backquoted(connection.config.database())
         ));
     }
+    check_engines(connection, catalog, names, report).await?;
     check_triggers(connection, names, &user, report).await?;
     check_written_tables(connection, catalog, names, report).await?;
     check_references(connection, catalog, names, report).await
+}
+
+/// pyql writes its position in the transaction of each row, which GTID consistency forbids for tables
+/// without transactions.
+async fn check_engines(
+    connection: &mut SourceConnection,
+    catalog: &ServerCatalog,
+    names: &[String],
+    report: &mut Report,
+) -> Result<()> {
+    let sql = "SHOW GLOBAL VARIABLES WHERE variable_name = 'enforce_gtid_consistency' AND value = 'ON' AND @@log_bin";
+    if connection.records(sql).await?.is_empty() {
+        return Ok(());
+    }
+    let tables = catalog
+        .chosen(names)
+        .filter(|table| table.is_stored() && !table.is_transactional());
+    report.cutover_obstacles.extend(tables.map(|table| {
+        let advice = table.altering("Convert it.", "ENGINE = InnoDB");
+        format!(
+            "table {}: under enforce_gtid_consistency, pyql cannot write to a {} table. {advice}",
+            table.name, table.engine
+        )
+    }));
+    Ok(())
 }
 
 async fn check_privileges(
@@ -160,7 +186,7 @@ async fn check_triggers(
             "trigger {} of table {}",
             saved.trigger.name, saved.trigger.table
         );
-        report.set_aside.push(format!("{object} is removed from the source until the cutback, since the server cannot silence it"));
+        report.set_aside.push(format!("{object} is removed from the source until it is released or cut back, since the server cannot silence it"));
         if saved.definer != user && !may_impersonate {
             report.cutover_obstacles.push(format!(
                 "{object}: it could not be brought back in the name of {}. Grant SET USER (MySQL: SET_ANY_DEFINER), or join as that user.",

@@ -1,32 +1,31 @@
 //! Makes schema changes in the source's own tables.
 //!
-//! Where DDL commits at once, a journal says which change of an entry was begun last, with the
-//! fingerprint before it. After a crash the entry is delivered again, and each change is made once.
+//! Where DDL commits at once, [`super::migrating`] makes the changes, and this module only keeps count.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use pyql_base::error::Error;
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::Footprint;
 use pyql_engine::source::message::{KeylessChange, SourceError, is_reimport};
-use pyql_types::id::{SchemaVersion, TableId};
+use pyql_plan::statement::CONVERTED_COLUMN;
+use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
-use serde::{Deserialize, Serialize};
 
 use super::drops::WaitingDrops;
 use super::tables::Tables;
 use crate::conversion::RowConversion;
-use crate::engine::{Alteration, Connection, SchemaStep};
-use crate::fingerprint::{ENCODING, stored_shapes};
+use crate::engine::{Alteration, Connection, SchemaStep, untranslatable};
+use crate::fingerprint::stored_shapes;
 use crate::keyless;
 use crate::layout::is_keyless;
+use crate::migration::Migration;
 use crate::mirror::mirror_of;
 use crate::ownership;
 use crate::state::{self, entry};
@@ -54,13 +53,15 @@ pub(crate) async fn accept(
     }
 
     // Each change is translated now, while a refusal can still keep it out of the log.
+    if connection.migrator().is_some() {
+        let migration = Migration::new(database, schema, changes)?;
+        return super::migrating::accept(connection, &migration, has_written).await;
+    }
     let mut before = schema.clone();
-    let mut has_managed = false;
     for change in changes {
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
-        // Such a change needs no DDL on the user's tables, but may write to pyql's own.
+        // Such a change needs no DDL on the user's tables.
         if !is_made_in_place(connection.syntax().engine, database, &before, change) {
-            has_managed |= change.table().is_some() && !before.concerns(database, change);
             before = after;
             continue;
         }
@@ -74,24 +75,10 @@ pub(crate) async fn accept(
             last,
             end: last,
         };
-        let alteration = connection
+        connection
             .alteration(step)
             .await?
             .map_err(SourceError::Refused)?;
-        // The statement would commit what the transaction has done so far.
-        if (has_written || has_managed)
-            && !alteration.now.is_empty()
-            && !connection.syntax().has_transactional_ddl
-        {
-            let earlier = if has_written {
-                "writes"
-            } else {
-                "changes to other databases' tables"
-            };
-            return Err(SourceError::Refused(format!(
-                "a schema change after {earlier} of the same transaction"
-            )));
-        }
         before = after;
     }
     Ok(())
@@ -154,68 +141,17 @@ fn has_outdated_partitions(schema: &Schema, table: TableId) -> bool {
         .any(|(_, column)| root.column_named(&column.name).is_none())
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Journal {
-    /// The schema before the entry.
-    version: SchemaVersion,
-    /// The position of the change among those of the entry.
-    change: usize,
-    fingerprint: u64,
-    /// The [`ENCODING`] of the fingerprint.
-    #[serde(default)]
-    encoding: u8,
-}
-
-impl Journal {
-    /// Whether the definitions may have changed since the journal was written for this step.
-    async fn is_overtaken(
-        self,
-        connection: &mut dyn Connection,
-        step: SchemaStep<'_>,
-    ) -> Result<bool> {
-        if self.encoding == ENCODING {
-            return Ok(connection.fingerprint().await? != self.fingerprint);
-        }
-        // Without a fingerprint, only the names of tables and columns tell. Any other change is made
-        // again, which has the same result or fails. To skip it could lose it silently.
-        match (step.change, step.change.table()) {
-            (SchemaChange::CreateTable(_) | SchemaChange::DropTable(_), _) => Ok(true),
-            (_, Some(table)) => Ok(has_columns(connection, step.after, table).await?
-                && !has_columns(connection, step.before, table).await?),
-            (_, None) => Ok(false),
-        }
-    }
-}
-
-/// Whether the source has a table with exactly the columns that it has in a schema.
-async fn has_columns(
-    connection: &mut dyn Connection,
-    schema: &Schema,
-    table: TableId,
-) -> Result<bool> {
-    let layouts = connection.layouts(&with_only(schema, &[table])).await?;
-    Ok(layouts
-        .get(&table)
-        .is_some_and(|layout| layout.unknown_column.is_none()))
-}
-
 /// A schema entry that is being applied.
 #[derive(Default)]
 pub(super) struct SchemaEntry {
-    version: SchemaVersion,
     /// For each change that is left, the schema after its step.
     lasts: VecDeque<Arc<Schema>>,
-    /// The number of changes so far.
-    done: usize,
-    interrupted: Option<Journal>,
     at_end: Vec<String>,
     drops: WaitingDrops,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
     /// Whether [`SchemaEntry::end_mirrored`] has something to do.
     has_due_parts: bool,
-    /// Whether DDL that cannot be rolled back may have been committed.
-    has_committed: bool,
     /// Whether other programs have made the changes; see [`is_reimport`].
     pub(super) is_reimport: bool,
     /// The table and position of a generated column that the last change has added. The server has
@@ -233,7 +169,6 @@ impl SchemaEntry {
             lasts.extend(step.changes.iter().map(|_| schema.clone()));
         }
         Ok(SchemaEntry {
-            version: before.version,
             lasts,
             ..SchemaEntry::default()
         })
@@ -244,7 +179,7 @@ impl SchemaEntry {
         before: &Schema,
         steps: &[DdlBatch<'_>],
     ) -> Result<SchemaEntry> {
-        // The tables have these changes already, so there is nothing to translate or to journal.
+        // The tables have these changes already, so there is nothing to translate.
         if steps.iter().any(|step| is_reimport(step.changes)) {
             let lacks =
                 || StorageError::tampered("the source lacks direct changes that it once had");
@@ -257,35 +192,15 @@ impl SchemaEntry {
             });
         }
 
-        // A journal for the same version means that an earlier attempt at this entry was
-        // interrupted.
-        let journal = state::get::<Journal>(&mut *tables.connection, entry::JOURNAL).await?;
-        let interrupted = journal
-            .map(|(_, journal)| journal)
-            .filter(|journal| journal.version == before.version);
-
-        // After an interruption some names are pyql's already, so each change is checked by itself.
-        if interrupted.is_none() {
-            let connection = &mut *tables.connection;
-            let footprint = Footprint::in_source(
-                ownership::kind(connection),
-                Some(tables.database),
-                before,
-                steps.iter().flat_map(|step| step.changes),
-            )?;
-            ownership::check_changes(connection, before, &footprint).await?;
-        }
-
-        Ok(SchemaEntry {
-            interrupted,
-            has_committed: interrupted.is_some(),
-            ..SchemaEntry::of_steps(before, steps)?
-        })
-    }
-
-    /// Whether a rollback leaves nothing of the entry.
-    pub(super) fn can_roll_back(&self) -> bool {
-        !self.has_committed
+        let connection = &mut *tables.connection;
+        let footprint = Footprint::in_source(
+            ownership::kind(connection),
+            Some(tables.database),
+            before,
+            steps.iter().flat_map(|step| step.changes),
+        )?;
+        ownership::check_changes(connection, before, &footprint).await?;
+        SchemaEntry::of_steps(before, steps)
     }
 
     /// Whether the entry has created the table, which may not have its write fence yet.
@@ -312,7 +227,6 @@ impl SchemaEntry {
     /// Passes over a change that does not concern the adopted objects.
     pub(super) fn skip(&mut self) {
         self.lasts.pop_front();
-        self.done += 1;
     }
 
     /// Returns the schemas after the step of the next change, and at the end of the entry.
@@ -340,7 +254,7 @@ impl SchemaEntry {
         change_copies(tables, step).await?;
         mirror_of(&mut *tables.connection)?.change(step).await?;
         self.has_due_parts = true;
-        self.unfilled = unfilled_column(change, schemas.after);
+        self.unfilled = unfilled_column(change, schemas.after, false);
         tables.use_schema(schemas.after);
         Ok(())
     }
@@ -368,12 +282,13 @@ impl SchemaEntry {
         let step = SchemaStep::new(change, schemas, last, end);
 
         // After a reimport the user's tables have the change already, and only pyql's copies of
-        // rows are left. A change that an interrupted attempt has made must not be made twice.
+        // rows are left.
+        let is_migrated = tables.connection.migrator().is_some();
         if self.is_reimport {
             if let SchemaChange::DropTable(_) = change {
                 change_copies(tables, step).await?;
             }
-        } else if !self.was_made(&mut *tables.connection, step).await? {
+        } else if !is_migrated {
             let Alteration { now, at_end } = tables
                 .connection
                 .alteration(step)
@@ -383,16 +298,14 @@ impl SchemaEntry {
             self.make(tables, step, &now).await?;
         }
 
-        // A new table needs its write fence. With transactional DDL, `end` adds it.
+        // A new table needs its write fence. With transactional DDL, `end` adds it, and otherwise the migration has.
         let syntax = tables.connection.syntax();
         if let SchemaChange::CreateTable(table) = change {
             self.created.push(table.id);
         }
-        if !syntax.has_transactional_ddl
+        if is_migrated
+            && self.is_reimport
             && let SchemaChange::CreateTable(table) = change
-            && self
-                .interrupted
-                .is_none_or(|journal| journal.change <= self.done)
             && !last.views.contains_key(&table.id)
         {
             // At the end of the entry, this would commit its rows.
@@ -408,33 +321,9 @@ impl SchemaEntry {
             }
         }
 
-        self.unfilled = unfilled_column(change, schemas.after);
-        self.done += 1;
+        self.unfilled = unfilled_column(change, schemas.after, is_migrated);
         tables.use_schema(schemas.after);
         Ok(())
-    }
-
-    /// Whether an interrupted attempt has made the next change. If not, checks that it may be made.
-    async fn was_made(
-        &self,
-        connection: &mut dyn Connection,
-        step: SchemaStep<'_>,
-    ) -> Result<bool> {
-        let Some(journal) = self.interrupted else {
-            return Ok(false);
-        };
-        if journal.change > self.done {
-            return Ok(true);
-        }
-        let footprint = Footprint::of(ownership::kind(connection), step.before, [step.change])?;
-        if journal.change == self.done
-            && journal.is_overtaken(connection, step).await?
-            && names_show(connection, step.change, &footprint).await?
-        {
-            return Ok(true);
-        }
-        ownership::check_changes(connection, step.before, &footprint).await?;
-        Ok(false)
     }
 
     async fn make(
@@ -444,14 +333,7 @@ impl SchemaEntry {
         statements: &[String],
     ) -> Result<()> {
         let syntax = tables.connection.syntax();
-        // The copies are changed in the transaction that the journal's entry belongs to.
-        if self
-            .interrupted
-            .is_none_or(|journal| journal.change < self.done)
-        {
-            change_copies(tables, step).await?;
-        }
-
+        change_copies(tables, step).await?;
         let connection = &mut *tables.connection;
         if statements.is_empty() {
             return Ok(());
@@ -462,38 +344,8 @@ impl SchemaEntry {
         self.drops.make_room(connection, step).await?;
 
         for statement in statements {
-            if syntax.has_transactional_ddl {
-                connection.anticipate(statement).await?;
-                connection.run(statement).await?;
-                continue;
-            }
-
-            // The DDL commits at once, so the journal is committed before it. After a crash, the
-            // fingerprint helps to tell whether the statement has run.
-            let journal = Journal {
-                version: self.version,
-                change: self.done,
-                fingerprint: connection.fingerprint().await?,
-                encoding: ENCODING,
-            };
-            let note = state::put_statements(syntax, entry::JOURNAL, 0, &journal)?;
-            let is_first = !std::mem::replace(&mut self.has_committed, true);
-            let sql = format!("{note}; COMMIT; {statement}; {}", syntax.begin_write);
-            let done = connection.run(&sql).await;
-
-            // If the server has refused the entry's first statement and nothing has changed, the
-            // entry can still be refused as a whole.
-            if is_first
-                && done.as_ref().is_err_and(StorageError::is_rejection)
-                && !changes_copies(step)
-                && connection.fingerprint().await? == journal.fingerprint
-            {
-                connection
-                    .run(&state::removal(syntax, entry::JOURNAL))
-                    .await?;
-                self.has_committed = false;
-            }
-            done?;
+            connection.anticipate(statement).await?;
+            connection.run(statement).await?;
         }
         Ok(())
     }
@@ -511,7 +363,6 @@ impl SchemaEntry {
                     .await?,
             );
         }
-        statements.push(state::removal(syntax, entry::JOURNAL));
         if self.is_reimport {
             statements.push(state::removal(syntax, entry::ALTERED));
         }
@@ -522,23 +373,29 @@ impl SchemaEntry {
     }
 }
 
-/// The error for a change that [`accept`] has let pass before the owner changed the source.
-fn untranslatable(construct: String) -> StorageError {
-    StorageError::rejected(Error::unsupported(format!("in the source, {construct}")))
-}
-
-/// The table and position of the generated column that a change adds without a value.
-fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, usize)> {
+/// The table and position of the generated column that a change adds without a value. A migration
+/// also gives values to a column whose default is not constant.
+fn unfilled_column(
+    change: &SchemaChange,
+    after: &Schema,
+    is_migrated: bool,
+) -> Option<(TableId, usize)> {
     match change {
         SchemaChange::AddColumn {
             table,
             column,
             fill,
-        } if column.generated.is_some() && fill.is_null() => {
+        } if fill.is_null()
+            && (column.generated.is_some() || is_migrated && is_filled_by_rows(column)) =>
+        {
             Some((*table, after.table(*table)?.position(column.id)?))
         }
         _ => None,
     }
+}
+
+fn is_filled_by_rows(column: &Column) -> bool {
+    column.default.is_some() || column.identity.is_some() || column.name == CONVERTED_COLUMN
 }
 
 /// Returns the stored shapes that tables have lost by the changes of other programs.
@@ -549,44 +406,11 @@ pub(super) async fn lost_shapes(tables: &mut Tables) -> Result<BTreeMap<TableId,
     Ok(shapes)
 }
 
-/// Whether the names in the database are those after a change. The owner's own schema changes alter
-/// the fingerprint too, and must not make pyql take the owner's table for the one that it has created.
-async fn names_show(
-    connection: &mut dyn Connection,
-    change: &SchemaChange,
-    footprint: &Footprint,
-) -> Result<bool> {
-    let found = connection.inventory(&footprint.names()).await?;
-    Ok(match (change, footprint.needed.first()) {
-        (_, Some(name)) if found.owns(name) => true,
-        // The attempt may have ended between the table and its write fence.
-        (SchemaChange::CreateTable(table), Some(name)) => {
-            found.mark(name).is_some() && ownership::is_empty(connection, table).await?
-        }
-        (_, Some(_)) => false,
-        (_, None) => !footprint.dropped.iter().any(|name| found.owns(name)),
-    })
-}
-
 /// Limits a schema to new tables. Any other table without a write fence may be the owner's.
 fn with_only(schema: &Schema, tables: &[TableId]) -> Schema {
     let mut schema = schema.clone();
     schema.tables.retain(|id| tables.contains(id));
     schema
-}
-
-/// Whether [`change_copies`] may write something.
-fn changes_copies(step: SchemaStep<'_>) -> bool {
-    let table = step.change.table().and_then(|id| step.before.table(id));
-    match step.change {
-        SchemaChange::DropPrimaryKey { .. } => true,
-        SchemaChange::DropTable(_)
-        | SchemaChange::AddPrimaryKey { .. }
-        | SchemaChange::AddColumn { .. }
-        | SchemaChange::SetType { .. }
-        | SchemaChange::DropColumn { .. } => table.is_some_and(|table| is_keyless(table)),
-        _ => false,
-    }
 }
 
 /// Changes the copies of rows without a key, before the table itself is changed.
@@ -600,7 +424,11 @@ async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> 
     };
     let connection = &mut *tables.connection;
     match step.change {
-        SchemaChange::DropPrimaryKey { .. } => number_rows(tables, table).await,
+        SchemaChange::DropPrimaryKey { .. } => {
+            let new = table_of(step.after, table.id)?;
+            let conversion = RowConversion::new(step.change, step.before, table, new)?;
+            number_rows(tables, table, &mut [conversion]).await
+        }
         _ if !is_keyless(table) => Ok(()),
         SchemaChange::DropTable(_) | SchemaChange::AddPrimaryKey { .. } => {
             keyless::change(connection, &[KeylessChange::Clear(table.id)]).await
@@ -618,14 +446,25 @@ async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> 
 }
 
 /// Gives the rows the hidden keys that all replicas give them: from 1, in the order of the old key.
-async fn number_rows(tables: &mut Tables, table: &Table) -> Result<()> {
+/// One of the conversions drops that key.
+pub(super) async fn number_rows(
+    tables: &mut Tables,
+    table: &Table,
+    conversions: &mut [RowConversion],
+) -> Result<()> {
     let mut pages = Pages::after(None);
-    let mut next = 1;
+    // A migration that has failed may have left copies.
+    keyless::change(&mut *tables.connection, &[KeylessChange::Clear(table.id)]).await?;
     while let Some((after, limit)) = pages.wanted() {
         tables.open_ordered(table, after, limit as u64).await?;
         let rows = tables.rest(|_| true).await?;
         pages.advance(table, &rows);
-        keyless::add(&mut *tables.connection, table.id, rows, &mut next).await?;
+        let mut copies = Vec::new();
+        for row in rows {
+            let row = RowConversion::convert_all(conversions, row)?;
+            copies.push(KeylessChange::Put(table.id, row));
+        }
+        keyless::change(&mut *tables.connection, &copies).await?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ mod batch;
 mod drops;
 mod locate;
 mod managed;
+mod migrating;
 mod mirror;
 mod mirrored;
 mod read_back;

@@ -74,7 +74,6 @@ impl Writer {
             stored,
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
             state::put_statements(syntax, entry::ARRIVED, 0, &())?,
-            state::removal(syntax, entry::JOURNAL),
             "COMMIT".to_owned(),
         ];
         self.connection().run(&statements.join("; ")).await?;

@@ -176,7 +176,8 @@ impl TableWriter<'_> {
             None
         };
         while let Some(length) = lengths.pop() {
-            if length > 1 {
+            let has_savepoint = length > 1 && self.layout.has_transactions;
+            if has_savepoint {
                 self.connection.run("SAVEPOINT batch").await?;
             }
             let end = start + length;
@@ -200,7 +201,7 @@ impl TableWriter<'_> {
                     lengths.extend([length - length / 2, length / 2]);
                 }
             }
-            if length > 1 {
+            if has_savepoint {
                 self.connection.run("RELEASE SAVEPOINT batch").await?;
             }
         }

@@ -5,13 +5,11 @@ use std::time::Duration;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 
-use super::alter::Journal;
 use super::referenced;
 use super::tables::shapes;
 use super::writer::Writer;
 use crate::fingerprint::stored_shapes;
 use crate::ownership;
-use crate::state::{self, entry};
 use crate::suspend::unaltered;
 
 /// The least time between two checks of the source's definitions, and the factor by which the time
@@ -22,14 +20,9 @@ const SHAPE_PAUSE_FACTOR: u32 = 50;
 impl Writer {
     /// Fails if another program has changed the columns of a table, or removed its write fence.
     pub(super) async fn check_shapes(&mut self) -> Result<()> {
-        // The check is too slow to precede every transaction. And while there is a journal, an
-        // interrupted schema entry has changed tables whose new shapes are not stored yet.
+        // The check is too slow to precede every transaction.
         let began = self.runtime.now();
-        if began < self.shapes_due
-            || state::get::<Journal>(self.connection(), entry::JOURNAL)
-                .await?
-                .is_some()
-        {
+        if began < self.shapes_due {
             return Ok(());
         }
 

@@ -58,6 +58,11 @@ impl UndoLog {
         });
     }
 
+    /// Forgets the writes so far, which something else undoes.
+    pub(super) fn forget_writes(&mut self) {
+        *self = UndoLog::begin(self.began);
+    }
+
     /// Completes a rollback, after which the source has this applied index. It can be repeated.
     pub(super) async fn undo(&mut self, tables: &mut Tables, applied: Index) -> Result<()> {
         // The commit has succeeded after all.

@@ -21,9 +21,10 @@ use pyql_plan::Planner;
 use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::{Row, Type, Value};
 
-use super::alter::{Journal, SchemaEntry, is_made_in_place, lost_shapes};
+use super::alter::{SchemaEntry, is_made_in_place, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::managed::{ManagedChange, ReadableTables};
+use super::migrating::Migrating;
 use super::mirrored::Mirroring;
 use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
@@ -62,9 +63,8 @@ pub(super) struct Writer {
     own: OwnTables,
     sequences: SequenceEntries,
     pub(super) batch: Batch,
-    undo: UndoLog,
-    /// Whether a rollback leaves nothing of the open transaction.
-    can_roll_back: bool,
+    pub(super) undo: UndoLog,
+    pub(super) migrating: Migrating,
     pub(super) mirroring: Mirroring,
     /// Plans the renames of a repair. Only a source has one, since a mirror is filled anew.
     pub(super) planner: Option<Planner>,
@@ -94,7 +94,7 @@ impl Writer {
             batch: Batch::default(),
             undo: UndoLog::default(),
             sequences: SequenceEntries::default(),
-            can_roll_back: true,
+            migrating: Migrating::default(),
             mirroring: Mirroring::default(),
             planner: None,
         }
@@ -238,6 +238,7 @@ impl Writer {
             store: &tables.store,
             database: tables.database,
         };
+        self.migrating.has_written |= managed.is_in_store;
         if managed.make(change, schemas).await? {
             self.readable.outdate(change.table());
         }
@@ -257,6 +258,7 @@ impl Writer {
 
     /// Does what the transaction of a schema change or a copy could not. This precedes the next write.
     pub(super) async fn finish_changes(&mut self) -> Result<()> {
+        self.complete_migration().await;
         if !self.is_unfinished {
             return Ok(());
         }
@@ -306,6 +308,7 @@ impl Writer {
     ) -> Result<()> {
         let table = &changes.table;
         let unfilled = self.altering.take_unfilled(table.id);
+        self.migrating.has_written |= unfilled.is_none() && !self.altering.has_created(table.id);
         invariant!(
             !changes.emptied || changes.old_keys().next().is_none(),
             "changes empty table {}, and also change its old rows",
@@ -341,9 +344,7 @@ impl Writer {
             return Ok(());
         };
 
-        if self.can_roll_back {
-            self.undo.note(&layout, changes, &old);
-        }
+        self.undo.note(&layout, changes, &old);
 
         // Queued statements share a round trip with the commit, where nobody can react to their
         // results. So there are six reasons to take the slow path, and write at once:
@@ -505,7 +506,10 @@ impl WriteConnection for Writer {
         };
 
         connection.become_writer(&schema).await?;
-        upgrade_shapes(connection).await?;
+        // Rows are undone while the tables still have the definitions with which they were written.
+        self.undo.undo(&mut self.tables, position.applied).await?;
+        self.recover_migration().await?;
+        upgrade_shapes(self.connection()).await?;
         self.sequences = SequenceEntries::load(self.connection()).await?;
         self.readable = ReadableTables::load(self.connection()).await?;
         let syntax = self.connection().syntax();
@@ -513,7 +517,6 @@ impl WriteConnection for Writer {
         self.readable
             .want(syntax, &self.tables.schema, self.tables.database);
         self.is_unfinished = true;
-        self.undo.undo(&mut self.tables, position.applied).await?;
         self.survey(false).await?;
         self.redefined.clear();
         self.record_versions().await?;
@@ -592,7 +595,7 @@ impl WriteConnection for Writer {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
-        (self.altering, self.can_roll_back) = (SchemaEntry::default(), true);
+        self.altering = SchemaEntry::default();
         self.forget_transaction();
         self.check_shapes().await?;
         self.finish_changes().await?;
@@ -667,7 +670,7 @@ impl WriteConnection for Writer {
     }
 
     fn may_refuse(&self) -> bool {
-        self.can_roll_back
+        true
     }
 
     fn shows_changes_at_once(&self) -> bool {
@@ -675,27 +678,18 @@ impl WriteConnection for Writer {
     }
 
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
-        // Otherwise only the journal shows whether an earlier attempt has committed something.
-        self.can_roll_back = self.connection().syntax().has_transactional_ddl;
         self.flush().await?;
-        if !self.can_roll_back {
-            let journal = state::get::<Journal>(self.connection(), entry::JOURNAL).await?;
-            self.can_roll_back = journal.is_none();
-        }
         self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
-        self.can_roll_back = self.altering.can_roll_back();
-        // An interrupted attempt has changed tables itself.
-        if self.can_roll_back {
-            self.lost_shapes = lost_shapes(&mut self.tables).await?;
-        }
-        Ok(())
+        self.lost_shapes = lost_shapes(&mut self.tables).await?;
+        self.begin_migrations(before, steps).await
     }
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
         // The queued and the remembered rows have the columns from before the change.
         self.flush().await?;
         self.batch.forget_old();
+        self.migrate().await?;
 
         let ends_step = self.altering.ends_step();
         let engine = self.connection().syntax().engine;
@@ -708,14 +702,10 @@ impl WriteConnection for Writer {
             self.change_managed(change, schemas).await?;
         } else {
             self.altering.end_mirrored(&mut self.tables).await?;
-            // Even a change that fails may have committed DDL, after which the entry cannot be refused.
             self.redefined.extend(drift::redefined(before, change));
-            let changed = self
-                .altering
+            self.altering
                 .change(&mut self.tables, change, schemas)
-                .await;
-            self.can_roll_back = self.altering.can_roll_back();
-            changed?;
+                .await?;
         }
         if ends_step {
             self.altering.end_mirrored(&mut self.tables).await?;
@@ -729,6 +719,7 @@ impl WriteConnection for Writer {
         if !self.tables.is_mirror {
             self.survey(altering.is_reimport).await?;
             altering.end(&mut self.tables, after).await?;
+            self.end_migrations().await?;
         }
         self.finish_mirrored(&Arc::new(after.clone()))
             .await

@@ -227,10 +227,11 @@ impl WriteExecutor<'_> {
                 Error::unavailable("the schema cannot be changed while the source is not in sync");
             return Err(error.hint("pyql.source says why it is not."));
         }
+        let stored = transaction.stored_schema(&self.schema);
         let request = SourceRequest::Accept {
-            schema: transaction.stored_schema(&self.schema).clone(),
+            schema: stored.clone(),
             changes: [transaction.draft().changes(), changes].concat(),
-            has_written: transaction.has_written_rows(),
+            has_written: transaction.rows().has_changed(stored),
         };
         let asked = self.wait_limits.wait(cluster, async {
             let answer = source.endpoint.ask_source(request).await.map(drop);

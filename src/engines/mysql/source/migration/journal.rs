@@ -1,0 +1,171 @@
+//! Records what a migration is about to do, and completes or undoes it from that record.
+//!
+//! Both compare the tables with the journal, so they need not know how far the migration has come.
+
+use std::collections::BTreeMap;
+
+use pyql_db_server::connection::Result;
+use pyql_engine::StorageError;
+use pyql_source::engine::Queries;
+use pyql_source::migration::JOURNAL;
+use pyql_source::state;
+use pyql_types::id::TableId;
+use pyql_types::name::quote;
+use serde::{Deserialize, Serialize};
+
+use super::definition::Definition;
+use super::transition::{Transition, reference_statements, renaming};
+use super::{DROPPED_COLUMN, MOVED_TABLE, run_all};
+use crate::source::connection::SourceConnection;
+use crate::source::fence;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Journal {
+    pub(super) tables: BTreeMap<TableId, JournaledTable>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct JournaledTable {
+    /// A trigger of the table's write fence. It finds the table under any name, and never the owner's.
+    pub(super) trigger: String,
+    /// The definitions that the table may have by now. The first is that from before the migration, or
+    /// that of a new table under its provisional name.
+    pub(super) states: Vec<Definition>,
+    pub(super) is_new: bool,
+    pub(super) is_dropped: bool,
+}
+
+impl JournaledTable {
+    /// Gives the columns that the server has now their slots.
+    pub(super) fn identify(&self, found: &mut Definition) -> Result<()> {
+        let names = |table: &Definition| {
+            table
+                .fields
+                .iter()
+                .map(|own| own.name.clone())
+                .collect::<Vec<_>>()
+        };
+        let Some(state) = self.states.iter().find(|own| names(own) == names(found)) else {
+            return Err(StorageError::failed(format!(
+                "another program has changed the columns of table {} during a migration. Undo that change",
+                found.name
+            )));
+        };
+        for (field, known) in found.fields.iter_mut().zip(&state.fields) {
+            field.slot = known.slot;
+        }
+        Ok(())
+    }
+
+    /// The old definition, with the indexes and constraints that the owner has added since.
+    fn restored(&self, found: &Definition) -> Definition {
+        let is_known = |name: &str| {
+            self.states.iter().any(|state| {
+                state.parts.iter().any(|own| own.name == name)
+                    || state.references.iter().any(|own| own.name == name)
+            })
+        };
+        let mut old = self.states[0].clone();
+        old.parts.extend(
+            found
+                .parts
+                .iter()
+                .filter(|own| !is_known(&own.name))
+                .cloned(),
+        );
+        old.references.extend(
+            found
+                .references
+                .iter()
+                .filter(|own| !is_known(&own.name))
+                .cloned(),
+        );
+        old.index_references();
+        old
+    }
+}
+
+impl Journal {
+    pub(super) async fn load(connection: &mut SourceConnection) -> Result<Journal> {
+        let (_, mut journal) = state::get::<Journal>(connection, JOURNAL)
+            .await?
+            .unwrap_or_default();
+        // The first state is used without a check.
+        journal.tables.retain(|_, table| !table.states.is_empty());
+        Ok(journal)
+    }
+
+    /// Commits the journal with the open transaction.
+    pub(super) async fn commit(&self, connection: &mut SourceConnection) -> Result<()> {
+        let sql = state::put_statements(connection.syntax(), JOURNAL, 0, self)?;
+        connection.run(&format!("{sql}; COMMIT")).await.map(drop)
+    }
+
+    /// The tables that exist, with their present names.
+    async fn located(
+        &self,
+        connection: &mut SourceConnection,
+    ) -> Result<Vec<(&JournaledTable, String)>> {
+        let mut names = fence::fenced_tables(connection).await?;
+        let tables = self.tables.values();
+        Ok(tables
+            .filter_map(|table| Some((table, names.remove(&table.trigger)?)))
+            .collect())
+    }
+
+    pub(super) async fn complete(&self, connection: &mut SourceConnection) -> Result<()> {
+        for (table, name) in self.located(connection).await? {
+            let statement = if table.is_dropped {
+                Some(format!("DROP TABLE {}", quote(&name)))
+            } else {
+                let from = &Definition::read(connection.session().await?, &name).await?;
+                let hidden = from
+                    .fields
+                    .iter()
+                    .filter(|own| own.name.starts_with(DROPPED_COLUMN));
+                let clauses = hidden.map(|own| format!("DROP COLUMN {}", quote(&own.name)));
+                Transition { from, to: from }.statement(clauses.collect())
+            };
+            run_all(connection, statement.as_slice()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<()> {
+        let located = self.located(connection).await?;
+        let names: Vec<_> = located
+            .iter()
+            .map(|(table, name)| [&**name, &table.states[0].name])
+            .collect();
+        let renaming = renaming(&names, &connection.syntax().own(MOVED_TABLE));
+        run_all(connection, renaming.as_slice()).await?;
+
+        // A foreign key that is added again can replace its index, which the second round restores.
+        let is_mariadb = connection.session().await?.is_mariadb;
+        for _ in 0..2 {
+            let mut pairs = Vec::new();
+            for (table, _) in located.iter().filter(|(table, _)| !table.is_new) {
+                let mut found =
+                    Definition::read(connection.session().await?, &table.states[0].name).await?;
+                table.identify(&mut found)?;
+                pairs.push((table.restored(&found), found));
+            }
+            let all: Vec<_> = pairs
+                .iter()
+                .map(|(to, from)| Transition { from, to })
+                .collect();
+            let [mut statements, additions] = reference_statements(&all);
+            let new = self.tables.values().filter(|table| table.is_new);
+            statements.extend(
+                new.map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name))),
+            );
+            statements.extend(
+                all.iter()
+                    .filter_map(|own| own.statement(own.clauses(is_mariadb))),
+            );
+            statements.extend(additions);
+            run_all(connection, &statements).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Finds the clauses of ALTER TABLE that lead from one definition to another. A migration and its undo
+//! are such transitions, in opposite directions.
+
+use std::collections::BTreeMap;
+
+use pyql_types::name::{joined, quote};
+
+use super::definition::{Definition, Part, PartKind, Reference, Renames, names, renamed};
+use crate::names::folded;
+
+/// Two definitions of one table, which keeps its name in between.
+#[derive(Clone, Copy)]
+pub(super) struct Transition<'a> {
+    pub(super) from: &'a Definition,
+    pub(super) to: &'a Definition,
+}
+
+impl Transition<'_> {
+    /// One statement, which the server makes atomically. `None` without clauses.
+    pub(super) fn statement(self, clauses: Vec<String>) -> Option<String> {
+        let name = quote(&self.from.name);
+        (!clauses.is_empty()).then(|| format!("ALTER TABLE {name} {}", joined(clauses)))
+    }
+
+    /// The clauses for all but the foreign keys.
+    pub(super) fn clauses(self, is_mariadb: bool) -> Vec<String> {
+        let mut clauses = self.column_clauses();
+        clauses.extend(self.part_clauses(is_mariadb));
+        clauses
+    }
+
+    /// The new names of the columns that get one. That of a dropped column is empty.
+    pub(super) fn renames(self) -> Renames {
+        let renames = self.from.fields.iter().filter_map(|old| {
+            let new = self.to.in_slot(old.slot).map_or("", |new| &new.name);
+            (new != old.name).then(|| (folded(&old.name), new.to_owned()))
+        });
+        renames.collect()
+    }
+
+    fn column_clauses(self) -> Vec<String> {
+        let fields = self.from.fields.iter();
+        let dropped = fields.filter(|old| self.to.in_slot(old.slot).is_none());
+        let mut clauses: Vec<_> = dropped
+            .map(|old| format!("DROP COLUMN {}", quote(&old.name)))
+            .collect();
+        let renames = self.renames();
+        let is_affected = |sql: &String| {
+            names(sql)
+                .iter()
+                .any(|own| renames.contains_key(&folded(own)))
+        };
+        let mut place = "FIRST".to_owned();
+        for new in &self.to.fields {
+            match self.from.in_slot(new.slot) {
+                None => clauses.push(format!("ADD COLUMN {new} {place}")),
+                Some(old)
+                    if old.attributes != new.attributes
+                        || old.attributes.values().any(is_affected) =>
+                {
+                    clauses.push(format!("CHANGE {} {new}", quote(&old.name)));
+                }
+                Some(old) if old.name != new.name => {
+                    clauses.push(format!(
+                        "RENAME COLUMN {} TO {}",
+                        quote(&old.name),
+                        quote(&new.name)
+                    ));
+                }
+                Some(_) => {}
+            }
+            place = format!("AFTER {}", quote(&new.name));
+        }
+        clauses
+    }
+
+    /// The server appends new parts to those of their kind. So a part stays only if all that precede it
+    /// stay too, which gives a table its old order after an undo.
+    fn part_clauses(self, is_mariadb: bool) -> Vec<String> {
+        let renames = self.renames();
+        let is_same = |old: &Part, new: &Part| {
+            // MySQL does not follow a renamed column in an expression.
+            old.kind == new.kind
+                && renamed(&old.body, &renames) == new.body
+                && (is_mariadb || !old.has_expression() || old.body == new.body)
+        };
+        let is_free =
+            |name: &str, table: &Definition| table.parts.iter().all(|own| own.name != name);
+        let may_become = |old: &Part, new: &Part| {
+            old.name == new.name
+                || old.kind != PartKind::Check
+                    && is_free(&old.name, self.to)
+                    && is_free(&new.name, self.from)
+        };
+
+        let mut clauses = Vec::new();
+        let mut dropped: BTreeMap<usize, &Part> = self.from.parts.iter().enumerate().collect();
+        let mut next: BTreeMap<&PartKind, usize> = BTreeMap::new();
+        for new in &self.to.parts {
+            let start = next.entry(&new.kind).or_default();
+            let mut later = dropped.range(*start..).map(|(at, old)| (*at, *old));
+            let Some((at, old)) = later.find(|(_, old)| may_become(old, new) && is_same(old, new))
+            else {
+                *start = usize::MAX;
+                clauses.push(format!("ADD {new}"));
+                continue;
+            };
+            *start = at;
+            dropped.remove(&at);
+            if old.name != new.name {
+                clauses.push(format!(
+                    "RENAME INDEX {} TO {}",
+                    quote(&old.name),
+                    quote(&new.name)
+                ));
+            }
+        }
+        let drops = dropped.into_values().map(|old| match old.kind {
+            PartKind::Primary => "DROP PRIMARY KEY".to_owned(),
+            PartKind::Check if is_mariadb => format!("DROP CONSTRAINT {}", quote(&old.name)),
+            PartKind::Check => format!("DROP CHECK {}", quote(&old.name)),
+            _ => format!("DROP INDEX {}", quote(&old.name)),
+        });
+        drops.chain(clauses).collect()
+    }
+
+    /// Whether these columns keep their names and types.
+    fn keeps(self, columns: &[String]) -> bool {
+        columns.iter().all(|name| {
+            let both = self.from.field(name).zip(self.to.field(name));
+            both.is_some_and(|(old, new)| old.slot == new.slot && old.has_type_of(new))
+        })
+    }
+}
+
+/// The statements that drop foreign keys before tables are altered, and those that add keys afterwards.
+/// The server refuses most changes of a column while it has a foreign key.
+pub(super) fn reference_statements(all: &[Transition<'_>]) -> [Vec<String>; 2] {
+    let mut drops = Vec::new();
+    let mut additions = Vec::new();
+    for table in all {
+        let changes = |key: &&Reference| {
+            let mut parents = all.iter().filter(|own| key.parent == [&*own.from.name]);
+            !(table.from.references.contains(key)
+                && table.to.references.contains(key)
+                && table.keeps(&key.columns)
+                && parents.all(|parent| parent.keeps(&key.parent_columns)))
+        };
+        let dropped = table.from.references.iter().filter(changes);
+        let dropped = dropped.map(|key| format!("DROP FOREIGN KEY {}", quote(&key.name)));
+        drops.extend(table.statement(dropped.collect()));
+        let added = table.to.references.iter().filter(changes);
+        additions.extend(table.statement(added.map(|key| format!("ADD {key}")).collect()));
+    }
+    [drops, additions]
+}
+
+/// Renames tables atomically, also if they exchange their names. `aside` begins an unused name.
+pub(super) fn renaming(pairs: &[[&str; 2]], aside: &str) -> Option<String> {
+    let moved = pairs.iter().filter(|[old, new]| old != new).enumerate();
+    let (away, back): (Vec<_>, Vec<_>) = moved
+        .map(|(number, [old, new])| {
+            let aside = format!("{aside}{number}");
+            (
+                format!("{} TO {aside}", quote(old)),
+                format!("{aside} TO {}", quote(new)),
+            )
+        })
+        .unzip();
+    // Without this setting, MariaDB may leave the foreign keys of other tables behind.
+    (!away.is_empty()).then(|| {
+        let list = joined([away, back].concat());
+        format!("SET foreign_key_checks = 1; RENAME TABLE {list}; SET foreign_key_checks = 0")
+    })
+}
