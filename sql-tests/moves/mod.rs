@@ -17,6 +17,7 @@ mod join_faults;
 mod large_objects;
 mod leaving;
 mod mysql;
+mod mysql_migrations;
 mod other_users;
 mod ownership;
 mod postgres;

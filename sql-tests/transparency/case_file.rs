@@ -22,6 +22,7 @@
 //! | `pages: QUERY` | reads all pages; `{offset}` in the query replaces `LIMIT 20 OFFSET …` at its end |
 //! | `fails SQLSTATE: SQL` | pyql must fail like this, whatever PostgreSQL does |
 //! | `returns VALUES: QUERY` | pyql must return these values, where PostgreSQL has no such collation |
+//! | `released VALUES: SQL` | runs in the source after the release, which must return these values, or an error with these words |
 //! | `restart:` | restarts the proxy |
 
 use std::path::Path;
@@ -78,6 +79,8 @@ pub(super) struct Case {
     pub(super) flags: Vec<String>,
     pub(super) says: Vec<String>,
     pub(super) steps: Vec<Step>,
+    /// The statements for the released source, each with its answer.
+    pub(super) released: Vec<(String, String)>,
 }
 
 impl Case {
@@ -98,6 +101,7 @@ impl Case {
             flags: Vec::new(),
             says: Vec::new(),
             steps: Vec::new(),
+            released: Vec::new(),
         }
     }
 
@@ -135,6 +139,7 @@ impl Case {
                 values: values.join(" "),
                 sql: text,
             }),
+            ["released", ref values @ ..] => self.released.push((text, values.join(" "))),
             ["restart"] => self.steps.push(Step::Restart),
             // A comment begins with a capital letter, so this is a misspelled directive.
             [word] if word.starts_with(char::is_lowercase) => panic!("unknown directive: {line}"),

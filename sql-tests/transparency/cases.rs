@@ -272,6 +272,19 @@ impl Comparison<'_> {
         for (table, detail) in rows {
             self.wrong.push(failure(&format!("table {table}"), detail));
         }
+        let mut source = Direct::open(&self.source_url)
+            .await
+            .expect("the source serves");
+        for (sql, expected) in &self.case.released {
+            match source.answer(sql).await {
+                Ok(found) if found == *expected => {}
+                Err(error)
+                    if expected.contains(char::is_alphabetic) && error.contains(expected) => {}
+                found => self
+                    .wrong
+                    .push(failure(sql, format!("released: {found:?}, not {expected}"))),
+            }
+        }
         self.wrong
     }
 }

@@ -7,3 +7,4 @@ mod expected;
 mod life;
 mod matrix;
 mod postgres;
+mod random_migrations;

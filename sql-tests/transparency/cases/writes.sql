@@ -196,13 +196,17 @@ select * from k;
 insert into doc values (1, 'a', 1);
 select * from doc;
 
--- json-numbers [mysql mysql+pg] MySQL would store other numbers in a document
--- before: create table j (id int primary key, v json); create table k (v json);
--- reference: create table j (id int primary key, v jsonb); create table k (v jsonb);
--- fails 22000: insert into j values (1, '{"p": 19.90}');
--- fails 22000: insert into k values ('[123456789012345678901234567890]');
+-- json-numbers [mysql mysql+pg] MySQL stores the fractions in a document as doubles
+-- before: create table j (id int primary key, v json, n int); create table k (v json); insert into j values (0, json_array(1.50), 0);
+-- reference: create table j (id int primary key, v jsonb, n int); create table k (v jsonb); insert into j values (0, '[1.50]', 0);
+insert into j values (1, '{"p": 19.90}'); insert into k values ('[123456789012345678901234567890]');
+-- returns 19.9 123456789012345680000000000000: select j.v -> 'p', k.v -> 0 from j, k where id = 1;
+update j set v = '0.12345678901234567890123' where id = 1;
+-- returns 0.12345678901234568: select v from j where id = 1;
+delete from j where id = 1; delete from k;
 insert into j values (2, '{"p": 19.9, "q": [1.0, 0.0000001, 9007199254740993], "s": "19.90"}'); insert into k values ('["1.50"]');
--- fails 22000: update j set v = '0.12345678901234567890123';
+insert into j select 3, jsonb_build_object('a"\.', jsonb_agg((n / 7::float8 * 10 ^ (n % 40 - 30))::text::numeric)) from generate_series(1, 300) n;
+update j set n = 1, id = id + 10;
 select * from j, k;
 
 -- large-packet [maria] a statement would exceed max_allowed_packet, so that the server would close the connection
