@@ -122,8 +122,7 @@ async fn two_sources() {
     const OTHER: &str = "CREATE TABLE tags (id serial PRIMARY KEY, name text NOT NULL UNIQUE); INSERT INTO tags (name) VALUES ('a')";
     let mut upgrade = Upgrade::start(Kind::Postgres, &["--action=init"]).await;
     remove_mirror(&upgrade.in_sync().await, &upgrade.mirror_url).await;
-    upgrade.moved.bed.create("other", OTHER).await;
-    upgrade.mirror_url = upgrade.mirror_url.replace("/copy", "/other");
+    upgrade.use_as_mirror("other", OTHER).await;
     upgrade.mirror_flags = upgrade.flags;
     upgrade.forget_agent(Process::Mirror);
     let previous = previous_program();
@@ -238,6 +237,14 @@ impl Upgrade {
         slot.insert(Agent { child, log }).says("It joined").await
     }
 
+    /// Creates the database that the second agent gets at its next start.
+    async fn use_as_mirror(&mut self, name: &'static str, sql: &str) {
+        let source = (self.moved.name, self.moved.agent.take());
+        self.moved.create(name, sql).await;
+        self.mirror_url = self.moved.url();
+        (self.moved.name, self.moved.agent) = source;
+    }
+
     /// Stops an agent, and removes its directory.
     fn forget_agent(&mut self, process: Process) {
         match process {
@@ -274,8 +281,7 @@ impl Upgrade {
         previous.expect("the mirror is unchanged");
         remove_mirror(&self.in_sync().await, &self.mirror_url).await;
         self.forget_agent(Process::Mirror);
-        self.moved.bed.create("second_copy", "").await;
-        self.mirror_url = self.mirror_url.replace("/copy", "/second_copy");
+        self.use_as_mirror("second_copy", "SELECT 1").await;
         let joined = self.start_agent(Process::Mirror, crate::program()).await;
         joined.expect("an empty database joins");
     }
@@ -472,7 +478,7 @@ async fn proxy(kind: Kind, has_mirror: bool) {
     let oids = answer(&client, OIDS).await;
 
     if has_mirror && kind == Kind::Postgres {
-        remove_mirror(&proxy.admin().await, &mirror).await;
+        remove_mirror(&client, &mirror).await;
         proxy.databases[1] = format!("--mirror={}", server.create("second_copy").await);
     }
     proxy.restart().await;
