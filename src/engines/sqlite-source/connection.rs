@@ -25,6 +25,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Batch, Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::mpsc;
 
+use super::open_file::OpenFile;
 use super::query::ReaderState;
 use super::{spelling, values};
 
@@ -72,6 +73,9 @@ type Pages = mpsc::Receiver<Result<Vec<Row>>>;
 
 pub(super) struct FileConnection {
     connection: Arc<Mutex<Connection>>,
+    file: OpenFile,
+    /// Whether the file was found to be replaced or removed.
+    is_lost: bool,
     shard: Shard,
     runtime: Runtime,
     /// The pages of the open query. Its thread ends when they are not received any more.
@@ -143,6 +147,7 @@ impl FileConnection {
         let lock_path =
             pyql_sqlite::user_file::lock_path(path).with_extension(shard.name("pyql-lock"));
         pyql_vfs::checksum::exempt(path);
+        let file = OpenFile::at(path)?;
         let path = path.to_owned();
         let open = move || -> rusqlite::Result<Connection> {
             let connection = Connection::open_with_flags(
@@ -165,6 +170,8 @@ impl FileConnection {
         Ok(FileConnection {
             reader: ReaderState::of(&connection),
             connection: Arc::new(Mutex::new(connection)),
+            file,
+            is_lost: false,
             shard,
             runtime: runtime.clone(),
             query: None,
@@ -210,11 +217,39 @@ impl FileConnection {
         &mut self,
         work: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.end_query().await;
+        self.begin_call().await?;
         let connection = self.connection.clone();
         self.runtime
             .blocking(move || work(&connection.lock()))
             .await
+    }
+
+    /// See [`OpenFile::watch_log`].
+    pub(super) fn watch_log(&mut self) {
+        self.file.watch_log();
+    }
+
+    /// Ends the open query, and fails unless the path still names the open file. The writer's COMMIT
+    /// is a call of its own.
+    async fn begin_call(&mut self) -> Result<()> {
+        self.end_query().await;
+        let checked = self.file.check();
+        if checked.is_err() && !std::mem::replace(&mut self.is_lost, true) {
+            // The write-ahead log belongs to the old file. SQLite would apply it to the new file, and
+            // damage that.
+            let connection = self.connection.clone();
+            let empty_log = move || {
+                let connection = connection.lock();
+                if !connection.is_autocommit() {
+                    run(&connection, "ROLLBACK")?;
+                }
+                run(&connection, "PRAGMA wal_checkpoint(TRUNCATE)")
+            };
+            if let Err(error) = self.runtime.blocking(empty_log).await {
+                tracing::warn!(%error, "the write-ahead log of a replaced file is not empty");
+            }
+        }
+        checked
     }
 
     async fn end_query(&mut self) {
@@ -288,7 +323,7 @@ impl Queries for FileConnection {
     }
 
     fn is_closed(&self) -> bool {
-        false
+        self.is_lost
     }
 
     async fn run(&mut self, sql: &str) -> Result<u64> {
@@ -307,7 +342,7 @@ impl Queries for FileConnection {
     }
 
     async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
-        self.end_query().await;
+        self.begin_call().await?;
         let (sender, pages) = mpsc::channel(1);
         let connection = self.connection.clone();
         let sql = sql.to_owned();

@@ -167,6 +167,7 @@ impl WriteFence for FileConnection {
                     .map_err(storage_error)
             })
             .await?;
+            self.watch_log();
             self.is_writer = true;
         }
         Ok(())

@@ -11,6 +11,7 @@ mod catalog;
 mod connection;
 mod fence;
 mod layouts;
+mod open_file;
 mod query;
 mod spelling;
 mod typing;
