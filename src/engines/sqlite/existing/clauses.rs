@@ -5,35 +5,28 @@ use pyql_introspection::{Column, Constraint, Existing, Index, Table, translate};
 use pyql_types::Type;
 use pyql_types::name::quote;
 
+use super::table_sql::{ClauseKind, IndexSql, TableSql};
 use super::token::Token;
 
 /// Adds the checks and the expressions of generated columns to a table that has its columns.
-pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &mut Existing) {
-    let body = definition
-        .iter()
-        .position(|token| token.is("("))
-        .map_or(&[][..], |at| enclosed(&definition[at..]));
-    let mut depth = 0;
-    let parts: Vec<&[Token]> = body
-        .split(|token| enter(&mut depth, token) == 0 && token.is(","))
-        .collect();
-    // The columns come first.
-    for (column, part) in table.columns.iter_mut().zip(&parts) {
-        note_collation(column, part, &table.name, found);
+pub(super) fn add_expressions(definition: &TableSql, table: &mut Table, found: &mut Existing) {
+    for column in &mut table.columns {
+        note_collation(column, definition, &table.name, found);
     }
     // In PostgreSQL, one generated column cannot use another.
-    let generated = table
-        .columns
-        .iter()
-        .zip(&parts)
-        .filter(|(_, part)| after("AS", part).next().is_some());
+    let generated = definition.clauses(ClauseKind::Generated);
     let mut plain = table.clone();
-    plain.omit_columns(generated.map(|(column, _)| column.name.clone()).collect());
+    plain.omit_columns(
+        generated
+            .flat_map(|clause| clause.columns.clone())
+            .collect(),
+    );
     let mut omitted = Vec::new();
-    for (column, part) in table.columns.iter_mut().zip(&parts) {
-        let Some(sql) = after("AS", part).next() else {
+    for column in &mut table.columns {
+        let Some(clause) = definition.clause_of(&column.name, ClauseKind::Generated) else {
             continue;
         };
+        let sql = definition.expression(clause);
         column.generated = column
             .ty
             .as_ref()
@@ -50,17 +43,22 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
     }
     table.omit_columns(omitted);
     let object = |what: &str| format!("{what} of table {}", table.name);
-    for sql in after("CHECK", body) {
+    for clause in definition.clauses(ClauseKind::Check) {
+        let sql = definition.expression(clause);
         match translate::condition(&sql, Dialect::Sqlite, table) {
             Some(condition) if is_boolean_range(&condition, &table.columns) => {}
-            Some(condition) => table.constraints.push(Constraint::check(&condition)),
+            Some(condition) => table.constraints.push(Constraint {
+                name: clause.name.clone(),
+                ..Constraint::check(&condition)
+            }),
             None => found.omit(
                 &object("a check"),
                 &format!("{sql} may differ in PostgreSQL"),
             ),
         }
     }
-    for pair in body
+    for pair in definition
+        .tokens()
         .windows(2)
         .filter(|pair| pair[0].is("CONFLICT") && (pair[1].is("REPLACE") || pair[1].is("IGNORE")))
     {
@@ -71,15 +69,15 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
     }
 }
 
-fn note_collation(column: &mut Column, definition: &[Token], table: &str, found: &mut Existing) {
-    let mut depth = 0;
-    let outer: Vec<_> = definition
-        .iter()
-        .filter(|token| enter(&mut depth, token) == 0)
-        .collect();
-    let Some([_, Token::Word(name) | Token::Name(name) | Token::Text(name)]) =
-        outer.windows(2).find(|pair| pair[0].is("COLLATE"))
-    else {
+/// Whether an import makes a constraint of a check in a table with these columns.
+pub fn is_carried_check(sql: &str, table: &Table) -> bool {
+    translate::condition(sql, Dialect::Sqlite, table)
+        .is_some_and(|condition| !is_boolean_range(&condition, &table.columns))
+}
+
+fn note_collation(column: &mut Column, definition: &TableSql, table: &str, found: &mut Existing) {
+    let clause = definition.clause_of(&column.name, ClauseKind::Collate);
+    let Some(name) = clause.and_then(|clause| definition.name_after(clause, "COLLATE")) else {
         return;
     };
     let how = match name.to_uppercase().as_str() {
@@ -106,30 +104,19 @@ fn note_collation(column: &mut Column, definition: &[Token], table: &str, found:
 pub(super) fn index(
     name: &str,
     unique: bool,
-    definition: &[Token],
+    definition: &IndexSql,
     parts: &[(Option<String>, bool, String)],
     table: &Table,
 ) -> Option<Index> {
-    let body = definition
-        .iter()
-        .position(|token| token.is("("))
-        .map_or(&[][..], |at| enclosed(&definition[at..]));
-    let mut depth = 0;
-    let mut texts = body.split(|token| enter(&mut depth, token) == 0 && token.is(","));
     let mut keys = Vec::new();
-    for (column, descends, collation) in parts {
-        let text = texts.next().unwrap_or_default();
-        let text = &text[..text
-            .iter()
-            .position(|token| token.is("COLLATE") || token.is("ASC") || token.is("DESC"))
-            .unwrap_or(text.len())];
+    for (number, (column, descends, collation)) in parts.iter().enumerate() {
         let ignores_case = table
             .columns
             .iter()
             .any(|candidate| Some(&candidate.name) == column.as_ref() && candidate.ignores_case);
         let key = match column {
             Some(column) => quote(column),
-            None => translate::index_key(&written(text), Dialect::Sqlite, table)?,
+            None => translate::index_key(&definition.key(number), Dialect::Sqlite, table)?,
         };
         keys.push(match (collation.to_uppercase().as_str(), ignores_case) {
             ("BINARY", false) | ("NOCASE", true) => (format!("({key})"), *descends),
@@ -139,10 +126,10 @@ pub(super) fn index(
         });
     }
     let mut index = Index::over(&table.name, name.to_owned(), unique, keys.into_iter());
-    if let Some(at) = definition.iter().position(|token| token.is("WHERE")) {
+    if let Some(condition) = definition.condition() {
         index.definition += &format!(
             " WHERE {}",
-            translate::condition(&written(&definition[at + 1..]), Dialect::Sqlite, table)?
+            translate::condition(&condition, Dialect::Sqlite, table)?
         );
     }
     Some(index)
@@ -156,15 +143,8 @@ fn is_boolean_range(condition: &str, columns: &[Column]) -> bool {
     booleans.any(|column| condition == format!("{}::integer IN (0, 1)", quote(&column.name)))
 }
 
-/// The texts in the parentheses that follow a keyword.
-fn after(keyword: &str, tokens: &[Token]) -> impl Iterator<Item = String> {
-    let positions =
-        (1..tokens.len()).filter(move |at| tokens[at - 1].is(keyword) && tokens[*at].is("("));
-    positions.map(|at| written(enclosed(&tokens[at..])))
-}
-
 /// Returns the contents of the parentheses with which the tokens begin.
-fn enclosed(tokens: &[Token]) -> &[Token] {
+pub(super) fn enclosed(tokens: &[Token]) -> &[Token] {
     let mut depth = 0;
     let end = tokens
         .iter()

@@ -1,14 +1,18 @@
 //! Reads the tables of an SQLite database that other programs have created.
 //!
 //! Most comes from SQLite's pragmas. Checks, collations and conflict clauses are
-//! only in the text of CREATE TABLE, see [`token`].
+//! only in the text of CREATE TABLE, see [`table_sql`].
 //!
 //! SQLite accepts any value in any column. So whoever imports the rows chooses their types.
 
 mod clauses;
 pub mod programs;
+pub mod table_sql;
 mod token;
 
+use std::collections::HashSet;
+
+use pyql_catalog::generated::is_generated;
 use pyql_engine::StorageError;
 use pyql_introspection::translate::{self, Dialect};
 use pyql_introspection::{
@@ -19,8 +23,10 @@ use pyql_types::Type;
 use pyql_types::name::quote;
 use rusqlite::{Connection, Row, params};
 
-use token::{Token, tokens};
+use table_sql::{ClauseKind, IndexSql, TableSql};
+use token::Token;
 
+pub use clauses::is_carried_check;
 pub(super) use token::after_name;
 
 /// The prefix that a user's table gets when a replica's table needs its name.
@@ -111,12 +117,17 @@ impl SchemaReader<'_> {
                 ),
             }
         }
+        let sql = format!("SELECT name FROM {}.sqlite_schema", quote(self.schema));
+        let mut relations = self.rows(&sql, [], |row| row.get(0))?.into_iter().collect();
+        for table in &mut found.tables {
+            name_constraints(table, &mut relations);
+        }
         Ok(found)
     }
 
     fn table(&self, listed: &TableListRow, found: &mut Existing) -> Result<Table, StorageError> {
         let name = &listed.name;
-        let definition = tokens(&self.definition("table", name)?);
+        let definition = TableSql::parse(self.definition("table", name)?);
         let (mut columns, key) = self.columns(name, found)?;
         let mut table = Table {
             name: name.clone(),
@@ -139,8 +150,8 @@ impl SchemaReader<'_> {
         table.columns = columns;
         clauses::add_expressions(&definition, &mut table, found);
         self.add_indexes(&mut table, found)?;
-        self.add_foreign_keys(&mut table, &definition)?;
-        name_constraints(&mut table);
+        self.add_foreign_keys(&mut table, definition.tokens())?;
+        add_key_names(&mut table, &definition);
         Ok(table)
     }
 
@@ -231,10 +242,11 @@ impl SchemaReader<'_> {
                 } else {
                     String::new()
                 };
+                let definition = IndexSql::parse(definition);
                 let object = format!("index {} of table {}", index.name, table.name);
                 let reason = "its expressions, condition or collation may differ in PostgreSQL";
                 let name = index.name.trim_start_matches("sqlite_");
-                match clauses::index(name, index.unique, &tokens(&definition), &parts, table) {
+                match clauses::index(name, index.unique, &definition, &parts, table) {
                     Some(translated) => table.indexes.push(translated),
                     None if index.unique => found.omit(&object, reason),
                     None => found.note(&object, "ignored", reason),
@@ -374,9 +386,41 @@ fn default(sql: &str, ty: &Type) -> Option<String> {
     }
 }
 
-/// Gives the constraints the names that PostgreSQL would, as far as they fit.
-fn name_constraints(table: &mut Table) {
-    let mut taken = std::collections::HashSet::new();
+/// Gives the keys the names with which they were declared, by which migrations drop them.
+fn add_key_names(table: &mut Table, definition: &TableSql) {
+    for constraint in &mut table.constraints {
+        let (kind, parent) = match &constraint.kind {
+            ConstraintKind::PrimaryKey => (ClauseKind::PrimaryKey, ""),
+            ConstraintKind::Unique => (ClauseKind::Unique, ""),
+            ConstraintKind::ForeignKey { parent, .. } => (ClauseKind::ForeignKey, parent.as_str()),
+            ConstraintKind::Check | ConstraintKind::Limit => continue,
+        };
+        let mut clauses = definition.keys(kind, &constraint.columns, parent);
+        constraint.name = clauses.find_map(|clause| clause.name.clone());
+    }
+}
+
+/// Gives the constraints without a usable name the names that PostgreSQL would, as far as they fit.
+/// There a unique key is a relation, so its name must not be among the `relations`.
+fn name_constraints(table: &mut Table, relations: &mut HashSet<String>) {
+    let mut taken = HashSet::new();
+    for constraint in &mut table.constraints {
+        let is_primary = constraint.kind == ConstraintKind::PrimaryKey;
+        let is_relation = is_primary || constraint.kind == ConstraintKind::Unique;
+        constraint.name = constraint.name.take().filter(|name| {
+            (1..=MAX_NAME_BYTES).contains(&name.len())
+                && !is_generated(name)
+                && taken.insert(name.clone())
+                && (!is_relation || relations.insert(name.clone()))
+        });
+        if is_primary && let Some(name) = &constraint.name {
+            constraint
+                .definition
+                .insert_str(0, &format!("CONSTRAINT {} ", quote(name)));
+        }
+    }
+    relations.insert(format!("{}_pkey", table.name));
+
     for constraint in table
         .constraints
         .iter_mut()
@@ -402,10 +446,11 @@ fn name_constraints(table: &mut Table) {
                     .map_or_else(String::new, |number: u32| number.to_string())
             )
         });
-        constraint.name = constraint
-            .name
-            .take()
-            .or_else(|| names.find(|name| taken.insert(name.clone())));
+        let is_relation = constraint.kind == ConstraintKind::Unique;
+        let is_free = |name: &String| {
+            taken.insert(name.clone()) && (!is_relation || relations.insert(name.clone()))
+        };
+        constraint.name = constraint.name.take().or_else(|| names.find(is_free));
     }
 }
 

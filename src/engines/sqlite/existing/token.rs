@@ -1,5 +1,7 @@
 //! Tokenizes SQLite's SQL, to find in the text of CREATE TABLE what its pragmas do not report.
 
+use std::ops::Range;
+
 use pyql_introspection::tokens::{is_letter, split};
 use pyql_introspection::translate::Dialect;
 
@@ -31,6 +33,16 @@ impl Token {
         }
     }
 
+    /// The token without its quotes.
+    pub(super) fn text(&self) -> &str {
+        let (Token::Word(text)
+        | Token::Name(text)
+        | Token::Text(text)
+        | Token::Number(text)
+        | Token::Sign(text)) = self;
+        text
+    }
+
     /// Whether this is the keyword, which is given in upper case.
     pub(super) fn is(&self, keyword: &str) -> bool {
         match self {
@@ -47,6 +59,87 @@ pub(super) fn tokens(sql: &str) -> Vec<Token> {
         .into_iter()
         .map(Token::of)
         .collect()
+}
+
+/// The words and quoted names in an expression that may be columns.
+pub(super) fn names_in(tokens: &[Token]) -> impl Iterator<Item = &str> {
+    let may_be_column = move |at: &usize| {
+        let token = &tokens[*at];
+        let is_prefix = tokens.get(at + 1).is_some_and(|next| {
+            next.is("(") || next.is(".") || token.is("X") && matches!(next, Token::Text(_))
+        });
+        let is_type = tokens[..*at]
+            .last()
+            .is_some_and(|last| last.is("AS") || last.is("COLLATE"));
+        matches!(token, Token::Word(_) | Token::Name(_)) && !is_prefix && !is_type
+    };
+    (0..tokens.len())
+        .filter(may_be_column)
+        .map(|at| tokens[at].text())
+}
+
+/// A statement with its tokens. Ranges are positions of tokens.
+pub(super) struct Tokens {
+    pub(super) text: String,
+    pub(super) all: Vec<Token>,
+    /// The bytes of each token in the text.
+    spans: Vec<Range<usize>>,
+}
+
+impl Tokens {
+    pub(super) fn of(text: String) -> Tokens {
+        let located = split(&text, Dialect::Sqlite).into_iter().map(|token| {
+            let start = token.as_ptr().addr() - text.as_ptr().addr();
+            (Token::of(token), start..start + token.len())
+        });
+        let (all, spans) = located.unzip();
+        Tokens { text, all, spans }
+    }
+
+    /// The positions in a range that are not within its parentheses.
+    pub(super) fn outer(&self, range: Range<usize>) -> impl Iterator<Item = usize> {
+        let mut depth = 0;
+        range.filter(move |at| {
+            let is_outer = depth == 0;
+            depth += i32::from(self.all[*at].is("(")) - i32::from(self.all[*at].is(")"));
+            is_outer
+        })
+    }
+
+    /// The items between the commas of the first parentheses.
+    pub(super) fn first_list(&self) -> Vec<Range<usize>> {
+        let Some(open) = self.all.iter().position(|token| token.is("(")) else {
+            return Vec::new();
+        };
+        let mut items = Vec::new();
+        let mut start = open + 1;
+        for at in self.outer(start..self.all.len()) {
+            let is_last = self.all[at].is(")");
+            if is_last || self.all[at].is(",") {
+                items.push(start..at);
+                start = at + 1;
+            }
+            if is_last {
+                break;
+            }
+        }
+        items
+    }
+
+    /// Returns the text with some tokens replaced. An empty range inserts after the token before it.
+    pub(super) fn spliced(&self, range: Range<usize>, new: &str) -> String {
+        let end = self.spans[..range.end].last().map_or(0, |span| span.end);
+        let start = self.spans[range].first().map_or(end, |span| span.start);
+        let mut text = self.text[..start].trim_end_matches(' ').to_owned();
+        for part in [new, &self.text[end..]] {
+            if part.starts_with(|first: char| !first.is_ascii_whitespace() && !",)".contains(first))
+            {
+                text.push(' ');
+            }
+            text += part;
+        }
+        text
+    }
 }
 
 /// The part of a statement after the name with which it begins.
