@@ -2,7 +2,6 @@
 
 use super::{Kind, Move, STATE, failure, refused};
 use crate::harness::query::{answer, becomes, run};
-use crate::harness::sampling::rotate;
 use crate::harness::tests;
 
 const TABLES: &str = "CREATE TABLE keyed (id int PRIMARY KEY, n int); INSERT INTO keyed VALUES (1, 1), (2, 2), (3, NULL), (4, 4);";
@@ -72,5 +71,5 @@ tests! {
     #![ignore = "run by ./test"]
     computed_columns_are_added_to_postgresql: filled(&["--action=init"]).await,
     computed_columns_are_added_in_native_mode: filled(&["--action=init", "--no-embedded"]).await,
-    computed_columns_are_refused_for_mysql_and_sqlite: rotate(Kind::MYSQL_AND_FILE, unsupported),
+    computed_columns_are_refused_for_mysql: unsupported(Kind::Mysql).await,
 }

@@ -286,6 +286,17 @@ pub trait Catalog: Send {
     async fn alteration(&mut self, _step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
         Ok(Err("a schema change within a transaction".to_owned()))
     }
+
+    /// Makes a change that no list of statements can make, in the open transaction. An engine that
+    /// does so only checks the change in [`Catalog::alteration`].
+    async fn alter(&mut self, _step: SchemaStep<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Completes the changes of [`Catalog::alter`], once the transaction has written all its rows.
+    async fn end_alterations(&mut self, _after: &Arc<Schema>) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// What tells two versions of an object apart.

@@ -185,6 +185,14 @@ pub fn is_keyless(table: &Table) -> bool {
     !matches!(table.key, PrimaryKey::Declared { .. })
 }
 
+/// Whether a type is a `numeric` whose values a float holds exactly, so that SQLite can store them as
+/// numbers.
+pub fn fits_float(ty: &Type) -> bool {
+    /// The most digits of a decimal number that a float keeps.
+    const FLOAT_DIGITS: u16 = 15;
+    matches!(ty, Type::Numeric(Some((digits @ 1..=FLOAT_DIGITS, scale))) if (0..=*digits as i16).contains(scale))
+}
+
 /// Returns the layout of a table that the source must have.
 pub(crate) fn layout_of<'a>(layouts: &'a Layouts, table: &Table) -> Result<&'a Arc<Layout>> {
     layouts.get(&table.id).ok_or_else(|| {

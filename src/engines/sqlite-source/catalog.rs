@@ -1,9 +1,9 @@
 //! Reads and changes the definitions of a source file.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
-use pyql_catalog::change::SchemaChange;
 use pyql_catalog::generated::RANGE_LIMIT;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
@@ -297,18 +297,36 @@ impl Catalog for FileConnection {
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
-        // The type's digits are the unit of such numbers.
-        if let SchemaChange::SetType { table, column, .. } = step.change
-            && let Some(layout) = self.layouts(step.before).await?.get(table)
-            && let Some(position) = layout.table.position(*column)
-            && values::is_epoch(&layout.columns[position])
-        {
-            let construct = "another type for timestamps that are stored as numbers";
-            return Ok(Err(construct.to_owned()));
-        }
-        Ok(alter::translate(step).map(|now| Alteration {
-            now,
-            at_end: Vec::new(),
-        }))
+        Ok(alter::check(step).map(|()| Alteration::default()))
+    }
+
+    async fn alter(&mut self, step: SchemaStep<'_>) -> Result<()> {
+        let entries = self.syntax().own("source");
+        let change = step.change.clone();
+        let schemas = [step.first, step.before, step.after, step.last, step.end].map(Arc::clone);
+        let mut migration = std::mem::take(&mut self.migration);
+        let make = move |connection: &Connection| {
+            let [first, before, after, last, end] = &schemas;
+            let step = SchemaStep {
+                change: &change,
+                first,
+                before,
+                after,
+                last,
+                end,
+            };
+            migration.make(connection, &entries, step)?;
+            Ok(migration)
+        };
+        self.migration = self.with(make).await?;
+        Ok(())
+    }
+
+    async fn end_alterations(&mut self, after: &Arc<Schema>) -> Result<()> {
+        let entries = self.syntax().own("source");
+        let after = after.clone();
+        let migration = std::mem::take(&mut self.migration);
+        self.with(move |connection| Ok(migration.end(connection, &entries, &after)?))
+            .await
     }
 }

@@ -25,6 +25,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Batch, Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::mpsc;
 
+use super::alter::Migration;
 use super::open_file::OpenFile;
 use super::query::ReaderState;
 use super::{spelling, values};
@@ -88,6 +89,7 @@ pub(super) struct FileConnection {
     /// A version of the file's schema, and the tables that were found to be pyql's in it.
     pub(super) proven: (Option<i64>, BTreeSet<ObjectName>),
     pub(super) reader: ReaderState,
+    pub(super) migration: Migration,
 }
 
 /// Whether a statement failed because the file has never had an AUTOINCREMENT column.
@@ -172,6 +174,7 @@ impl FileConnection {
             connection: Arc::new(Mutex::new(connection)),
             file,
             is_lost: false,
+            migration: Migration::default(),
             shard,
             runtime: runtime.clone(),
             query: None,

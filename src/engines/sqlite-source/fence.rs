@@ -13,9 +13,12 @@ use pyql_source::{shard_tables, state};
 use pyql_sqlite::existing::programs;
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
+use rusqlite::Connection;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::alter::Migration;
 use super::connection::{FileConnection, storage_error};
+use super::probes::texts;
 use super::values::text;
 
 /// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
@@ -23,6 +26,32 @@ pub(super) const PREFIX: &str = "guard_";
 
 /// The entry that says that the file had no write-ahead log.
 const HAD_JOURNAL: &str = "journal mode";
+
+/// Copies the triggers that [stay active](programs::Trigger::stays_active). Temporary triggers fire
+/// although those of the file are switched off.
+pub(super) fn copy_active_triggers(connection: &Connection) -> Result<()> {
+    drop_trigger_copies(connection).map_err(storage_error)?;
+    for trigger in programs::triggers(connection)? {
+        if trigger.stays_active() {
+            connection
+                .execute_batch(&trigger.as_temporary())
+                .map_err(storage_error)?;
+        }
+    }
+    Ok(())
+}
+
+/// Undoes [`copy_active_triggers`].
+pub(super) fn drop_trigger_copies(connection: &Connection) -> rusqlite::Result<()> {
+    for name in texts(
+        connection,
+        "SELECT name FROM sqlite_temp_schema WHERE type = 'trigger'",
+        [],
+    )? {
+        connection.execute_batch(&format!("DROP TRIGGER IF EXISTS temp.{}", quote(&name)))?;
+    }
+    Ok(())
+}
 
 impl FileConnection {
     pub(super) async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
@@ -151,22 +180,13 @@ impl WriteFence for FileConnection {
         self.stray_triggers(&Schema::empty()).await
     }
 
-    /// Temporary triggers fire although those of the file are switched off.
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
         if self.writer_lock.is_none() {
             self.writer_lock = self.lock()?;
         }
+        self.migration = Migration::default();
         if !self.is_writer {
-            self.with(|connection| {
-                let kept = programs::of_virtual_tables(connection)?;
-                let copies = kept.iter().map(|sql| {
-                    sql.replacen("CREATE TRIGGER", "CREATE TEMP TRIGGER IF NOT EXISTS", 1) + ";"
-                });
-                connection
-                    .execute_batch(&copies.collect::<String>())
-                    .map_err(storage_error)
-            })
-            .await?;
+            self.with(copy_active_triggers).await?;
             self.watch_log();
             self.is_writer = true;
         }

@@ -16,7 +16,6 @@ use super::spelling::{
     AS_READ, BETWEEN_CASES, CASELESS, IN_ANY_CASE, IN_ANY_CLASS, Spelling, Spellings, ordinal,
     parent_of,
 };
-use super::typing::DIGITS_TYPE;
 use super::values::{self, AS_TEXT};
 
 /// The name and the declared type of a column, and whether it is generated.
@@ -92,6 +91,22 @@ pub(super) fn read(connection: &Connection, entries: &str, schema: &Schema) -> R
         }
     }
     Ok(layouts)
+}
+
+/// Like [`read`], for one table.
+pub(super) fn of_table(
+    connection: &Connection,
+    entries: &str,
+    schema: &Schema,
+    table: &Arc<Table>,
+) -> Result<Option<Layout>> {
+    let spellings = Spellings::load(connection, entries)?;
+    LayoutReader {
+        connection,
+        schema,
+        spellings,
+    }
+    .layout(table)
 }
 
 struct LayoutReader<'a> {
@@ -245,7 +260,7 @@ fn unspelled(table: &Table, column: &Column, declared: &str) -> StoredColumn {
         .is_some_and(|key| key.contains(&column.id));
     let affinity = Affinity::of(declared);
     let (compared, sorted) = match ty {
-        Type::Numeric(_) if declared == DIGITS_TYPE => {
+        Type::Numeric(_) if affinity == Affinity::Text => {
             stored.form = values::DIGITS.to_owned();
             (None, "CAST({} AS REAL)")
         }

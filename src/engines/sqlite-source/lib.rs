@@ -12,6 +12,7 @@ mod connection;
 mod fence;
 mod layouts;
 mod open_file;
+mod probes;
 mod query;
 mod spelling;
 mod typing;

@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 
 use pyql_catalog::schema::{Column, ForeignKey, Schema, Table};
-use pyql_source::layout::{StoredColumn, stores_rows};
+use pyql_source::layout::{StoredColumn, fits_float, stores_rows};
 use pyql_types::encode::encode_key;
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
@@ -129,6 +129,30 @@ pub(super) fn ordinal(ty: &Type) -> Option<String> {
 /// Whether the values of a type have several spellings.
 fn is_spelled(ty: &Type) -> bool {
     *ty == Type::Bytea || ordinal(ty).is_some()
+}
+
+/// The form of a column that pyql creates.
+pub(super) fn new_form(ty: &Type) -> String {
+    match ty {
+        Type::Numeric(_) if !fits_float(ty) => values::DIGITS.to_owned(),
+        // This is the type of the columns with numbers of whole seconds.
+        Type::Timestamptz(Some(0)) => "0".to_owned(),
+        Type::Timestamp(_) | Type::Timestamptz(_) => values::timestamp_text(0, ty, ""),
+        _ => String::new(),
+    }
+}
+
+/// Makes the next survey choose the form of a column again.
+pub(super) fn forget(
+    connection: &Connection,
+    entries: &str,
+    table: &Table,
+    column: &Column,
+) -> Result<()> {
+    let sql = format!("DELETE FROM {entries} WHERE name = ?1");
+    connection
+        .execute(&sql, [entry_name(table, column)])
+        .map(drop)
 }
 
 /// What is known of the spellings in a column.
@@ -306,10 +330,7 @@ impl<'a> Spellings<'a> {
         };
         Ok(match &column.ty {
             Type::Bytea if has_text_default()? => AS_TEXT.to_owned(),
-            // This is the type of the columns with numbers of whole seconds.
-            Type::Timestamptz(Some(0)) => "0".to_owned(),
-            Type::Timestamp(_) | Type::Timestamptz(_) => values::timestamp_text(0, &column.ty, ""),
-            _ => String::new(),
+            ty => new_form(ty),
         })
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use pyql_catalog::generated::Assignment;
 use pyql_db_server::connection::Result;
 use pyql_introspection::{Column, Form};
-use pyql_source::layout::PLAIN;
+use pyql_source::layout::{PLAIN, fits_float};
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
@@ -19,9 +19,6 @@ use super::values::{DIGITS, decode, fraction_digits, printed, timestamp_text};
 
 /// A number of seconds since 1970 that no program means: it lies in the year 5138.
 const EPOCH_MAX: i64 = 100_000_000_000;
-
-/// The most digits of a decimal number that a float keeps.
-const FLOAT_DIGITS: u16 = 15;
 
 /// So many shapes of values in one column show that it has no single [`Form`].
 const SHAPES_MAX: usize = 3;
@@ -265,8 +262,7 @@ fn precision(declared: &str) -> Option<Type> {
     let (digits, scale) = numbers.split_once(',').unwrap_or((numbers, "0"));
     let digits = digits.trim().parse().ok()?;
     let scale = scale.trim().parse().ok()?;
-    ((1..=FLOAT_DIGITS).contains(&digits) && (0..=digits as i16).contains(&scale))
-        .then_some(Type::Numeric(Some((digits, scale))))
+    Some(Type::Numeric(Some((digits, scale)))).filter(fits_float)
 }
 
 /// The condition for the values of a column that SQLite stores without changing them, if there are others.

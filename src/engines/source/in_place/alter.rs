@@ -296,6 +296,7 @@ impl SchemaEntry {
                 .map_err(untranslatable)?;
             self.at_end.extend(at_end);
             self.make(tables, step, &now).await?;
+            tables.connection.alter(step).await?;
         }
 
         // A new table needs its write fence. With transactional DDL, `end` adds it, and otherwise the migration has.
@@ -354,6 +355,7 @@ impl SchemaEntry {
     pub(super) async fn end(mut self, tables: &mut Tables, after: &Schema) -> Result<()> {
         let connection = &mut *tables.connection;
         self.drops.finish(connection).await?;
+        connection.end_alterations(&tables.logged).await?;
         let syntax = connection.syntax();
         let mut statements = self.at_end;
         if syntax.has_transactional_ddl {

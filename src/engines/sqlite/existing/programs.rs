@@ -7,7 +7,7 @@ use pyql_types::name::quote;
 use rusqlite::Connection;
 
 use super::clauses::written;
-use super::token::{Token, tokens};
+use super::token::{Token, Tokens, tokens};
 
 /// The name, the table and the text of each object of a type that is not pyql's.
 fn objects(
@@ -46,9 +46,12 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
             Err(error) => found.note(&format!("view {name}"), "not carried", &error.to_string()),
         }
     }
-    let kept = of_virtual_tables(connection)?;
     // SQLite fires the newest trigger first.
-    for [name, table, sql] in objects(connection, "trigger", "rowid DESC")? {
+    for trigger in triggers(connection)?.into_iter().rev() {
+        let stays_active = trigger.stays_active();
+        let Trigger {
+            name, table, sql, ..
+        } = trigger;
         let mut names = found
             .tables
             .iter()
@@ -60,7 +63,7 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
         else {
             continue;
         };
-        if kept.contains(&sql) {
+        if stays_active {
             found.note(
                 &format!("trigger {name} of table {table}"),
                 "not carried",
@@ -74,7 +77,7 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
             .filter(|candidate| candidate.name == table)
             .flat_map(|table| &table.columns);
         let trigger = parts(
-            &tokens(&sql),
+            &sql.all,
             &columns.map(|column| &*column.name).collect::<Vec<_>>(),
         )
         .unwrap_or_default();
@@ -123,38 +126,77 @@ fn parts(all: &[Token], columns: &[&str]) -> Option<ForeignTrigger> {
     })
 }
 
-/// The texts of the triggers that write only to virtual tables, such as those of a full-text index.
-pub fn of_virtual_tables(connection: &Connection) -> Result<Vec<String>, StorageError> {
+/// A trigger of the file's owner.
+pub struct Trigger {
+    /// The name, without quotes.
+    pub name: String,
+    /// The table or view on which the trigger fires, in any case.
+    pub table: String,
+    /// The virtual tables that the trigger writes to. Empty if it does anything else.
+    pub filled: Vec<String>,
+    sql: Tokens,
+}
+
+impl Trigger {
+    /// Whether the trigger fires for pyql's writes, because it only fills virtual tables such as a
+    /// full-text index.
+    pub fn stays_active(&self) -> bool {
+        !self.filled.is_empty()
+    }
+
+    /// The statement that creates a temporary copy.
+    pub fn as_temporary(&self) -> String {
+        self.sql.spliced(1..1, "TEMP")
+    }
+
+    /// The tokens of the condition and the statements, without their quotes.
+    pub fn body(&self) -> impl Iterator<Item = &str> {
+        let all = self.sql.all.iter();
+        all.skip_while(|token| !token.is("WHEN") && !token.is("BEGIN"))
+            .map(Token::text)
+    }
+
+    /// The names after FROM and JOIN.
+    pub fn read_tables(&self) -> impl Iterator<Item = &str> {
+        let windows = self.sql.all.windows(4);
+        let found = windows.filter(|tokens| tokens[0].is("FROM") || tokens[0].is("JOIN"));
+        found.map(|tokens| tokens[if tokens[2].is(".") { 3 } else { 1 }].text())
+    }
+}
+
+/// Reads the triggers, the oldest first.
+pub fn triggers(connection: &Connection) -> Result<Vec<Trigger>, StorageError> {
     let mut tables = objects(connection, "table", "name")?;
     tables.retain(|[.., sql]| sql.starts_with("CREATE VIRTUAL"));
-    let is_virtual = |token: &Token| match token {
-        Token::Word(name) | Token::Name(name) | Token::Text(name) => tables
-            .iter()
-            .any(|table| table[0].eq_ignore_ascii_case(name)),
-        _ => false,
+    let virtual_table = |token: &Token| {
+        let mut names = tables.iter().map(|[name, ..]| name);
+        names
+            .find(|name| name.eq_ignore_ascii_case(token.text()))
+            .cloned()
     };
-    let fills_them = |sql: &String| {
-        let all = tokens(sql);
-        let body = &all[all
-            .iter()
-            .position(|token| token.is("BEGIN"))
-            .map_or(0, |at| at + 1)..all.len().saturating_sub(1)];
-        // The table of a write is among its first words.
-        let mut statements = body
+    // The table of a write is among its first words.
+    let written_table = |statement: &[Token]| {
+        let head = statement.iter().take(5);
+        head.take_while(|token| !["(", "SET", "SELECT"].iter().any(|word| token.is(word)))
+            .find_map(virtual_table)
+    };
+    let read = |[name, table, sql]: [String; 3]| {
+        let sql = Tokens::of(sql);
+        let begin = sql.all.iter().position(|token| token.is("BEGIN"));
+        let body = &sql.all[begin.map_or(0, |at| at + 1)..sql.all.len().saturating_sub(1)];
+        let statements = body
             .split(|token| token.is(";"))
             .filter(|statement| !statement.is_empty());
-        statements.all(|statement| {
-            !statement[0].is("SELECT")
-                && statement
-                    .iter()
-                    .take(5)
-                    .take_while(|token| !token.is("(") && !token.is("SET"))
-                    .any(is_virtual)
-        })
+        let filled: Option<Vec<String>> = statements.map(written_table).collect();
+        Trigger {
+            name,
+            table,
+            filled: filled.unwrap_or_default(),
+            sql,
+        }
     };
-    Ok(objects(connection, "trigger", "name")?
+    Ok(objects(connection, "trigger", "rowid")?
         .into_iter()
-        .map(|[.., sql]| sql)
-        .filter(fills_them)
+        .map(read)
         .collect())
 }
