@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{FileConnection, storage_error};
 use super::spelling::Spellings;
-use super::{alter, layouts, typing, values};
+use super::{alter, first_check, layouts, typing, values};
 
 fn fingerprint(connection: &Connection) -> Result<u64> {
     let sql = "SELECT coalesce(group_concat(sql, ';' ORDER BY name), '') FROM sqlite_schema WHERE instr(name, '_pyql_') <> 1";
@@ -188,6 +188,7 @@ impl Catalog for FileConnection {
                 .stream_obstacles
                 .push("a SQLite file does not record its changes.".to_owned());
             check_closure(connection, &found, report)?;
+            first_check::run(connection, &found, report)?;
             name_remainder(connection, report).map_err(storage_error)?;
             Ok(examined)
         })

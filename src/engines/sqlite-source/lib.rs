@@ -10,6 +10,7 @@ mod bounds;
 mod catalog;
 mod connection;
 mod fence;
+mod first_check;
 mod layouts;
 mod open_file;
 mod probes;
