@@ -16,6 +16,7 @@ use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
+use pyql_types::write::Write;
 use pyql_types::{Row, Value};
 
 use super::index_builder::IndexBuilder;
@@ -262,6 +263,10 @@ pub trait WriteConnection: Send {
     async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
         self.write(changes).await
     }
+
+    /// Shows logged writes before their net changes are written, which do not tell a new key from a
+    /// new row.
+    fn note_writes(&mut self, _schema: &Schema, _writes: &[Write]) {}
 
     /// Reports the errors of the writes so far that would otherwise come with the commit.
     async fn check_writes(&mut self) -> Result<()>;

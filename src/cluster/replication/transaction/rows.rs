@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_base::limits::Reservation;
+use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_plan::constraints::{Rules, UniqueKey, same_values};
 use pyql_transaction::conversion::SchemaChangeEffects;
 use pyql_types::Row;
+use pyql_types::id::TableId;
 use pyql_types::overlay::Overlay;
 
 use super::OpenTransaction;
@@ -43,10 +45,23 @@ impl OpenTransaction {
             self.write_set_mut()
                 .put(rules, old_key, Some(old), in_place)?;
         }
-        match new {
-            Some((key, row)) => self.write_set_mut().put(rules, key, None, Some(row)),
-            None => Ok(()),
+        let Some((key, row)) = new else {
+            return Ok(());
+        };
+        self.write_set_mut().put(rules, key, None, Some(row))?;
+        if old.is_some() && self.is_in_sqlite_source(rules.table.id) {
+            self.write_set_mut().link_keys();
         }
+        Ok(())
+    }
+
+    /// Whether a SQLite source keeps a table in place, where a row has a rowid besides its key.
+    fn is_in_sqlite_source(&self, table: TableId) -> bool {
+        let definition = self.cluster.definition().ok();
+        let database = definition.and_then(|definition| definition.schema.adopter(table.0));
+        let source = database.and_then(|database| self.cluster.replicas.source_in(database));
+        !table.is_temporary()
+            && source.is_some_and(|source| source.endpoint.engine() == EngineKind::Sqlite)
     }
 
     /// The transaction's own rows as its queries see them, or `None` if there are none.

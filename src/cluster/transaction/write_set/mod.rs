@@ -11,6 +11,7 @@
 mod bulk;
 mod changes;
 mod history;
+mod key_changes;
 mod scratch;
 mod search;
 
@@ -52,6 +53,9 @@ pub struct WriteSet {
     /// The truncated tables.
     emptied: BTreeSet<TableId>,
     undo: Vec<Undo>,
+    /// The positions in `undo`, ascending, of the steps that insert the row which the step before
+    /// has deleted under another key.
+    new_keys: Vec<usize>,
     bytes: usize,
     /// Whether there are rows that the undo log does not cover.
     inherits: bool,
@@ -491,6 +495,8 @@ impl WriteSet {
         if let Some(bulk) = &mut self.bulk {
             return bulk.undo_to(mark as u64, step);
         }
+        self.new_keys
+            .truncate(self.new_keys.partition_point(|at| *at < mark));
         while self.undo.len() > mark {
             match self.undo.pop() {
                 Some(Undo::Row {
@@ -592,7 +598,8 @@ impl WriteSet {
     }
 
     /// Returns the writes to be logged. If a row's key changes, the list has a
-    /// deletion and an insertion, so that it can be split anywhere.
+    /// deletion and an insertion, so that it can be split anywhere, unless the keys
+    /// [were linked](WriteSet::link_keys).
     pub fn into_writes(mut self) -> Vec<Write> {
         let mut writes = Vec::new();
         if !self.emptied.is_empty() {
@@ -602,6 +609,7 @@ impl WriteSet {
         }
 
         let mut phases: [BTreeMap<TableId, Vec<RowChange>>; 3] = Default::default();
+        phases[1] = self.take_key_changes();
         let tables = &mut Arc::make_mut(&mut self.overlay).tables;
         // Rows that were only loaded are not in this map.
         for ((table, bytes), before) in std::mem::take(&mut self.before) {

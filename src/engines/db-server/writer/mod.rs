@@ -681,6 +681,7 @@ impl Writer {
         tables: &mut BTreeSet<TableId>,
     ) -> Result<(), StorageError> {
         self.partial.expect(writes)?;
+        self.session.note_writes(schema, writes);
         tables.extend(writes.iter().flat_map(Write::tables));
         if changes(writes) >= CHANGES_TOGETHER {
             self.load_missing(schema, true).await?;

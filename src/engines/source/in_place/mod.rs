@@ -14,6 +14,7 @@
 mod alter;
 mod batch;
 mod drops;
+mod key_changes;
 mod locate;
 mod managed;
 mod migrating;
@@ -22,6 +23,7 @@ mod mirrored;
 mod read_back;
 mod reader;
 mod referenced;
+mod reinsert;
 mod repair;
 mod replace;
 mod rows;

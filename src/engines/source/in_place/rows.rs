@@ -7,13 +7,16 @@
 use std::collections::BTreeMap;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::EngineKind;
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::batches;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::Row;
 use pyql_types::encode::row_hash;
 
+use super::key_changes::passes_keys_on;
 use super::locate::{SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
+use super::reinsert::reinsert;
 use crate::compare::key_text;
 use crate::engine::Queries;
 use crate::layout::{Assignment, Layout, PLAIN, is_keyless};
@@ -103,9 +106,16 @@ pub(super) async fn write(
     let deleted = &changes.deleted;
     writer.send(&Action::Delete, deleted, deleted).await?;
     let pairs = changes.updated.iter().cloned();
-    let (replaced, updated): (Vec<_>, Vec<_>) = pairs.partition(|pair| needs_insert(layout, pair));
+    let (replaced, mut updated): (Vec<_>, Vec<_>) =
+        pairs.partition(|pair| needs_insert(layout, pair));
     let (old, mut reinserted): (Vec<Row>, Vec<Row>) = replaced.into_iter().unzip();
     writer.send(&Action::Delete, &old, &old).await?;
+
+    let is_sqlite = writer.is_sqlite();
+    // With ON CONFLICT REPLACE, an UPDATE to a key that is still taken would not even fail.
+    if is_sqlite && passes_keys_on(&layout.table, &updated) {
+        writer.reinsert(&std::mem::take(&mut updated)).await?;
+    }
 
     let may_exchange = updated.len() > 1;
     if may_exchange {
@@ -114,9 +124,13 @@ pub(super) async fn write(
     match writer.update(&updated).await {
         Err(error) if may_exchange && error.data_error().is_some() => {
             writer.undo("exchange", error).await?;
-            let (old, new): (Vec<Row>, Vec<Row>) = updated.into_iter().unzip();
-            writer.send(&Action::Delete, &old, &old).await?;
-            reinserted.extend(new);
+            if is_sqlite {
+                writer.reinsert(&updated).await?;
+            } else {
+                let (old, new): (Vec<Row>, Vec<Row>) = updated.into_iter().unzip();
+                writer.send(&Action::Delete, &old, &old).await?;
+                reinserted.extend(new);
+            }
         }
         done => done?,
     }
@@ -155,6 +169,16 @@ struct TableWriter<'a> {
 }
 
 impl TableWriter<'_> {
+    fn is_sqlite(&self) -> bool {
+        self.connection.syntax().engine == EngineKind::Sqlite
+    }
+
+    async fn reinsert(&mut self, rows: &[(Row, Row)]) -> Result<()> {
+        let old: Vec<Row> = rows.iter().map(|(old, _)| old.clone()).collect();
+        let conditions = self.conditions(&old).await?;
+        reinsert(self.connection, self.layout, rows, &conditions).await
+    }
+
     async fn update(&mut self, rows: &[(Row, Row)]) -> Result<()> {
         for (set, (old, new)) in updates(self.layout, rows.to_vec()) {
             self.send(&Action::Update(set), &old, &new).await?;
@@ -223,7 +247,10 @@ impl TableWriter<'_> {
 
     async fn run(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
         let layout = self.layout;
-        if matches!(action, Action::Insert) || has_exact_key(layout) {
+        let key = layout.table.key_positions();
+        let changes_key = self.is_sqlite()
+            && matches!(action, Action::Update(set) if set.iter().any(|at| key.contains(at)));
+        if matches!(action, Action::Insert) || has_exact_key(layout) && !changes_key {
             let statement = Statement::Rows(target(layout, false), action.clone(), new.to_vec());
             return self.connection.exchange(&[statement]).await.map(drop);
         }
@@ -288,14 +315,7 @@ impl TableWriter<'_> {
                 return Ok(error);
             }
         }
-        let message = format!(
-            "table {} has not taken the change of a row: check its triggers and conflict clauses",
-            layout.name
-        );
-        let refusal = Error::new(SqlState::DATA_EXCEPTION, message);
-        Ok(StorageError::tampered(
-            Reason::from(error.to_string()).for_client(refusal),
-        ))
+        Ok(not_taken(layout, &error))
     }
 
     fn naming(&self, row: &Row, error: StorageError) -> StorageError {
@@ -313,6 +333,16 @@ impl TableWriter<'_> {
             failure: error.failure().cloned().map(Box::new),
         })
     }
+}
+
+/// The refusal for a statement that has found its row, and has not written it.
+pub(super) fn not_taken(layout: &Layout, error: &StorageError) -> StorageError {
+    let message = format!(
+        "table {} has not taken the change of a row: check its triggers and conflict clauses",
+        layout.name
+    );
+    let refusal = Error::new(SqlState::DATA_EXCEPTION, message);
+    StorageError::tampered(Reason::from(error.to_string()).for_client(refusal))
 }
 
 fn is_about_rows(error: &StorageError) -> bool {

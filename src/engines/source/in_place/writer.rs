@@ -19,10 +19,12 @@ use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::id::{ClusterId, Index, TableId};
+use pyql_types::write::Write;
 use pyql_types::{Row, Type, Value};
 
 use super::alter::{SchemaEntry, is_made_in_place, lost_shapes};
 use super::batch::{Batch, OwnTables};
+use super::key_changes::KeyChanges;
 use super::managed::{ManagedChange, ReadableTables};
 use super::migrating::Migrating;
 use super::mirrored::Mirroring;
@@ -65,6 +67,7 @@ pub(super) struct Writer {
     pub(super) batch: Batch,
     pub(super) undo: UndoLog,
     pub(super) migrating: Migrating,
+    pub(super) key_changes: KeyChanges,
     pub(super) mirroring: Mirroring,
     /// Plans the renames of a repair. Only a source has one, since a mirror is filled anew.
     pub(super) planner: Option<Planner>,
@@ -92,6 +95,7 @@ impl Writer {
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
             batch: Batch::default(),
+            key_changes: KeyChanges::default(),
             undo: UndoLog::default(),
             sequences: SequenceEntries::default(),
             migrating: Migrating::default(),
@@ -347,13 +351,14 @@ impl Writer {
         self.undo.note(&layout, changes, &old);
 
         // Queued statements share a round trip with the commit, where nobody can react to their
-        // results. So there are six reasons to take the slow path, and write at once:
+        // results. So there are seven reasons to take the slow path, and write at once:
         // - `at_once`: the caller looks for the transaction that the source refuses, or the rows
         //   belong to a schema change.
         // - `emptied`: the DELETE of all rows is sent by itself, and must follow the queued
         //   statements.
         // - `needs_counts`: the key may not find exactly its row, so the written rows must be
         //   counted.
+        // - `changes_keys`: a queued UPDATE would look for the row under its new key.
         // - `exchanges_values`: a row that the log removes and adds has become an UPDATE, since it
         //   takes a unique value from another row. If the source refuses that, it is deleted and
         //   inserted after all.
@@ -361,6 +366,7 @@ impl Writer {
         // - `returned`: the INSERT must return what the source stores.
         let needs_counts = !old.is_empty() && !rows::has_exact_key(&layout);
         let mut paired = repair::pair(table, old, changes.new_rows().cloned().collect());
+        let changes_keys = self.pair_new_keys(changes, &mut paired).await?;
         self.check_spellings(&layout, &paired).await?;
         let exchanges_values = paired.updated.len() > changes.updated.len();
         let mut updated = paired.updated.iter();
@@ -371,6 +377,7 @@ impl Writer {
         let at_once = at_once
             || changes.emptied
             || needs_counts
+            || changes_keys
             || exchanges_values
             || replaces_rows
             || !returned.is_empty();
@@ -601,6 +608,7 @@ impl WriteConnection for Writer {
         self.finish_changes().await?;
         let is_mirror = self.tables.is_mirror;
         self.batch = Batch::begin(self.connection().syntax(), applied, is_mirror);
+        self.key_changes = KeyChanges::default();
         self.undo = UndoLog::begin(applied);
         Ok(())
     }
@@ -662,6 +670,10 @@ impl WriteConnection for Writer {
 
     async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
         self.write_any(changes, true).await
+    }
+
+    fn note_writes(&mut self, schema: &Schema, writes: &[Write]) {
+        self.note_new_keys(schema, writes);
     }
 
     async fn check_writes(&mut self) -> Result<()> {
