@@ -48,6 +48,7 @@ mod published;
 mod refill;
 mod release;
 mod role_names;
+mod sqlite_source;
 mod verify;
 mod verify_views;
 mod work;
@@ -58,6 +59,7 @@ use pyql_base::runtime::TaskSet;
 use pyql_manager::NodeServices;
 
 pub use losses::left_out_of_mirror;
+pub use sqlite_source::differences_in_sqlite;
 
 /// Starts a driver in each term in which this node leads a data cluster.
 pub fn start(node_services: &Arc<NodeServices>, tasks: &TaskSet) {

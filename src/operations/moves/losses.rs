@@ -101,6 +101,9 @@ pub(crate) fn left_out_of_source(schema: &Schema, source: &Replica) -> Vec<Strin
             keys.map(|key| format!("the source lacks foreign key {} of table {name}", key.name)),
         );
     }
+    if source.engine == EngineKind::Sqlite {
+        notes.extend(crate::differences_in_sqlite(schema, source.endpoint));
+    }
     notes
 }
 

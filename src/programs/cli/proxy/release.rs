@@ -9,7 +9,7 @@ use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
-use pyql_catalog::{ClusterState, DatabasePlace, Replica, SequenceValues, User};
+use pyql_catalog::{ClusterState, DatabasePlace, EngineKind, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
 use pyql_node::recover::{StoppedState, stopped_state};
@@ -400,6 +400,11 @@ fn print_only_in_pyql(
         Role::Mirror(_) | Role::Free => None,
     };
     let mut notes = catalog.only_in_pyql(state.id, schema, imported, has_password);
+    if let Some(imported) = imported
+        && source.engine.engine() == EngineKind::Sqlite
+    {
+        notes.extend(pyql_moves::differences_in_sqlite(schema, imported.database));
+    }
     let mut all: Vec<_> = mirrors.iter().map(|mirror| mirror.database).collect();
     all.extend(matches!(role, Role::Mirror(_)).then_some(source));
     for mirror in all {
