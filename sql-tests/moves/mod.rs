@@ -26,6 +26,7 @@ mod promotion;
 mod proxy;
 mod proxy_faults;
 mod proxy_mysql;
+mod proxy_sqlite;
 mod pushdown;
 mod pushdown_races;
 mod random;

@@ -1,0 +1,220 @@
+-- Migrations and rows in a SQLite source. `../case_file.rs` describes the format.
+
+-- rebuild-keeps-the-rest [lite lite+pg] rowids, stored values, indexes, triggers, views, comments and the counter
+-- before: create table doc (k text primary key, /* not null */ body text default 'not null', loose, n int, at datetime, check (doc.n > 0)); create index doc_n on doc (n desc) where doc.n > 1; create view short as select k from doc;
+-- before: create virtual table search using fts5(body, content=doc); create trigger indexed after insert on doc begin insert into search (rowid, body) values (new.rowid, new.body); end;
+-- before: insert into doc (rowid, k, body, loose, n, at) values (7, 'a', 'apple', 5, 1, '2024-01-01T10:00'), (3, 'b', 'pear', 'x', 2, '2024-01-01 10:00:00.50');
+-- before: create table tag (id integer primary key autoincrement, k text references doc); insert into tag values (1, 'a'), (50, 'b'); delete from tag where id = 50; alter table tag add late int default 1;
+-- reference: create table doc (k text primary key, body text default 'not null', loose text, n bigint check (n > 0), at timestamp); create view short as select k from doc; insert into doc values ('a', 'apple', 5, 1, '2024-01-01 10:00'), ('b', 'pear', 'x', 2, '2024-01-01 10:00:00.5');
+-- reference: create table tag (id bigserial primary key, k text references doc, late bigint default 1); insert into tag values (1, 'a');
+alter table doc alter body set not null, alter n set default 4;
+alter table doc alter n type int using n * 10;
+alter table doc alter loose type varchar(9), alter body type varchar(30);
+begin; alter table doc alter body drop not null, alter at set default '2020-01-01'; insert into doc (k, body) values ('c', 'plum'); commit;
+alter table tag alter late set default 2;
+-- restart:
+select * from doc join short using (k) left join tag using (k);
+-- released 3 text 22 7 integer 16: select rowid, typeof(loose), length(at) from doc where k < 'c' order by 1
+-- released apple plum: select body from search('apple OR plum')
+-- released: insert into search (search, rank) values ('integrity-check', 1); insert into tag (k) values ('c')
+-- released 1 1 51 2: select id, late from tag
+-- released doc doc_n indexed: select name from sqlite_schema where tbl_name = 'doc' and sql is not null order by 1
+-- released 1: select count(*) from sqlite_schema where instr(sql, '(k text primary key, /* not null */ body text default ''not null'', loose, n int DEFAULT 4,')
+-- released ok: select * from pragma_integrity_check
+
+-- existing-constraints [lite lite+pg] constraints are found with and without names
+-- before: create table p (id int, constraint pk_p primary key (id)); insert into p values (1);
+-- before: create table t (id int primary key, a int constraint fk_a references p, b int references p on delete set null, c int unique, d int, constraint uq_d unique (d, c), constraint ck_d check (d > 0), check (c < d), check (c + 100 > d)); create index t_b on t (b); insert into t values (1, 1, 1, 1, 2);
+alter table t rename constraint t_check to ordered;
+alter table t rename constraint t_c_key to one_c;
+alter index t_b rename to by_b;
+alter table t drop constraint t_check1, drop constraint ck_d, drop constraint fk_a, drop constraint uq_d;
+insert into t values (2, 9, 1, -500, -1);
+alter table t alter constraint t_b_fkey deferrable initially deferred;
+alter table t drop constraint one_c;
+insert into t values (3, 9, 1, 1, 2);
+alter table p drop constraint pk_p cascade;
+insert into p values (1);
+alter table t add constraint small check (a < 5);
+alter table t add constraint small check (a < 5) not valid;
+alter table t alter a set default 1;
+select * from t, p;
+-- released ordered: insert into t values (4, 1, 1, 2, 1)
+-- released small: insert into t values (4, 5, 1, 1, 2)
+-- released NOT NULL: insert into p values (null)
+-- released: insert into t values (4, 2, 2, 1, 2); drop index by_b
+
+-- primary-keys [lite lite+pg] keys come and go
+-- before: create table a (n integer, s text); insert into a values (20, 'x'), (10, 'y'); create table w (k text primary key, n int) without rowid, strict; insert into w values ('a', 1); create table b (s text); insert into b values ('x');
+-- reference: create table a (n bigint, s text); insert into a values (20, 'x'), (10, 'y'); create table w (k text primary key, n bigint); insert into w values ('a', 1); create table b (s text); insert into b values ('x');
+alter table a add primary key (n);
+alter table w add price numeric(5, 2) default 1.5, add exact numeric default 1.50, add ok bool not null default true, add day date, alter n set default 3;
+alter table w drop constraint w_pkey, add primary key (n, k);
+insert into w (k) values ('a');
+alter table b add id serial primary key;
+insert into b values ('y');
+alter table b alter id type bigint;
+create table c (id serial primary key, n int not null); insert into c (n) values (5), (6);
+alter table c drop id;
+alter table c add primary key (n), alter n add generated by default as identity (start with 7);
+create table d (id serial primary key); insert into d default values;
+alter table d alter id drop default, alter id type text using 'k' || id;
+begin; create table gone (id serial primary key); drop table gone; commit;
+select * from a, w, b, c, d;
+-- released 1 20 2 10: select rowid, n from a order by 1
+-- released: insert into b (s) values ('z'); insert into c default values
+-- released 3 7: select max(id), max(n) from b, c
+
+-- new-types [lite lite+pg] values are converted, and defaults, checks and indexes follow
+-- before: create table t (id int primary key, s text, n int default 3 check (n >= 2), r double precision, d decimal, f int, at text, u text); insert into t values (1, '12', 10, 1.25, 2.5, 1, '2024-01-01 10:00', 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'), (2, null, 9, null, 1, 0, null, null); create table k (n int); insert into k values (1), (1);
+alter table t alter s type int using s::int + id, alter f type bool using f = 1, alter u type uuid using u::uuid;
+alter table t alter n type numeric(30, 2);
+alter table t alter r type numeric(6, 1), alter d type numeric(8, 2);
+alter table t alter at type timestamp using at::timestamp;
+alter table t alter at type timestamptz;
+insert into t (id, n, d) values (3, 100, 1.1);
+select * from t where u = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11' and f and at = '2024-01-01 10:00';
+alter table t alter at type date, alter r type numeric, alter id type text;
+alter table t alter s type smallint using s * 10000;
+alter table t alter d type text using d || left(random()::text, 0);
+alter table k alter n type text using 'n' || n;
+update k set n = n || '!';
+create type mood as enum ('sad', 'ok'); alter table t add m mood default 'ok' check (m in ('ok'));
+alter type mood rename value 'ok' to 'fine';
+alter type mood add value 'glad';
+insert into t (id) values ('04');
+select * from t, k;
+-- released integer text: select typeof(s), typeof(id) from t where id = '1'
+-- released CHECK: insert into t (id, n) values (5, 1)
+-- released: insert into t (id) values (5)
+-- released 3.00 fine: select n, m from t where id = '5'
+
+-- new-columns [lite lite+pg] unique, volatile and generated columns, which go again with their constraints
+-- before: create table t (id int primary key, ok boolean, n int unique references t check (n > 0), check (ok in (0, 1))); insert into t values (1, 1, 1), (2, 0, 2); create table k (n int); insert into k values (1), (1);
+-- reference: create table t (id bigint primary key, ok boolean, n bigint unique references t check (n > 0)); insert into t values (1, true, 1), (2, false, 2); create table k (n bigint); insert into k values (1), (1);
+alter table t add token uuid not null unique default gen_random_uuid(), add made timestamptz not null default now(), add r float8 default random(), add secret text default md5(random()::text), add place serial, add i int generated always as identity;
+alter table k add token uuid not null default gen_random_uuid(), add twice int generated always as (n * 2) stored;
+alter table t add code text unique, add price numeric(6, 2) default 0.1, add total numeric(8, 2) generated always as (price * 3) stored;
+alter table t add same int unique default 1;
+alter table t add must int not null;
+select count(distinct t.token), count(distinct k.token), count(distinct made), count(distinct r), sum(total), sum(twice) from t, k;
+update k set token = '00000000-0000-0000-0000-000000000000';
+alter table t drop token, drop made, drop r, drop secret, drop ok, drop n, alter total drop expression;
+begin; insert into k (n, token) select 7, token from k; alter table k add next int not null generated always as (n + 1) stored; update k set n = 9 where n = 1; delete from k where n = 7; commit;
+select * from t, k;
+-- released: insert into k (n) values (4)
+-- released 36 4 8: select length(token), substr(token, 15, 1), twice from k where n = 4
+-- released NOT NULL: insert into k values (5, null)
+
+-- new-definitions [lite] checks, defaults and numbers mean the same after the release
+create table t (id serial primary key, price numeric(10, 2) check (price between 0 and 1000), net numeric(10, 2), tax numeric(10, 2), state varchar(9) default 'a''\' || 'b' check (state not in ('x', 'y')), mail text check (mail like 'a%@_*' and length(trim(mail)) > 2 and mail = lower(mail)), starts date, ends timestamp, code char(3) check (code <> 'a'), n int default -1 - 2, check (price = net + tax), check (ends > starts), check (case when n > 0 then mail is not null else true end));
+create unique index one_mail on t (lower(mail)) where state is distinct from 'old';
+insert into t (price, net, tax, mail, starts, ends) values (0.3, 0.1, 0.2, 'a@b*', '2024-01-01', '2024-01-01 10:00'), (100, null, null, null, null, null), (9.5, null, null, null, null, null);
+create table due (id int, at timestamptz default now() + interval '30 days', day date default current_date - 7, later timestamp(3) default (now() at time zone 'utc' + interval '1 year 2 hours'), made timestamp default now(), word text default 'now()', fixed timestamptz default '2024-01-01 12:00+02');
+-- fails 0A000: alter table due add local timestamp default (now() at time zone 'Asia/Tokyo');
+-- fails 0A000: alter table t add check (mail ~ '^a+');
+select * from t;
+-- released 0.3 9.5 100: select price from t order by price
+-- released t_price_check: insert into t (price) values (1001)
+-- released t_state_check: insert into t (state) values ('x')
+-- released t_code_check: insert into t (code) values ('a  ')
+-- released t_mail_check: insert into t (mail) values ('a@bc')
+-- released one_mail: insert into t (mail) values ('a@b*')
+-- released CHECK: insert into t (starts, ends) values ('2024-01-01', '2024-01-01 00:00:00')
+-- released: insert into t default values; insert into due default values
+-- released a'\b -3: select state, n from t where id = 4
+-- released 1 1 1 now() 10: select at = datetime(made, '+30 days'), day = date(made, '-7 days'), later = datetime(made, '+1 year', 'floor', '+2 hours') || '.000', word, strftime('%H', fixed) from due
+
+-- long-migration [lite lite+pg] many changes between writes, as Django and Alembic send them
+-- before: create table author (id int primary key, name text); insert into author values (1, 'ann'), (2, null);
+begin;
+create table book (id bigint not null primary key generated by default as identity, title varchar(20) not null, pages int not null check (pages >= 0));
+insert into book (title, pages) values ('a', 1), ('b', 2);
+alter table book add author_id bigint default 1 not null constraint book_author references author (id) deferrable initially deferred; set constraints book_author immediate;
+alter table book alter author_id drop default;
+alter table author alter name set default ''; update author set name = '' where name is null; alter table author alter name set not null; alter table author alter name drop default;
+alter table book add constraint one_title unique (title, author_id); create index title_like on book (title varchar_pattern_ops);
+alter table book add seen timestamptz not null default now(); alter table book rename seen to read; alter table book alter read drop not null; update book set read = null;
+alter table author rename to writer; alter table book rename pages to length; alter table book alter length type numeric(5, 1) using length / 2.0;
+alter table book drop constraint book_pages_check; update book set length = -length, id = id + 10;
+commit;
+select * from book join writer on writer.id = author_id;
+-- released FOREIGN KEY: delete from writer
+-- released ok: select * from pragma_integrity_check
+
+-- refused-migrations [lite lite+pg] a change that would break an object of the file leaves no trace
+-- before: create table doc (id integer primary key, body text, n int); create virtual table search using fts5(body, content=doc, content_rowid=id); create trigger indexed after insert on doc begin insert into search (rowid, body) values (new.id, new.body); end; insert into doc values (1, 'a', 1);
+-- before: create table log (n int, m int); create trigger logged after delete on doc begin insert into log (n) values (old.n); end;
+-- reference: create table doc (id bigint primary key, body text, n bigint); insert into doc values (1, 'a', 1); create table log (n bigint, m bigint);
+-- flags: --set-aside
+-- fails 55000: begin; alter table doc alter n set not null; update doc set n = 2; alter table doc drop body; commit;
+-- fails 55000: alter table doc rename body to text;
+-- fails 55000: alter table doc rename to page;
+-- fails 55000: alter table doc alter n set default 1, alter body type text using upper(body);
+-- fails 55000: alter table doc rename n to number;
+-- fails 55000: alter table log drop n;
+-- fails 55000: drop table log;
+-- fails 22000: alter table doc alter n type float8 using 'NaN';
+insert into doc values (2, 'b', null);
+select * from doc;
+-- released 2: select rowid from search('b')
+-- released CREATE TABLE doc (id integer primary key, body text, n int): select sql from sqlite_schema where name = 'doc'
+
+-- new-keys [lite lite+pg] an updated row keeps its rowid and its other values
+-- before: create table t (k text primary key, u int unique, loose, body text); create virtual table search using fts5(body, content=t);
+-- before: create trigger i after insert on t begin insert into search (rowid, body) values (new.rowid, new.body); end; create trigger d after delete on t begin insert into search (search, rowid, body) values ('delete', old.rowid, old.body); end;
+-- before: create trigger u after update on t begin insert into search (search, rowid, body) values ('delete', old.rowid, old.body); insert into search (rowid, body) values (new.rowid, new.body); end;
+-- before: insert into t (rowid, k, u, loose, body) values (10, 'a', 1, 5, 'one'), (20, 'b', 2, '5', 'two'), (30, 'c', 3, 'x', 'three'), (40, 'd', 4, 1.5, 'four');
+-- before: create table child (k text references t on update cascade, n int, loose, primary key (k, n)); insert into child values ('a', 1, 5), ('a', 2, '5'), ('a', 9, 'x');
+-- reference: create table t (k text primary key, u bigint unique, loose text, body text); insert into t values ('a', 1, 5, 'one'), ('b', 2, 5, 'two'), ('c', 3, 'x', 'three'), ('d', 4, 1.5, 'four');
+-- reference: create table child (k text references t on update cascade, n bigint, loose text, primary key (k, n)); insert into child values ('a', 1, 5), ('a', 2, 5), ('a', 9, 'x');
+update t set k = 'z', body = 'first' where k = 'a';
+begin; update t set u = -u; update t set u = 5 + u; commit;
+begin; update t set k = 'y' where k = 'b'; update t set k = 'b' where k = 'd'; update t set k = 'd' where k = 'y'; commit;
+begin; update child set n = 3 where n = 2; update child set n = 2 where n = 1; commit;
+begin; savepoint s; update t set k = 'q' where k = 'b'; rollback to s; delete from t where k = 'c'; update t set k = 'c' where k = 'd'; insert into t values ('d', 9, 5, 'five'); commit;
+begin; update t set k = 'e' where k = 'd'; delete from t where k = 'e'; insert into t values ('f', 9, 5, 'six'); update t set k = 'e' where k = 'f'; commit;
+select * from t left join child using (k);
+-- released 10 z integer 20 c text 40 b real 41 e text: select rowid, k, typeof(loose) from t order by 1
+-- released 1 2 integer 2 3 text 3 9 text: select rowid, n, typeof(loose) from child order by 1
+-- released: insert into search (search, rank) values ('integrity-check', 1)
+
+-- exchanged-values [lite] in tables whose rowid is the key, is missing, or is all that they have
+-- before: create table a (id integer primary key, u int unique, loose); create table b (id int primary key, u int unique, loose) without rowid; create table c (id int, u int unique, loose); insert into a values (1, 1, 5), (2, 2, 'x'), (3, 7, 'y'); insert into b select * from a; insert into c select * from a;
+-- reference: create table a (id bigint primary key, u bigint unique, loose text); insert into a values (1, 1, 5), (2, 2, 'x'), (3, 7, 'y'); create table b as table a; create table c as table a;
+begin; update a set u = -u, id = -id; update b set u = -u; update c set u = -u where u < 3; update a set u = 3 + u, id = 3 + id; update b set u = 3 + u; update c set u = 3 + u where u < 3; commit;
+-- released 2 integer integer integer 1: select a.id, typeof(a.loose), typeof(b.loose), typeof(c.loose), c.rowid from a join b using (u) join c using (u) where u = 2
+
+-- emptied-table [lite] a table remembers that its dates are milliseconds
+-- before: create table t (id int primary key, at datetime); insert into t values (1, 1700000000123); create virtual table seen using fts5(ms); create trigger noted after insert on t begin insert into seen values (new.at); end;
+-- reference: create table t (id bigint primary key, at timestamptz(3)); insert into t values (1, null);
+delete from t;
+create index t_at on t (at);
+alter table t alter at set default now(), add check (at > '2020-01-01');
+-- restart:
+insert into t values (2, '2024-01-01 00:00:00.5');
+truncate t;
+-- released 1704067200500: select ms from seen
+-- released: insert into t (id) values (3)
+-- released integer 13: select typeof(at), length(at) from t
+
+-- trigger-order [lite may-refuse] triggers of two tables fill one index
+-- before: create table note (id integer primary key, body text); create table label (note int, name text); create virtual table search using fts5(body, labels);
+-- before: create trigger noted after insert on note begin insert into search (rowid, body) values (new.id, new.body); end; create trigger labeled after insert on label begin update search set labels = new.name where rowid = new.note; end;
+-- reference: select
+-- says: --accept trigger-order:labeled --accept trigger-order:noted
+
+-- own-functions [lite may-refuse] tables that only their application can write
+-- before: create table a (s text); create index a_s on a (s collate nocase); create table b (s text check (length(s))); create table c (s text); create virtual table search using fts5(s); create trigger c_s after insert on c begin insert into search values (stem(new.s)); end;
+-- before: pragma writable_schema = on; update sqlite_schema set sql = replace(replace(sql, 'nocase', 'localized'), 'length', 'valid')
+-- reference: select
+-- says: table a: INSERT fails
+-- says: table b: INSERT fails
+-- says: table c: INSERT fails
+
+-- equal-keys [lite+pg may-refuse] keys that differ only for SQLite
+-- before: create table a (name text collate nocase primary key); insert into a values ('Émile'), ('émile'); create table b as select * from a; create unique index b_name on b (lower(name)) where name <> ''; create table c (k primary key); insert into c values (5), ('5');
+-- reference: select
+-- says: table a: its unique key
+-- says: table b: its unique key
+-- says: table c: its unique key
