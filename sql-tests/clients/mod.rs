@@ -26,6 +26,14 @@ tests! {
     published_netbox_works_unmodified_nightly: drivers::netbox_works().await,
     published_applications_work_through_the_proxy_nightly: drivers::applications_work_through_proxy(),
     published_migrations_survive_a_lost_source_nightly: drivers::migrations_survive_lost_source(),
+    published_migrations_reach_a_sqlite_source_nightly: {
+        let files = directory();
+        drivers::migrations_reach_source(|name| {
+            let path = files.path().join(format!("{name}.db"));
+            std::fs::write(&path, "").expect("an empty database is created");
+            format!("sqlite:{}", path.display())
+        })
+    },
 }
 
 /// The drivers are clients of a follower.

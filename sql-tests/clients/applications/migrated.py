@@ -33,6 +33,9 @@ from proxy import LATE, TROUBLE
 # The applications grant nothing themselves.
 GRANTS = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC"
 
+# A revision of Optuna converts these values.
+ODD_FLOATS = ["Infinity", "NaN", "-Infinity"]
+
 
 def sql(site, text):
     with psycopg.connect(site.url(), autocommit=True) as connection:
@@ -65,10 +68,10 @@ def optuna(site):
     upgrade("v1.3.0.a")
     sql(site, """
         INSERT INTO studies (study_name, direction) VALUES ('square', 'MINIMIZE');
-        INSERT INTO trials (study_id, number, state, value) VALUES (1, 0, 'COMPLETE', 0.25), (1, 1, 'COMPLETE', 'Infinity');
-        INSERT INTO trial_values (trial_id, step, value) VALUES (1, 0, 0.5), (1, 1, 'NaN'), (2, 0, '-Infinity');
+        INSERT INTO trials (study_id, number, state, value) VALUES (1, 0, 'COMPLETE', 0.25), (1, 1, 'COMPLETE', '%s');
+        INSERT INTO trial_values (trial_id, step, value) VALUES (1, 0, 0.5), (1, 1, '%s'), (2, 0, '%s');
         INSERT INTO trial_params (trial_id, param_name, param_value, distribution_json)
-        VALUES (1, 'x', 0.5, '{"name": "UniformDistribution", "attributes": {"low": -1, "high": 1}}')""")
+        VALUES (1, 'x', 0.5, '{"name": "UniformDistribution", "attributes": {"low": -1, "high": 1}}')""" % tuple(ODD_FLOATS))
     yield
     # Revision v2.4.0.a skips this table if it exists. Otherwise it creates an enum twice, which fails on PostgreSQL too.
     engine = sqlalchemy.create_engine(site.url("postgresql+psycopg2"), poolclass=sqlalchemy.NullPool)

@@ -11,6 +11,7 @@ import contextlib
 import importlib
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -86,6 +87,9 @@ def proxy(command, site):
     process = subprocess.Popen([*command, "--yes", "--data", site.directory / "proxy", *addresses], stdout=log.open("w"), stderr=subprocess.STDOUT)
     try:
         wait("the proxy serves", lambda: process.poll() is not None or "PostgreSQL: " in log.read_text())
+        # The URL of a SQLite file has no password.
+        if generated := re.search(r'The password of "app" is (.*?);', log.read_text()):
+            os.environ["PGPASSWORD"] = generated[1]
         with psycopg.connect(port=port, dbname=site.database, autocommit=True) as pyql:
             yield pyql
     except Exception:

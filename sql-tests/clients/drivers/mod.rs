@@ -126,6 +126,18 @@ pub(crate) fn migrations_survive_lost_source() -> Result<(), String> {
     run_with(&python, "../applications/migrated.py", &arguments)
 }
 
+/// Runs the migration histories of two applications through `pyql proxy` onto empty databases of
+/// another engine than PostgreSQL. `create` makes the database with a name, and returns its URL.
+pub(crate) fn migrations_reach_source(create: impl Fn(&str) -> String) -> Result<(), String> {
+    let python = environment("migrated", APPLICATIONS, IMPORTS)?;
+    let programs = Postgres::program("postgres").with_file_name("");
+    let programs = programs.to_string_lossy();
+    ["optuna", "wagtail"].into_iter().try_for_each(|name| {
+        let arguments = [crate::program(), &*programs, name, &create(name)];
+        run_with(&python, "../applications/migrated_source.py", &arguments)
+    })
+}
+
 /// Runs all applications but NetBox.
 pub(crate) async fn applications_work() -> Vec<String> {
     through_follower("applications", APPLICATIONS, IMPORTS).await
