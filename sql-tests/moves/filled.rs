@@ -50,8 +50,8 @@ async fn filled(flags: &[&str]) {
     assert_eq!(answer(&client, STATE).await, "in_sync");
 }
 
-async fn unsupported(kind: Kind) {
-    let mut moved = Move::new(kind, "shop", TABLES).await;
+async fn filled_in_mysql() {
+    let mut moved = Move::new(Kind::Mysql, "shop", TABLES).await;
     moved.join(&["--action=init"]).await;
     let client = moved.client().await;
     becomes(&client, STATE, "in_sync").await;
@@ -59,11 +59,16 @@ async fn unsupported(kind: Kind) {
         "int GENERATED ALWAYS AS (n) STORED",
         "int GENERATED ALWAYS AS IDENTITY",
         "serial",
-        "float8 DEFAULT random()",
     ] {
         let add = format!("ALTER TABLE keyed ADD a {column}");
-        refused(failure(&client, &add).await, "0A000");
+        run(&client, &add).await;
+        let values = "SELECT a FROM keyed WHERE id <> 3 ORDER BY id";
+        assert_eq!(moved.direct().await.run(values).await, "1 2 4");
+        run(&client, "CALL pyql.verify()").await;
+        run(&client, "ALTER TABLE keyed DROP a").await;
     }
+    let add = "ALTER TABLE keyed ADD a float8 DEFAULT random()";
+    refused(failure(&client, add).await, "0A000");
     assert_eq!(answer(&client, STATE).await, "in_sync");
 }
 
@@ -71,5 +76,5 @@ tests! {
     #![ignore = "run by ./test"]
     computed_columns_are_added_to_postgresql: filled(&["--action=init"]).await,
     computed_columns_are_added_in_native_mode: filled(&["--action=init", "--no-embedded"]).await,
-    computed_columns_are_refused_for_mysql: unsupported(Kind::Mysql).await,
+    computed_columns_are_added_to_mysql: filled_in_mysql().await,
 }

@@ -44,7 +44,7 @@ def row_differences(direct, twin, proxied):
 
 def definitions(url):
     """Describes a database by what all engines have in common."""
-    url = url.replace("postgres:", "postgresql+psycopg2:", 1).replace("sqlite:", "sqlite:///", 1)
+    url = url.replace("postgres:", "postgresql+psycopg2:", 1).replace("mysql:", "mysql+pymysql:", 1).replace("sqlite:", "sqlite:///", 1)
     catalog = sqlalchemy.inspect(sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool))
     for table in catalog.get_table_names():
         key = catalog.get_pk_constraint(table)["constrained_columns"]

@@ -91,10 +91,11 @@ const APPLICATIONS: &[&str] = &[
     "wagtail==8.1.1",
     "psycopg[binary]",
     "psycopg2-binary",
+    "pymysql",
     "setuptools<80",
 ];
 
-const IMPORTS: &str = "import kinto, langchain_postgres, langgraph, migra, pgmq, synapse, optuna, procrastinate, roundup, trac, wagtail";
+const IMPORTS: &str = "import kinto, langchain_postgres, langgraph, migra, pgmq, synapse, optuna, procrastinate, pymysql, roundup, trac, wagtail";
 
 /// Runs applications on PostgreSQL, through `pyql proxy` while each database is killed, and directly
 /// again. Synapse is left out, because it needs the locale `C`.

@@ -107,7 +107,7 @@ insert into t values (1, 1, 1);
 -- before mysql: create table t (id int primary key, n int, x int) engine = MyISAM; insert into t values (1, 2, 3);
 -- reference: create table t (id int primary key, n int, x int); insert into t values (1, 2, 3);
 begin; alter table t alter n type text, drop x; insert into t values (2, 'x'), (3, 'y'); commit;
-update t set n = id;
+begin; alter table t add y int; update t set n = id; commit;
 
 -- collated-children [maria+pg mysql] a foreign key to a text gets the collation of its parent
 -- before: create table p (k varchar(9) primary key); insert into p values ('a');
@@ -136,3 +136,13 @@ select * from t, v;
 begin; create table x (n int); insert into x values (5); commit;
 delete from v;
 table x;
+
+-- partial-keys [maria+pg mysql] a partial unique index holds after the release, and other kinds stay in pyql
+create table t (id int primary key, a int, state varchar(9), doc jsonb, gone date); create unique index one on t (a) where state in ('new', 'open');
+insert into t values (1, 1, 'new'), (2, 1, 'old');
+create unique index two on t (state) where gone is null; create index on t using gin (doc); create index low on t (lower(state));
+alter table t rename state to phase; alter index one rename to first;
+alter table t drop gone, drop doc, add n int, alter phase type varchar(20) using lower(phase); drop index low;
+insert into t values (3, 1, 'old');
+insert into t values (4, 1, 'open');
+-- released Duplicate: insert into t values (4, 1, 'open', 0);

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{ForeignKey, Schema};
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::schema::{ForeignKey, Index, Schema};
 use pyql_db_server::connection::{Result, failed, table_of};
 use pyql_macros::boxed_async;
 use pyql_types::id::TableId;
@@ -123,6 +124,12 @@ impl Migration {
             })
             .collect()
     }
+}
+
+/// Whether MySQL cannot have an index that enforces nothing. A release names such an index.
+pub fn is_left_out_of_mysql(index: &Index) -> bool {
+    let is_tree = matches!(index.options.method, IndexMethod::Btree | IndexMethod::Hash);
+    !index.unique && !index.is_exclusion() && (!is_tree || index.plain_columns().is_none())
 }
 
 /// Whether the rows of a table get other columns, values or keys.

@@ -118,12 +118,15 @@ pub(super) async fn write(
     }
 
     let may_exchange = updated.len() > 1;
-    if may_exchange {
+    // Aria refuses savepoints, and they would undo nothing there.
+    if may_exchange && layout.has_transactions {
         writer.connection.run("SAVEPOINT exchange").await?;
     }
     match writer.update(&updated).await {
         Err(error) if may_exchange && error.data_error().is_some() => {
-            writer.undo("exchange", error).await?;
+            if layout.has_transactions {
+                writer.undo("exchange", error).await?;
+            }
             if is_sqlite {
                 writer.reinsert(&updated).await?;
             } else {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Column, CommentTarget, Schema, Table};
+use pyql_catalog::schema::{Column, CommentTarget, Index, Schema, Table};
 use pyql_plan::statement::CONVERTED_COLUMN;
 use pyql_source::engine::Translation;
 use pyql_types::Type;
@@ -14,7 +14,7 @@ use super::definition::{Attribute, Field, names, renamed};
 use super::plan::Draft;
 use super::types::placeholder;
 use crate::column_types::{Literal, Native};
-use crate::names::{NameAllocator, folded};
+use crate::names::{NameAllocator, OWN, folded};
 use crate::ordinary::{Ordinary, TableProfile};
 
 impl Draft<'_> {
@@ -56,7 +56,45 @@ impl Draft<'_> {
                 self.add_column(column)?;
             }
         }
+        self.edit_predicates()?;
         self.check_dependents()
+    }
+
+    /// The server has no partial indexes. A unique index gets a last column instead, which is NULL in
+    /// the rows that the index leaves out.
+    fn edit_predicates(&mut self) -> Translation<()> {
+        for index in self.old.iter().flat_map(|old| &old.indexes) {
+            if self.new.indexes.iter().all(|own| own.id != index.id)
+                && let Some(at) = self.after.position(&predicate_column(index))
+            {
+                hide(&mut self.after.fields[at]);
+            }
+        }
+        for index in self.new.indexes.iter().filter(|index| index.unique) {
+            let name = predicate_column(index);
+            let (Some(sql), None) = (&index.predicate, self.after.field(&name)) else {
+                continue;
+            };
+            let condition = self.ordinary(self.new, &self.migration.after).value(sql);
+            let condition =
+                condition.ok_or_else(|| format!("the condition of index {}", index.name))?;
+            let slot = self.after.fields.len();
+            let attributes = [
+                (Attribute::Type, "tinyint".to_owned()),
+                (
+                    Attribute::Generated,
+                    format!("GENERATED ALWAYS AS (if({condition}, 1, NULL)) VIRTUAL"),
+                ),
+                (Attribute::Invisible, "INVISIBLE".to_owned()),
+            ];
+            self.fills.insert(slot, None);
+            self.after.fields.push(Field {
+                slot,
+                name,
+                attributes: attributes.into(),
+            });
+        }
+        Ok(())
     }
 
     /// Refuses the new names that the server would reject, or take for those of other columns.
@@ -279,6 +317,10 @@ impl Draft<'_> {
     pub(super) fn ordinary(&self, table: &Arc<Table>, schema: &Arc<Schema>) -> Ordinary {
         Ordinary::of(table, schema, &TableProfile::default(), self.is_mariadb)
     }
+}
+
+pub(super) fn predicate_column(index: &Index) -> String {
+    format!("{OWN}when_{}", index.id)
 }
 
 fn hidden_name(field: &Field) -> String {

@@ -4,9 +4,11 @@ use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{Check, Index, IndexKey, Table};
 use pyql_introspection::MAX_NAME_BYTES;
 use pyql_source::engine::Translation;
+use pyql_source::migration::is_left_out_of_mysql;
 use pyql_types::id::ColumnId;
 
 use super::DROPPED_COLUMN;
+use super::columns::predicate_column;
 use super::definition::{Attribute, Field, Part, PartKind, list, names, renamed};
 use super::plan::Draft;
 use super::types::KEY_CHARACTERS;
@@ -114,7 +116,10 @@ impl Draft<'_> {
                 IndexKey::Expression(sql, _) => sql.uses_column(column.id),
             })
         });
-        let columns: Vec<_> = columns.map(|column| &*column.name).collect();
+        let mut columns: Vec<_> = columns.map(|column| column.name.clone()).collect();
+        if index.unique && index.predicate.is_some() {
+            columns.push(predicate_column(index));
+        }
         let kind = if index.unique {
             PartKind::Unique
         } else {
@@ -257,8 +262,7 @@ impl Draft<'_> {
                 .collations
                 .iter()
                 .flatten()
-                .all(|own| own.is_basic())
-            && !(index.unique && index.predicate.is_some());
+                .all(|own| own.is_basic());
         let share = (KEY_BYTES_MAX / 4 / index.columns.len().max(1)) as u32;
         let mut parts = Vec::new();
         for part in &index.columns {
@@ -276,6 +280,9 @@ impl Draft<'_> {
                 sql += &format!("({})", KEY_CHARACTERS.min(share));
             }
             parts.push(if part.descending { sql + " DESC" } else { sql });
+        }
+        if index.unique && index.predicate.is_some() {
+            parts.push(backquoted(&predicate_column(index)));
         }
         Ok(Part {
             kind: if index.unique {
@@ -303,7 +310,7 @@ impl Draft<'_> {
 
 /// Whether the server has an index for this one, other than the primary key.
 fn is_own_part(index: &Index) -> bool {
-    !index.options.primary && !is_generated(&index.name)
+    !index.options.primary && !is_generated(&index.name) && !is_left_out_of_mysql(index)
 }
 
 pub(super) fn column_names(table: &Table, ids: &[ColumnId]) -> Vec<String> {
