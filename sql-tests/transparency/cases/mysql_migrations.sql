@@ -146,3 +146,29 @@ alter table t drop gone, drop doc, add n int, alter phase type varchar(20) using
 insert into t values (3, 1, 'old');
 insert into t values (4, 1, 'open');
 -- released Duplicate: insert into t values (4, 1, 'open', 0);
+
+-- undone-indexes [maria mysql] an undo brings back the key that orders the rows, and full-text indexes
+-- before: create table u (a int not null, b int not null, c int, unique ua (a), unique ub (b)); create table f (id int primary key, t varchar(50), b text, fulltext one (t), fulltext two (t, b), key p (t(10)) comment 'hi'); insert into u values (1, 2, 3); insert into f values (1, 'title', 'body');
+-- reference: create table u (a int, b int, c int); create table f (id int primary key, t varchar(50), b text); insert into u values (1, 2, 3); insert into f values (1, 'title', 'body');
+-- fails 54000: begin; alter table u drop a; alter table f drop t, drop b; create table y (k varchar(2000) primary key); commit;
+alter table u add d int;
+table u;
+alter table f alter t type varchar(99), drop b;
+-- released one t NULL p t 10 two t NULL: select index_name, column_name, sub_part from information_schema.statistics where table_schema = database() and table_name = 'f' and non_unique order by 1;
+-- released p: select index_name from information_schema.statistics where table_schema = database() and index_comment = 'hi';
+
+-- inexact-undo [maria mysql] what could not be completed or undone exactly is refused
+-- before: create table p (id int, d date) partition by hash (year(d)); create table e (id int primary key, odd enum('👍', 'x'), l enum('a') character set latin1);
+-- reference: create table p (id int, d date);
+-- fails 0A000: alter table p drop d;
+-- fails 0A000: alter table e drop odd;
+-- fails 0A000: alter type e_l add value 'c ';
+-- fails 0A000: alter type e_l add value '日本';
+
+-- text-constraints [maria+pg mysql] checks on imported texts, and a later key over a new text
+-- before: create table t (id int primary key, s varchar(9)); insert into t values (1, 'a');
+alter table t add constraint listed check (s in ('a', 'b', '')), add check (s <> '' and s not like 'x%' and length(s) < 5), add u text;
+create unique index on t (u);
+insert into t values (2, 'b', 'u');
+insert into t values (3, '');
+-- released listed: insert into t values (3, 'c', 'v');

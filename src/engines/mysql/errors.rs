@@ -22,6 +22,21 @@ pub(super) const DENIED: [u16; 3] = [1044, 1142, 1419];
 /// The server's error for a missing index.
 pub(super) const NO_SUCH_INDEX: u16 = 1176;
 
+/// The errors of DDL that may go away: the server lacks memory or temporary space, shuts down, is
+/// read-only or has ended the statement, or an index that was built ahead is gone.
+pub(super) const TRANSIENT: [u16; 10] = [
+    3,
+    1037,
+    1041,
+    1053,
+    NO_SUCH_INDEX,
+    1290,
+    1317,
+    1836,
+    1878,
+    1927,
+];
+
 /// The server's error for a statement or a stored trigger that it cannot parse.
 const SYNTAX: u16 = 1064;
 

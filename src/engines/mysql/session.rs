@@ -208,8 +208,12 @@ impl Session {
         let asked = query(&mut connection, "SHOW WARNINGS", &mut results);
         let answer = self.wait(0, asked).await?;
         self.keep(connection, answer)?;
+        let own = format!("'{}'.", self.config.database().to_lowercase());
         let mut warnings = results.iter().flatten();
-        match warnings.find(|warning| warning.text(1) == Some(TABLE_SKIPPED)) {
+        match warnings.find(|warning| {
+            warning.text(1) == Some(TABLE_SKIPPED)
+                && warning.string(2).to_lowercase().contains(&own)
+        }) {
             Some(warning) => Err(StorageError::failed(warning.string(2))),
             None => Ok(()),
         }

@@ -7,10 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{ForeignKey, Index, Schema};
 use pyql_db_server::connection::{Result, failed, table_of};
+use pyql_engine::{Reason, StorageError};
 use pyql_macros::boxed_async;
 use pyql_types::id::TableId;
 
@@ -49,8 +51,9 @@ pub trait Migrator: Send {
     /// Drops what a committed migration has hidden. It can be repeated.
     async fn complete(&mut self) -> Result<()>;
 
-    /// Gives the tables in the journal their old definitions. It can be repeated.
-    async fn undo(&mut self) -> Result<()>;
+    /// Gives the tables in the journal their old definitions. It can be repeated, and must be if it returns
+    /// false: the tables then take their old rows again, but another program's lock holds up the rest.
+    async fn undo(&mut self) -> Result<bool>;
 
     /// Keeps other sessions from migrating, or lets them again. Fails while another session migrates,
     /// which the server goes on with after its client has crashed.
@@ -163,31 +166,50 @@ pub(crate) async fn is_committed(connection: &mut dyn Connection) -> Result<Opti
 
 /// Completes or undoes the last migration, if that is still due. No transaction may be open.
 pub(crate) async fn settle(connection: &mut dyn Connection) -> Result<()> {
-    if is_committed(connection).await?.is_none() {
+    if try_settle(connection).await? {
         return Ok(());
+    }
+    let message = "another program's lock keeps the source from undoing a failed migration";
+    let error = Error::new(SqlState::LOCK_NOT_AVAILABLE, message);
+    Err(StorageError::locked(
+        Reason::from(message).for_client(error),
+    ))
+}
+
+/// Like [`settle`], with the result of [`Migrator::undo`].
+pub(crate) async fn try_settle(connection: &mut dyn Connection) -> Result<bool> {
+    if is_committed(connection).await?.is_none() {
+        return Ok(true);
     }
     migrator_of(connection)?.lock(true).await?;
     let settled = settle_alone(connection).await;
-    settled.and(migrator_of(connection)?.lock(false).await)
+    migrator_of(connection)?.lock(false).await.and(settled)
 }
 
-async fn settle_alone(connection: &mut dyn Connection) -> Result<()> {
+async fn settle_alone(connection: &mut dyn Connection) -> Result<bool> {
+    let syntax = connection.syntax();
     match is_committed(connection).await? {
         Some(true) => migrator_of(connection)?.complete().await?,
-        Some(false) => migrator_of(connection)?.undo().await?,
-        None => return Ok(()),
+        Some(false) => {
+            let sql = format!(
+                "{}; {}; COMMIT",
+                syntax.begin_write,
+                keyless::restoration(syntax)
+            );
+            connection.run(&sql).await?;
+            if !migrator_of(connection)?.undo().await? {
+                return Ok(false);
+            }
+        }
+        None => {}
     }
-    let syntax = connection.syntax();
-    let sql = format!(
-        "{}; {}; {}; COMMIT",
-        syntax.begin_write,
-        keyless::restoration(syntax),
-        state::removal(syntax, JOURNAL)
-    );
-    connection.run(&sql).await.map(drop)
+    connection
+        .run(&state::removal(syntax, JOURNAL))
+        .await
+        .map(|_| true)
 }
 
 pub(crate) fn migrator_of(connection: &mut dyn Connection) -> Result<&mut dyn Migrator> {
-    let lacks = || pyql_engine::StorageError::failed("the database has transactional DDL");
+    let lacks = || StorageError::failed("the database has transactional DDL");
     connection.migrator().ok_or_else(lacks)
 }

@@ -53,7 +53,7 @@ pub(super) fn expression(printed: &str, is_mariadb: bool) -> String {
 }
 
 /// Whether an expression is shown completely. MariaDB has `????` for a character of four bytes.
-pub(super) fn is_complete(expression: &str) -> bool {
+pub(crate) fn is_complete(expression: &str) -> bool {
     !expression.contains("????")
 }
 

@@ -22,7 +22,7 @@ use crate::keyless;
 use crate::layout::is_keyless;
 use crate::migration::{self, Migration, changes_rows, migrator_of};
 
-/// The pause after a failed attempt to drop what a committed migration has hidden.
+/// The pause after a failed attempt to complete a migration or its undo.
 const COMPLETION_PAUSE: Duration = Duration::from_secs(30);
 
 const AFTER_WRITES: &str = "a schema change after writes of the same transaction";
@@ -35,7 +35,7 @@ pub(super) struct Migrating {
     saved: BTreeSet<TableId>,
     /// Whether the entry has written what no undo covers, so that DDL must not commit it.
     pub(super) has_written: bool,
-    /// When the committed migration is completed, if that has not succeeded yet.
+    /// When the last migration or its undo is completed, if that has not succeeded yet.
     completion_due: Option<Instant>,
 }
 
@@ -170,7 +170,11 @@ impl Writer {
     /// Undoes a migration that has failed or was interrupted.
     pub(super) async fn recover_migration(&mut self) -> Result<()> {
         match migration::is_committed(self.connection()).await? {
-            Some(false) => migration::settle(self.connection()).await?,
+            Some(false) => {
+                let is_undone = migration::try_settle(self.connection()).await?;
+                self.migrating.completion_due =
+                    (!is_undone).then(|| self.runtime.now() + COMPLETION_PAUSE);
+            }
             Some(true) => {
                 let now = self.runtime.now();
                 self.migrating.completion_due.get_or_insert(now);
@@ -186,7 +190,7 @@ impl Writer {
         if self.migrating.completion_due.take_if(is_due).is_some()
             && let Err(error) = migration::settle(self.connection()).await
         {
-            tracing::warn!(%error, "the columns and tables that a migration has dropped stay hidden in the source for now");
+            tracing::warn!(%error, "the source keeps the remains of a migration for now");
             self.migrating.completion_due = Some(self.runtime.now() + COMPLETION_PAUSE);
         }
     }

@@ -12,7 +12,7 @@ use pyql_types::name::quote;
 use super::DROPPED_COLUMN;
 use super::definition::{Attribute, Field, names, renamed};
 use super::plan::Draft;
-use super::types::placeholder;
+use super::types::{KEY_CHARACTERS, is_plain_text, placeholder};
 use crate::column_types::{Literal, Native};
 use crate::names::{NameAllocator, OWN, folded};
 use crate::ordinary::{Ordinary, TableProfile};
@@ -75,7 +75,7 @@ impl Draft<'_> {
             let (Some(sql), None) = (&index.predicate, self.after.field(&name)) else {
                 continue;
             };
-            let condition = self.ordinary(self.new, &self.migration.after).value(sql);
+            let condition = self.uncollated().value(sql);
             let condition =
                 condition.ok_or_else(|| format!("the condition of index {}", index.name))?;
             let slot = self.after.fields.len();
@@ -171,11 +171,21 @@ impl Draft<'_> {
         if is_retyped {
             self.set_type(&mut field, Some(old), new)?;
         }
+        // A text that pyql has created gets the type that it would have had in a key from the start.
+        let collation = self.after.collation_of(&field);
+        let joins_key =
+            self.new.is_in_key(new.id) && self.old.is_some_and(|table| !table.is_in_key(old.id));
+        if joins_key && field.base() == "longtext" && collation.ends_with(self.collation) {
+            field.set(
+                Attribute::Type,
+                Some(&Native::Varchar(KEY_CHARACTERS).to_string()),
+            );
+        }
         if is_converted || old.not_null != new.not_null {
             field.set(Attribute::NotNull, new.not_null.then_some("NOT NULL"));
         }
         // A default that only the source has stays, if it still fits.
-        if is_converted
+        if is_converted && !(is_plain_text(&old.ty) && is_plain_text(&new.ty))
             || is_retyped && new.default.is_some()
             || old.default != new.default
             || old.identity != new.identity
@@ -277,7 +287,7 @@ impl Draft<'_> {
         field.set(Attribute::Generated, None);
         if let Some(sql) = &column.generated {
             let lacks = || format!("the expression of column {}", column.name);
-            let value = ordinary.value(sql).ok_or_else(lacks)?;
+            let value = self.uncollated().value(sql).ok_or_else(lacks)?;
             field.set(
                 Attribute::Generated,
                 Some(&format!("GENERATED ALWAYS AS ({value}) STORED")),
@@ -312,6 +322,18 @@ impl Draft<'_> {
                 column.name
             )),
         }
+    }
+
+    /// The new table for translating conditions. The server applies its own collations by itself.
+    pub(super) fn uncollated(&self) -> Ordinary {
+        let schema = &self.migration.after;
+        let mut table = Table::clone(self.new);
+        for column in &mut table.columns {
+            if schema.mysql_collator(self.new, column.id).is_some() {
+                (column.ty, column.collation) = (Type::Text, None);
+            }
+        }
+        self.ordinary(&Arc::new(table), schema)
     }
 
     pub(super) fn ordinary(&self, table: &Arc<Table>, schema: &Arc<Schema>) -> Ordinary {

@@ -11,6 +11,7 @@ use pyql_engine::StorageError;
 use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 
+use crate::existing::printed::is_complete;
 use crate::names::{backquoted, folded, unquoted};
 use crate::session::Session;
 use crate::source::statement::tokens;
@@ -26,6 +27,8 @@ pub(super) struct Definition {
     pub(super) fields: Vec<Field>,
     pub(super) parts: Vec<Part>,
     pub(super) references: Vec<Reference>,
+    /// The names in the partitioning and the periods, whose columns the server renames but does not drop.
+    pub(super) pinned: Vec<String>,
 }
 
 /// A column on the server.
@@ -106,6 +109,7 @@ impl Definition {
                 Some(own) => format!("COLLATE {}", own[2]),
                 None => format!("CHARACTER SET {}", option("CHARSET")?[2]),
             },
+            pinned: names(&text(options)),
             ..Definition::default()
         };
         let words = grouped(list.get(1..list.len() - 1)?);
@@ -145,8 +149,10 @@ impl Definition {
                 });
                 return Some(());
             }
-            // The server follows the columns of a period, or refuses their change.
-            ["PERIOD", ..] => return Some(()),
+            ["PERIOD", .., columns] => {
+                self.pinned.extend(names(columns));
+                return Some(());
+            }
             _ => {
                 let mut field = Field::parse(self.fields.len(), item)?;
                 // MySQL would print a collation that a statement names in another way.
@@ -176,6 +182,14 @@ impl Definition {
 
     pub(super) fn in_slot(&self, slot: usize) -> Option<&Field> {
         self.fields.iter().find(|field| field.slot == slot)
+    }
+
+    /// The [`Attribute::Collation`] that applies to a text.
+    pub(super) fn collation_of<'a>(&'a self, field: &'a Field) -> &'a str {
+        field
+            .attributes
+            .get(&Attribute::Collation)
+            .unwrap_or(&self.collation)
     }
 
     /// Adds an index for each foreign key that has lost its own, since the server needs one.
@@ -286,6 +300,27 @@ impl Part {
                 .eq(columns.iter().map(|name| folded(name)))
     }
 
+    /// Replaces the columns of an index. `edit` gets the name and the length of the prefix of each, and
+    /// returns the new prefix, or `None` to leave the column out.
+    pub(super) fn edit_columns(&mut self, edit: impl Fn(&str, Option<u32>) -> Option<Option<u32>>) {
+        let words = grouped(&self.body);
+        let Some(list) = words.first().filter(|_| !self.has_expression()) else {
+            return;
+        };
+        let inner = grouped(list.get(1..list.len() - 1).unwrap_or_default());
+        let columns = inner.split(|word| *word == ",").filter_map(|words| {
+            let old = words
+                .get(1)
+                .and_then(|word| word.trim_matches(['(', ')']).parse().ok());
+            let prefix = edit(&unquoted(words.first()?)?, old)?;
+            let prefix = prefix.map_or_else(String::new, |length| format!("({length})"));
+            let order = if words.contains(&"DESC") { " DESC" } else { "" };
+            Some(format!("{}{prefix}{order}", words[0]))
+        });
+        let columns = columns.collect::<Vec<_>>().join(",");
+        self.body = format!("({columns}){}", &self.body[list.len()..]);
+    }
+
     pub(super) fn has_expression(&self) -> bool {
         let words = tokens(&self.body);
         self.kind == PartKind::Check
@@ -331,6 +366,21 @@ impl fmt::Display for Reference {
             self.actions
         )
     }
+}
+
+/// Whether the server may have printed `?` for a character, in an expression or in the labels of an enum.
+pub(super) fn is_garbled(sql: &str) -> bool {
+    let has_mark = |pair: &[&str], is_doubtful: fn(&str) -> bool| {
+        is_doubtful(pair[0]) && pair[1].contains('?')
+    };
+    let is_charset = |word: &str| word.starts_with('_') && !word.starts_with("_utf8");
+    !is_complete(sql)
+        || tokens(sql)
+            .windows(2)
+            .any(|pair| has_mark(pair, is_charset))
+        || grouped(sql)
+            .windows(2)
+            .any(|pair| has_mark(pair, |word| matches!(word, "enum" | "set")))
 }
 
 /// Names in parentheses.

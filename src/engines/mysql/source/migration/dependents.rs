@@ -1,7 +1,5 @@
 //! Finds the objects that a migration would break. The server lets it, and only fails when they are used.
 
-use std::collections::BTreeSet;
-
 use pyql_db_server::connection::Result;
 use pyql_source::engine::Catalog;
 
@@ -13,12 +11,14 @@ use crate::source::connection::SourceConnection;
 use crate::source::fence;
 use crate::source::statement::tokens;
 
+const KEYS_OF_OTHER_DATABASES: &str = "SELECT referenced_table_name, concat(constraint_schema, '.', table_name) \
+    FROM information_schema.referential_constraints WHERE unique_constraint_schema = database() AND constraint_schema <> database()";
+
 /// Describes a view, trigger or foreign key that needs a table or column which goes away.
 pub(super) async fn broken(
     connection: &mut SourceConnection,
     tables: &[TablePlan],
 ) -> Result<Option<String>> {
-    let is_moved = |table: &TablePlan| table.name != table.states[0].name;
     let changed: Vec<_> = tables
         .iter()
         .filter(|table| !table.is_new && (is_moved(table) || !table.whole().renames().is_empty()))
@@ -28,20 +28,30 @@ pub(super) async fn broken(
     }
 
     let views = connection.records(VIEWS).await?.into_iter();
-    let views = views.map(|row| (format!("view {}", row.string(0)), row.string(1)));
+    let views = views.map(|row| (format!("view {}", row.string(0)), row.string(1), true));
     let triggers = fence::triggers_aside(connection).await?.into_iter();
-    let triggers = triggers.map(|own| (format!("trigger {}", own.name), own.create));
-    for (object, sql) in views.chain(triggers) {
-        let words: BTreeSet<_> = tokens(&sql)
-            .into_iter()
-            .map(|token| folded(unquoted(token).as_deref().unwrap_or(token)))
+    let triggers = triggers.map(|own| (format!("trigger {}", own.name), own.create, false));
+    for (object, sql, is_qualified) in views.chain(triggers) {
+        let words = tokens(&sql).into_iter();
+        let words: Vec<_> = words
+            .map(|word| folded(unquoted(word).as_deref().unwrap_or(word)))
             .collect();
-        let breaks = |table: &&TablePlan| {
-            words.contains(&folded(&table.states[0].name))
-                && (is_moved(table) || table.lost_names.iter().any(|name| words.contains(name)))
-        };
-        if changed.iter().any(breaks) {
+        if changed
+            .iter()
+            .any(|table| needs(&words, is_qualified, table))
+        {
             return Ok(Some(object));
+        }
+    }
+    if changed.iter().any(|table| table.is_dropped) {
+        let is_dropped = |name| {
+            changed
+                .iter()
+                .any(|own| own.is_dropped && own.states[0].name == name)
+        };
+        let keys = connection.records(KEYS_OF_OTHER_DATABASES).await?;
+        if let Some(row) = keys.iter().find(|row| is_dropped(row.string(0))) {
+            return Ok(Some(format!("a foreign key of table {}", row.string(1))));
         }
     }
 
@@ -67,4 +77,23 @@ pub(super) async fn broken(
         }
     }
     Ok(None)
+}
+
+fn is_moved(table: &TablePlan) -> bool {
+    table.name != table.states[0].name
+}
+
+/// Whether a statement may name what a table loses. If it `is_qualified`, as the server stores views,
+/// each column follows the name of its table or an alias.
+fn needs(words: &[String], is_qualified: bool, table: &TablePlan) -> bool {
+    let name = folded(&table.states[0].name);
+    let is_alias = |word: &String| {
+        *word == name
+            || words
+                .windows(2)
+                .any(|pair| pair[0] == name && pair[1] == *word)
+    };
+    let is_lost =
+        |own: &[String]| table.lost_names.contains(&own[2]) && (!is_qualified || is_alias(&own[0]));
+    words.contains(&name) && (is_moved(table) || words.windows(3).any(is_lost))
 }

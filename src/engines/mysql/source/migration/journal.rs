@@ -13,9 +13,9 @@ use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 
-use super::definition::Definition;
+use super::definition::{Definition, PartKind};
 use super::transition::{Transition, reference_statements, renaming};
-use super::{DROPPED_COLUMN, MOVED_TABLE, run_all};
+use super::{DROPPED_COLUMN, MOVED_TABLE, NEW_COLUMN, as_refusal, run_all};
 use crate::source::connection::SourceConnection;
 use crate::source::fence;
 
@@ -126,12 +126,13 @@ impl Journal {
                 let clauses = hidden.map(|own| format!("DROP COLUMN {}", quote(&own.name)));
                 Transition { from, to: from }.statement(clauses.collect())
             };
-            run_all(connection, statement.as_slice()).await?;
+            run_or_skip(connection, statement).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<()> {
+    /// See [`pyql_source::migration::Migrator::undo`].
+    pub(super) async fn undo(&self, connection: &mut SourceConnection) -> Result<bool> {
         let located = self.located(connection).await?;
         let names: Vec<_> = located
             .iter()
@@ -141,31 +142,124 @@ impl Journal {
         run_all(connection, renaming.as_slice()).await?;
 
         // A foreign key that is added again can replace its index, which the second round restores.
-        let is_mariadb = connection.session().await?.is_mariadb;
         for _ in 0..2 {
-            let mut pairs = Vec::new();
-            for (table, _) in located.iter().filter(|(table, _)| !table.is_new) {
-                let mut found =
-                    Definition::read(connection.session().await?, &table.states[0].name).await?;
-                table.identify(&mut found)?;
-                pairs.push((table.restored(&found), found));
-            }
-            let all: Vec<_> = pairs
+            let Err(error) = self.restore(connection).await else {
+                continue;
+            };
+            let is_mariadb = connection.session().await?.is_mariadb;
+            let pairs = self.differences(connection).await?;
+            let serves = pairs
                 .iter()
-                .map(|(to, from)| Transition { from, to })
-                .collect();
-            let [mut statements, additions] = reference_statements(&all);
-            let new = self.tables.values().filter(|table| table.is_new);
-            statements.extend(
-                new.map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name))),
-            );
-            statements.extend(
-                all.iter()
-                    .filter_map(|own| own.statement(own.clauses(is_mariadb))),
-            );
-            statements.extend(additions);
-            run_all(connection, &statements).await?;
+                .all(|[found, old]| takes_all_rows(found, old, is_mariadb));
+            return if serves { Ok(false) } else { Err(error) };
         }
-        Ok(())
+        Ok(true)
     }
+
+    /// The present and the old definition of each old table, once the tables have their old names.
+    async fn differences(&self, connection: &mut SourceConnection) -> Result<Vec<[Definition; 2]>> {
+        let mut pairs = Vec::new();
+        for (table, name) in self.located(connection).await? {
+            if !table.is_new {
+                let mut found = Definition::read(connection.session().await?, &name).await?;
+                table.identify(&mut found)?;
+                let old = table.restored(&found);
+                pairs.push([found, old]);
+            }
+        }
+        Ok(pairs)
+    }
+
+    async fn restore(&self, connection: &mut SourceConnection) -> Result<()> {
+        let is_mariadb = connection.session().await?.is_mariadb;
+        let pairs = self.differences(connection).await?;
+        let all: Vec<_> = pairs
+            .iter()
+            .map(|[from, to]| Transition { from, to })
+            .collect();
+        let [mut drops, additions] = reference_statements(&all);
+        let new = self.tables.values().filter(|table| table.is_new);
+        drops.extend(
+            new.map(|table| format!("DROP TABLE IF EXISTS {}", quote(&table.states[0].name))),
+        );
+        // One table that stays locked must not keep the others from getting their columns back.
+        let mut done = run_all(connection, &drops).await;
+        for table in all {
+            done = done.and(restore_table(connection, table, is_mariadb).await);
+        }
+        done?;
+        run_or_skip(connection, additions).await
+    }
+}
+
+/// If the server refuses an old index or check, the table still gets its columns and the other parts back.
+async fn restore_table(
+    connection: &mut SourceConnection,
+    table: Transition<'_>,
+    is_mariadb: bool,
+) -> Result<()> {
+    // Old rows may violate a check, as they did before.
+    let unchecked = if is_mariadb {
+        "SET STATEMENT check_constraint_checks = 0 FOR "
+    } else {
+        ""
+    };
+    let whole = table
+        .statement(table.ordering_clauses(is_mariadb))
+        .map(|sql| format!("{unchecked}{sql}"));
+    match run_all(connection, whole.as_slice()).await {
+        Err(error) if is_final(&error) => {}
+        done => return done,
+    }
+    let mut added = table.added_parts(is_mariadb);
+    added.retain(|part| part.kind != PartKind::Primary);
+    let mut bare = table.to.clone();
+    bare.parts.retain(|part| !added.contains(part));
+    let first = Transition { to: &bare, ..table };
+    run_all(
+        connection,
+        first.statement(first.clauses(is_mariadb)).as_slice(),
+    )
+    .await?;
+    let others: Vec<_> = added
+        .iter()
+        .filter_map(|part| table.statement(vec![format!("ADD {part}")]))
+        .collect();
+    run_or_skip(connection, others).await
+}
+
+/// Runs statements that the source can serve without. One that the server refuses is left to the owner.
+async fn run_or_skip(
+    connection: &mut SourceConnection,
+    statements: impl IntoIterator<Item = String>,
+) -> Result<()> {
+    for statement in statements {
+        match connection.run(&statement).await {
+            Err(error) if is_final(&error) => {
+                tracing::error!(%error, statement, "the source refuses a statement that ends a migration: run it there yourself");
+            }
+            done => drop(done?),
+        }
+    }
+    Ok(())
+}
+
+/// Whether the server would refuse a statement again, unlike one that has met a lock or a full disk.
+fn is_final(error: &StorageError) -> bool {
+    !matches!(error, StorageError::Locked { .. })
+        && as_refusal(error.clone()).schema_error().is_some()
+}
+
+/// Whether a table has its old columns, and no constraint that could refuse a row of the old definition.
+fn takes_all_rows(found: &Definition, old: &Definition, is_mariadb: bool) -> bool {
+    let fields = found
+        .fields
+        .iter()
+        .filter(|field| !field.name.starts_with(NEW_COLUMN));
+    let added = Transition {
+        from: old,
+        to: found,
+    }
+    .added_parts(is_mariadb);
+    fields.eq(&old.fields) && added.iter().all(|part| part.kind == PartKind::Index)
 }

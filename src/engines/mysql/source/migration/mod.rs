@@ -34,8 +34,9 @@ use self::plan::TablePlan;
 use self::transition::{Transition, reference_statements, renaming};
 use super::connection::SourceConnection;
 use super::fence;
-use crate::errors::error_number;
+use crate::errors::{TRANSIENT, error_number};
 use crate::index_build::adopting;
+use crate::requirements::is_denied;
 use crate::session::Session;
 
 /// The beginnings of the names of a column that is dropped after the commit, and of a successor while
@@ -86,14 +87,16 @@ impl Migrator for SourceConnection {
         Journal::load(self).await?.complete(self).await
     }
 
-    async fn undo(&mut self) -> Result<()> {
+    async fn undo(&mut self) -> Result<bool> {
         Journal::load(self).await?.undo(self).await
     }
 
     async fn lock(&mut self, is_locked: bool) -> Result<()> {
         let name = fence::lock_name(self.config.shard, "migration");
         // Foreign keys are added without a scan. A failed renaming leaves the other setting.
-        self.run("SET foreign_key_checks = 0").await?;
+        // An old key may refer to an index that is not unique.
+        self.run("SET foreign_key_checks = 0 /*!80400 , restrict_fk_on_non_standard_key = 0 */")
+            .await?;
         if !is_locked {
             return self
                 .run(&format!("DO release_lock({name})"))
@@ -143,6 +146,9 @@ async fn make(
     // A new table may take the names of constraints that the others give up.
     let all: Vec<_> = tables.iter().map(TablePlan::whole).collect();
     let [drops, additions] = reference_statements(&all);
+    if !drops.is_empty() {
+        check_may_refer(connection).await?;
+    }
     run_all(connection, &drops).await?;
     for table in tables {
         alter(connection, table.stage(1)).await?;
@@ -167,6 +173,21 @@ async fn make(
         syntax.own("source")
     );
     connection.run(&sql).await.map(drop)
+}
+
+/// Fails unless the user could add a dropped foreign key again.
+async fn check_may_refer(connection: &mut SourceConnection) -> Result<()> {
+    // The server checks the privileges before it finds that the table exists.
+    let own = connection.syntax().own("source");
+    let probe = format!("CREATE TABLE {own} (a int, FOREIGN KEY (a) REFERENCES {own} (a))");
+    if is_denied(connection.session().await?, &probe).await? {
+        let message = "to change foreign keys or their columns, pyql's user in the source needs the privilege REFERENCES";
+        return Err(StorageError::rejected(Error::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            message,
+        )));
+    }
+    Ok(())
 }
 
 /// Adds tables to the journal. Returns the statements that create the new ones with their write fences.
@@ -235,8 +256,7 @@ async fn run_all(connection: &mut SourceConnection, statements: &[String]) -> Re
 
 /// The server has hundreds of errors for definitions that it cannot have. They are not transient.
 fn as_refusal(error: StorageError) -> StorageError {
-    if error.failure().is_some()
-        || error_number(&error).is_none_or(|number| number == crate::errors::NO_SUCH_INDEX)
+    if error.failure().is_some() || error_number(&error).is_none_or(|own| TRANSIENT.contains(&own))
     {
         return error;
     }

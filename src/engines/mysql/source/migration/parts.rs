@@ -9,7 +9,7 @@ use pyql_types::id::ColumnId;
 
 use super::DROPPED_COLUMN;
 use super::columns::predicate_column;
-use super::definition::{Attribute, Field, Part, PartKind, list, names, renamed};
+use super::definition::{Attribute, Field, Part, PartKind, is_garbled, list, names, renamed};
 use super::plan::Draft;
 use super::types::KEY_CHARACTERS;
 use crate::layout::KEY_BYTES_MAX;
@@ -34,7 +34,8 @@ impl Draft<'_> {
             self.follow_indexes(old, &mut parts)?;
             self.follow_checks(old, &mut parts)?;
         }
-        for part in parts.into_iter().flatten() {
+        for mut part in parts.into_iter().flatten() {
+            self.follow_columns(&mut part);
             if (keeps_key || part.kind != PartKind::Primary) && self.outlives_columns(&part)? {
                 self.after.parts.push(part);
             }
@@ -64,6 +65,12 @@ impl Draft<'_> {
                 self.after.parts.push(self.check(check)?);
             }
         }
+        // In MySQL, the name of a check is unique in the whole database.
+        if self.is_dropped && !self.is_mariadb {
+            self.after
+                .parts
+                .retain(|part| part.kind != PartKind::Check || is_garbled(&part.body));
+        }
         if self.after != self.before {
             self.index_numbering();
             self.after.index_references();
@@ -90,18 +97,6 @@ impl Draft<'_> {
             };
             if new.name != index.name {
                 part.name.clone_from(&new.name);
-            }
-            // A column may need a prefix now, or have become shorter than its prefix.
-            let has_new_length = |name: &String| {
-                self.after.field(name).is_some_and(|field| {
-                    let old = self.before.in_slot(field.slot);
-                    old.is_none_or(|old| {
-                        !old.has_type_of(field) && (field.is_text() || field.is_long())
-                    })
-                })
-            };
-            if !new.unique && names(&part.body).iter().any(has_new_length) {
-                part.body = self.index(new)?.body;
             }
         }
         Ok(())
@@ -211,6 +206,29 @@ impl Draft<'_> {
             })
     }
 
+    /// Fits the prefixes of an index to new types. A full-text index keeps its other columns, as in MySQL.
+    fn follow_columns(&self, part: &mut Part) {
+        let kind = part.kind.clone();
+        let columns = names(&part.body);
+        let is_kept =
+            |name: &str| self.after.field(name).is_some() && !name.starts_with(DROPPED_COLUMN);
+        let may_shrink =
+            matches!(kind, PartKind::Special(_)) && columns.iter().any(|name| is_kept(name));
+        part.edit_columns(|name, prefix| {
+            let retyped = self.after.field(name).filter(|new| {
+                self.before
+                    .in_slot(new.slot)
+                    .is_none_or(|old| !old.has_type_of(new))
+            });
+            let Some(field) = retyped.filter(|_| kind <= PartKind::Index) else {
+                return (is_kept(name) || !may_shrink).then_some(prefix);
+            };
+            let kept =
+                prefix.filter(|_| field.is_long() || field.is_text() && field.length() > prefix);
+            Some(kept.or(needed_prefix(field, columns.len()).filter(|_| kind == PartKind::Index)))
+        });
+    }
+
     /// Whether a part keeps all its columns. One that only the source has must not lose just some.
     fn outlives_columns(&self, part: &Part) -> Translation<bool> {
         let mut columns = names(&part.body);
@@ -263,7 +281,6 @@ impl Draft<'_> {
                 .iter()
                 .flatten()
                 .all(|own| own.is_basic());
-        let share = (KEY_BYTES_MAX / 4 / index.columns.len().max(1)) as u32;
         let mut parts = Vec::new();
         for part in &index.columns {
             let field = match part.key {
@@ -275,9 +292,9 @@ impl Draft<'_> {
             };
             let field: &Field = field.ok_or_else(lacks)?;
             let mut sql = backquoted(&field.name);
-            if !index.unique && (field.is_long() || field.is_text() && field.length() > Some(share))
+            if let (Some(length), false) = (needed_prefix(field, index.columns.len()), index.unique)
             {
-                sql += &format!("({})", KEY_CHARACTERS.min(share));
+                sql += &format!("({length})");
             }
             parts.push(if part.descending { sql + " DESC" } else { sql });
         }
@@ -296,7 +313,7 @@ impl Draft<'_> {
     }
 
     fn check(&self, check: &Check) -> Translation<Part> {
-        let ordinary = self.ordinary(self.new, &self.migration.after);
+        let ordinary = self.uncollated();
         let clause = ordinary
             .check(check)
             .ok_or_else(|| format!("the condition of check {}", check.name))?;
@@ -306,6 +323,13 @@ impl Draft<'_> {
             body: clause.trim_start_matches("CHECK ").to_owned(),
         })
     }
+}
+
+/// The characters that an index with so many columns covers of a column which is too long for it.
+fn needed_prefix(field: &Field, columns: usize) -> Option<u32> {
+    let share = (KEY_BYTES_MAX / 4 / columns.max(1)) as u32;
+    (field.is_long() || field.is_text() && field.length() > Some(share))
+        .then_some(KEY_CHARACTERS.min(share))
 }
 
 /// Whether the server has an index for this one, other than the primary key.

@@ -12,10 +12,10 @@ use pyql_source::migration::Migration;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
-use super::definition::{Attribute, Definition, PartKind, Renames};
+use super::definition::{Attribute, Definition, Renames, is_garbled};
 use super::journal::Journal;
 use super::transition::Transition;
-use super::{NEW_COLUMN, references};
+use super::{DROPPED_COLUMN, NEW_COLUMN, references};
 use crate::names::{OWN, is_table_name};
 use crate::session::Session;
 
@@ -181,7 +181,8 @@ fn edit(drafts: &mut [Draft<'_>], folds_names: bool) -> Translation<()> {
         draft.edit_columns()?;
     }
     references::edit(drafts)?;
-    drafts.iter_mut().try_for_each(Draft::edit_parts)
+    drafts.iter_mut().try_for_each(Draft::edit_parts)?;
+    drafts.iter().try_for_each(Draft::check_undo)
 }
 
 impl Draft<'_> {
@@ -203,14 +204,44 @@ impl Draft<'_> {
         }
     }
 
+    /// Fails if the migration could not be completed, or not be undone exactly.
+    fn check_undo(&self) -> Translation<()> {
+        let mut pinned = self
+            .before
+            .pinned
+            .iter()
+            .filter_map(|name| self.before.field(name));
+        let is_hidden = |slot| {
+            self.after
+                .in_slot(slot)
+                .is_some_and(|own| own.name.starts_with(DROPPED_COLUMN))
+        };
+        if let Some(field) = pinned.find(|field| is_hidden(field.slot)) {
+            return Err(format!(
+                "dropping or converting column {}, which the source's partitions or periods use,",
+                field.name
+            ));
+        }
+        let back = Transition {
+            from: &self.after,
+            to: &self.before,
+        };
+        match back
+            .clauses(self.is_mariadb)
+            .iter()
+            .find(|clause| is_garbled(clause))
+        {
+            Some(clause) => Err(format!(
+                "changing a definition in which the server prints ? for some characters ({clause})"
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn finish(mut self, prefix: &str) -> TablePlan {
         let mut name = self.new.name.clone();
         if self.is_dropped {
             name = format!("{prefix}dropped_{}", self.new.id);
-            // In MySQL, the name of a check is unique in the whole database.
-            self.after
-                .parts
-                .retain(|part| self.is_mariadb || part.kind != PartKind::Check);
         }
         if self.old.is_none() {
             self.before = Definition {

@@ -199,10 +199,7 @@ struct End<'a> {
 impl<'a> End<'a> {
     fn of(table: &'a Draft<'_>, name: &str) -> Option<End<'a>> {
         let field = table.after.field(name)?;
-        let collation = field
-            .attributes
-            .get(&Attribute::Collation)
-            .unwrap_or(&table.after.collation);
+        let collation = table.after.collation_of(field);
         Some(End {
             column: table.new.column_named(&field.name)?.1,
             field,

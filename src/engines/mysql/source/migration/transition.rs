@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use pyql_types::name::{joined, quote};
 
-use super::definition::{Definition, Part, PartKind, Reference, Renames, names, renamed};
+use super::definition::{
+    Definition, Part, PartKind, Reference, Renames, is_garbled, names, renamed,
+};
 use crate::names::folded;
 
 /// Two definitions of one table, which keeps its name in between.
@@ -24,9 +26,27 @@ impl Transition<'_> {
 
     /// The clauses for all but the foreign keys.
     pub(super) fn clauses(self, is_mariadb: bool) -> Vec<String> {
-        let mut clauses = self.column_clauses();
-        clauses.extend(self.part_clauses(is_mariadb));
-        clauses
+        [self.column_clauses(), self.part_clauses(is_mariadb, false)].concat()
+    }
+
+    /// Like [`Transition::clauses`], and also gives the indexes and checks their order. The server appends
+    /// a new part to those of its kind, so the parts that follow it are created again.
+    pub(super) fn ordering_clauses(self, is_mariadb: bool) -> Vec<String> {
+        let is_exact = !self.to.parts.iter().any(|part| is_garbled(&part.body));
+        [
+            self.column_clauses(),
+            self.part_clauses(is_mariadb, is_exact),
+        ]
+        .concat()
+    }
+
+    /// The parts that the table does not have yet, in any order.
+    pub(super) fn added_parts(self, is_mariadb: bool) -> Vec<Part> {
+        let pairs = self.to.parts.iter().zip(self.origins(is_mariadb, false));
+        pairs
+            .filter(|(_, origin)| origin.is_none())
+            .map(|(part, _)| part.clone())
+            .collect()
     }
 
     /// The new names of the columns that get one. That of a dropped column is empty.
@@ -74,9 +94,8 @@ impl Transition<'_> {
         clauses
     }
 
-    /// The server appends new parts to those of their kind. So a part stays only if all that precede it
-    /// stay too, which gives a table its old order after an undo.
-    fn part_clauses(self, is_mariadb: bool) -> Vec<String> {
+    /// For each new part, the position of the old part that stays as it.
+    fn origins(self, is_mariadb: bool, keeps_order: bool) -> Vec<Option<usize>> {
         let renames = self.renames();
         let is_same = |old: &Part, new: &Part| {
             // MySQL does not follow a renamed column in an expression.
@@ -93,27 +112,72 @@ impl Transition<'_> {
                     && is_free(&new.name, self.from)
         };
 
-        let mut clauses = Vec::new();
-        let mut dropped: BTreeMap<usize, &Part> = self.from.parts.iter().enumerate().collect();
+        let mut origins = Vec::new();
+        let mut left: BTreeMap<usize, &Part> = self.from.parts.iter().enumerate().collect();
         let mut next: BTreeMap<&PartKind, usize> = BTreeMap::new();
         for new in &self.to.parts {
             let start = next.entry(&new.kind).or_default();
-            let mut later = dropped.range(*start..).map(|(at, old)| (*at, *old));
-            let Some((at, old)) = later.find(|(_, old)| may_become(old, new) && is_same(old, new))
-            else {
-                *start = usize::MAX;
-                clauses.push(format!("ADD {new}"));
-                continue;
-            };
-            *start = at;
-            dropped.remove(&at);
-            if old.name != new.name {
-                clauses.push(format!(
+            let found = left
+                .range(*start..)
+                .find(|(_, old)| may_become(old, new) && is_same(old, new));
+            let found = found.map(|(at, _)| *at);
+            left.retain(|at, _| Some(*at) != found);
+            // MySQL sorts its checks by name.
+            if keeps_order && (is_mariadb || new.kind != PartKind::Check) {
+                *start = found.unwrap_or(usize::MAX);
+            }
+            origins.push(found);
+        }
+        origins
+    }
+
+    fn part_clauses(self, is_mariadb: bool, keeps_order: bool) -> Vec<String> {
+        let mut clauses = Vec::new();
+        let mut dropped: BTreeMap<usize, &Part> = self.from.parts.iter().enumerate().collect();
+        let mut added = Vec::new();
+        for (new, origin) in self
+            .to
+            .parts
+            .iter()
+            .zip(self.origins(is_mariadb, keeps_order))
+        {
+            match origin.and_then(|at| dropped.remove(&at)) {
+                Some(old) if old.name == new.name => {}
+                Some(old) => clauses.push(format!(
                     "RENAME INDEX {} TO {}",
                     quote(&old.name),
                     quote(&new.name)
-                ));
+                )),
+                None => {
+                    clauses.push(format!("ADD {new}"));
+                    added.push(&new.kind);
+                }
             }
+        }
+
+        // In place, MySQL 8.4 damages a table whose rows move from one unique key to another, and it
+        // builds only one full-text index.
+        let moves_rows = self
+            .to
+            .parts
+            .iter()
+            .all(|part| part.kind != PartKind::Primary)
+            && added.contains(&&PartKind::Unique)
+            && dropped.values().any(|part| part.kind <= PartKind::Unique);
+        added.retain(|kind| matches!(kind, PartKind::Special(_)));
+        let specials = self
+            .to
+            .parts
+            .iter()
+            .filter(|part| matches!(part.kind, PartKind::Special(_)));
+        if moves_rows
+            || added.len()
+                + specials
+                    .filter(|part| !self.keeps(&names(&part.body)))
+                    .count()
+                > 1
+        {
+            clauses.push("ALGORITHM = COPY".to_owned());
         }
         let drops = dropped.into_values().map(|old| match old.kind {
             PartKind::Primary => "DROP PRIMARY KEY".to_owned(),
@@ -126,10 +190,12 @@ impl Transition<'_> {
 
     /// Whether these columns keep their names and types.
     fn keeps(self, columns: &[String]) -> bool {
-        columns.iter().all(|name| {
-            let both = self.from.field(name).zip(self.to.field(name));
-            both.is_some_and(|(old, new)| old.slot == new.slot && old.has_type_of(new))
-        })
+        columns
+            .iter()
+            .all(|name| match (self.from.field(name), self.to.field(name)) {
+                (Some(old), Some(new)) => old.slot == new.slot && old.has_type_of(new),
+                (old, new) => old == new,
+            })
     }
 }
 

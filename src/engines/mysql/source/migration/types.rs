@@ -13,6 +13,7 @@ use pyql_types::{Type, label};
 use super::definition::{Attribute, Field};
 use super::plan::Draft;
 use crate::column_types::{Literal, Native};
+use crate::existing::charset::Charset;
 use crate::existing::collation::locale;
 
 /// The length of a text in a key, which the server needs. Three of them fit into an index.
@@ -86,12 +87,7 @@ impl Draft<'_> {
             Native::Text if matches!(ty, Type::Numeric(_)) => {
                 return Err("numeric without a precision and a scale".to_owned());
             }
-            _ if base == "enum" && ty.is_enum() => {
-                let labels = labels(ty)
-                    .into_iter()
-                    .map(|own| Literal::text(own).to_string());
-                format!("enum({})", joined(labels))
-            }
+            _ if base == "enum" && ty.is_enum() => self.enum_type(field, ty)?,
             Native::Datetime(digits)
                 if base == "timestamp" && matches!(ty, Type::Timestamptz(_)) =>
             {
@@ -136,6 +132,26 @@ impl Draft<'_> {
             field.set(Attribute::Check, None);
         }
         Ok(())
+    }
+
+    /// Fails for a label that the server would trim, or would store or print with `?`.
+    fn enum_type(&self, field: &Field, ty: &Type) -> Translation<String> {
+        let collation = self.after.collation_of(field).rsplit(' ').next();
+        let charset = Charset::of(collation.unwrap_or_default());
+        let literals = labels(ty).into_iter().map(|label| {
+            let literal = Literal::text(label).to_string();
+            if label.ends_with(' ')
+                || label.chars().any(|own| own.len_utf8() == 4)
+                || !charset.holds(label)
+            {
+                return Err(format!("the label {literal}"));
+            }
+            Ok(literal)
+        });
+        Ok(format!(
+            "enum({})",
+            joined(literals.collect::<Translation<Vec<_>>>()?)
+        ))
     }
 
     fn collation_of(&self, column: &Column) -> Translation<Option<&str>> {
