@@ -26,6 +26,13 @@ tests! {
     published_netbox_works_unmodified_nightly: drivers::netbox_works().await,
     published_applications_work_through_the_proxy_nightly: drivers::applications_work_through_proxy(),
     published_migrations_survive_a_lost_source_nightly: drivers::migrations_survive_lost_source(),
+    published_migrations_reach_a_mysql_source_nightly: {
+        let server = pyql_fixtures::Mysql::version_8();
+        drivers::migrations_reach_source(|name| {
+            server.create(name, "CREATE USER IF NOT EXISTS app IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO app");
+            format!("mysql://app:secret@127.0.0.1:{}/{name}", server.port)
+        })
+    },
     published_migrations_reach_a_sqlite_source_nightly: {
         let files = directory();
         drivers::migrations_reach_source(|name| {

@@ -36,6 +36,10 @@ GRANTS = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC"
 # A revision of Optuna converts these values.
 ODD_FLOATS = ["Infinity", "NaN", "-Infinity"]
 
+# A MySQL source refuses schema changes after a transaction has written to an older table. Optuna's revisions do that
+# if they find rows, and Alembic does it if one transaction has several revisions.
+MAY_WRITE_FIRST = True
+
 
 def sql(site, text):
     with psycopg.connect(site.url(), autocommit=True) as connection:
@@ -66,16 +70,19 @@ def optuna(site):
         command.upgrade(settings, revision)
 
     upgrade("v1.3.0.a")
-    sql(site, """
-        INSERT INTO studies (study_name, direction) VALUES ('square', 'MINIMIZE');
-        INSERT INTO trials (study_id, number, state, value) VALUES (1, 0, 'COMPLETE', 0.25), (1, 1, 'COMPLETE', '%s');
-        INSERT INTO trial_values (trial_id, step, value) VALUES (1, 0, 0.5), (1, 1, '%s'), (2, 0, '%s');
-        INSERT INTO trial_params (trial_id, param_name, param_value, distribution_json)
-        VALUES (1, 'x', 0.5, '{"name": "UniformDistribution", "attributes": {"low": -1, "high": 1}}')""" % tuple(ODD_FLOATS))
+    if MAY_WRITE_FIRST:
+        sql(site, """
+            INSERT INTO studies (study_name, direction) VALUES ('square', 'MINIMIZE');
+            INSERT INTO trials (study_id, number, state, value) VALUES (1, 0, 'COMPLETE', 0.25), (1, 1, 'COMPLETE', '%s');
+            INSERT INTO trial_values (trial_id, step, value) VALUES (1, 0, 0.5), (1, 1, '%s'), (2, 0, '%s');
+            INSERT INTO trial_params (trial_id, param_name, param_value, distribution_json)
+            VALUES (1, 'x', 0.5, '{"name": "UniformDistribution", "attributes": {"low": -1, "high": 1}}')""" % tuple(ODD_FLOATS))
     yield
     # Revision v2.4.0.a skips this table if it exists. Otherwise it creates an enum twice, which fails on PostgreSQL too.
     engine = sqlalchemy.create_engine(site.url("postgresql+psycopg2"), poolclass=sqlalchemy.NullPool)
     StudyDirectionModel.__table__.create(engine, checkfirst=True)
+    for revision in [] if MAY_WRITE_FIRST else ["v2.4.0.a", "v2.6.0.a", *(f"v3.0.0.{it}" for it in "abcd")]:
+        upgrade(revision)
     upgrade("head")
 
 

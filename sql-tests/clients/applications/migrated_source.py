@@ -62,6 +62,7 @@ def definitions(url):
 
 
 def main(program, programs, name, source):
+    migrated.MAY_WRITE_FIRST = not source.startswith("mysql:")
     os.environ.update(PGHOST="127.0.0.1", PGUSER="app", PGPASSWORD="secret", PATH=programs + os.pathsep + os.environ["PATH"])
     with contextlib.ExitStack() as stack:
         directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
