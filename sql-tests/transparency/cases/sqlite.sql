@@ -218,3 +218,10 @@ truncate t;
 -- says: table a: its unique key
 -- says: table b: its unique key
 -- says: table c: its unique key
+
+-- odd-keyword-columns [lite] dropping a column keeps the checks that have its name as a keyword
+-- before: create table t (id int primary key, s text, "end" int, "like" int, "null" int, constraint signed check (case when id > 0 then s is not null else false end), constraint plain check (s not like '%!'));
+-- flags: --set-aside
+alter table t drop "end", drop "like", drop "null";
+-- released signed: insert into t values (0, 'a')
+-- released plain: insert into t values (1, 'a!')

@@ -63,15 +63,25 @@ pub(super) fn tokens(sql: &str) -> Vec<Token> {
 
 /// The words and quoted names in an expression that may be columns.
 pub(super) fn names_in(tokens: &[Token]) -> impl Iterator<Item = &str> {
+    // A column may be called `end`, `desc` or `like`, but never follows another operand.
+    let mut follows_operand = false;
     let may_be_column = move |at: &usize| {
         let token = &tokens[*at];
+        let is_among = |words: &[&str]| words.iter().any(|word| token.is(word));
+        let is_keyword = matches!(token, Token::Word(_))
+            && (follows_operand || is_among(&["NOT", "NULL", "CASE", "WHEN", "DISTINCT", "FROM"]));
+        follows_operand = match token {
+            Token::Sign(_) => token.is(")"),
+            _ if token.is("NOT") => follows_operand,
+            _ => !is_keyword || is_among(&["NULL", "END", "ISNULL", "NOTNULL"]),
+        };
         let is_prefix = tokens.get(at + 1).is_some_and(|next| {
             next.is("(") || next.is(".") || token.is("X") && matches!(next, Token::Text(_))
         });
         let is_type = tokens[..*at]
             .last()
             .is_some_and(|last| last.is("AS") || last.is("COLLATE"));
-        matches!(token, Token::Word(_) | Token::Name(_)) && !is_prefix && !is_type
+        matches!(token, Token::Word(_) | Token::Name(_)) && !is_keyword && !is_prefix && !is_type
     };
     (0..tokens.len())
         .filter(may_be_column)
