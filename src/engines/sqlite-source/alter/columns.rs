@@ -43,7 +43,12 @@ impl TableEditor<'_> {
 
     pub(super) fn drop_column(&mut self, id: ColumnId) -> Result<()> {
         let name = &self.old_column(id)?.name;
-        // These are the constraints that pyql has not imported.
+        // These are the indexes and constraints that pyql has not imported.
+        for index in self.created_indexes()? {
+            if self.index_sql(&index)?.reads(name) {
+                self.run(&format!("DROP INDEX {}", quote(&index)))?;
+            }
+        }
         for kind in [ClauseKind::Check, ClauseKind::ForeignKey] {
             self.sql.set_clause(name, kind, None);
         }

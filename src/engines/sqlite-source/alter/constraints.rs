@@ -114,9 +114,8 @@ impl TableEditor<'_> {
 
     pub(super) fn rename_constraint(&mut self, id: ObjectId, name: &str) -> Result<()> {
         if let Some(index) = self.stored_index(id)? {
-            let sql = "SELECT sql FROM sqlite_schema WHERE type = 'index' AND name = ?1";
-            let definition = IndexSql::parse(texts(self.connection, sql, [&index])?.concat());
-            let renamed = definition
+            let renamed = self
+                .index_sql(&index)?
                 .renamed(name)
                 .ok_or_else(|| format!("renaming index {index}"))?;
             return self.run(&format!("DROP INDEX {}; {renamed}", quote(&index)));
@@ -127,13 +126,25 @@ impl TableEditor<'_> {
         self.redefine()
     }
 
+    /// The names in the file of the table's indexes from CREATE INDEX.
+    pub(super) fn created_indexes(&self) -> Result<Vec<String>> {
+        let sql = "SELECT name FROM pragma_index_list(?1, 'main') WHERE origin = 'c' ORDER BY name";
+        Ok(texts(self.connection, sql, [&self.old.name])?)
+    }
+
+    pub(super) fn index_sql(&self, index: &str) -> Result<IndexSql> {
+        let sql = "SELECT sql FROM sqlite_schema WHERE type = 'index' AND name = ?1";
+        Ok(IndexSql::parse(
+            texts(self.connection, sql, [index])?.concat(),
+        ))
+    }
+
     /// The name in the file of an index from CREATE INDEX. An import shortens long names.
     fn stored_index(&self, id: ObjectId) -> Result<Option<String>> {
         let Some(index) = index_with(self.old, id) else {
             return Ok(None);
         };
-        let sql = "SELECT name FROM pragma_index_list(?1, 'main') WHERE origin = 'c' ORDER BY name";
-        let mut names = texts(self.connection, sql, [&self.old.name])?.into_iter();
+        let mut names = self.created_indexes()?.into_iter();
         Ok(names.find(|name| name[..name.floor_char_boundary(MAX_NAME_BYTES)] == index.name))
     }
 

@@ -192,8 +192,7 @@ impl<'a> TableEditor<'a> {
     /// Renames the table to [`OLD`], while views, foreign keys and the bodies of triggers keep its name.
     fn move_aside(&self, mut old: TableSql) -> Result<()> {
         // So would its own checks and partial indexes, and then fail the rename.
-        let sql = "SELECT name FROM pragma_index_list(?1, 'main') WHERE origin = 'c'";
-        for index in texts(self.connection, sql, [&self.old.name])? {
+        for index in self.created_indexes()? {
             self.run(&format!("DROP INDEX {}", quote(&index)))?;
         }
         while let Some(check) = old.clauses(ClauseKind::Check).last().cloned() {

@@ -348,6 +348,12 @@ impl IndexSql {
         pairs.any(|pair| (pair[0].is("LOWER") || pair[0].is("UPPER")) && pair[1].is("("))
     }
 
+    /// Whether a key or the condition reads a column.
+    pub fn reads(&self, column: &str) -> bool {
+        let start = self.0.first_list().first().map_or(0, |key| key.start);
+        names_in(&self.0.all[start..]).any(|name| name.eq_ignore_ascii_case(column))
+    }
+
     /// The condition of a partial index.
     pub fn condition(&self) -> Option<String> {
         let all = &self.0.all;
