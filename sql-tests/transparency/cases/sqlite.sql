@@ -231,3 +231,8 @@ alter table t drop "end", drop "like", drop "null";
 -- reference: create table t (id bigint primary key, n bigint, "desc" text);
 alter table t drop "desc";
 -- released by_n: select name from pragma_index_list('t') where origin = 'c'
+
+-- odd-statistics [lite] a rebuild keeps what ANALYZE has found
+-- before: create table t (id integer primary key, n int); create index by_n on t (n); insert into t values (1, 1), (2, 1); analyze;
+alter table t alter n set default 1;
+-- released t by_n 2 2: select * from sqlite_stat1 where tbl = 't'

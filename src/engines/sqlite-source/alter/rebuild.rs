@@ -167,7 +167,10 @@ impl<'a> TableEditor<'a> {
             AND tbl_name = ?1 COLLATE NOCASE AND sql IS NOT NULL ORDER BY rowid";
         let attached = texts(connection, sql, [name])?;
 
+        // DROP INDEX would delete what ANALYZE has found.
+        self.rename_statistics(&format!("'{OLD}' || idx"))?;
         self.move_aside(old)?;
+        self.rename_statistics(&format!("substr(idx, {})", OLD.len() + 1))?;
         self.run(self.sql.text())?;
         if self.sql.has_counter() {
             connection.execute(
@@ -187,6 +190,16 @@ impl<'a> TableEditor<'a> {
         self.with_pragma("ignore_check_constraints", || copy(&columns))?;
         self.run(&format!("DROP TABLE {OLD}"))?;
         attached.iter().try_for_each(|sql| self.run(sql))
+    }
+
+    /// Files the statistics of each index under the name that an expression makes of its name, `idx`.
+    fn rename_statistics(&self, new: &str) -> Result<()> {
+        let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'";
+        if self.connection.prepare(sql)?.exists([])? {
+            let sql = format!("UPDATE sqlite_stat1 SET idx = {new} WHERE tbl = ?1 COLLATE NOCASE");
+            self.connection.execute(&sql, [&self.old.name])?;
+        }
+        Ok(())
     }
 
     /// Renames the table to [`OLD`], while views, foreign keys and the bodies of triggers keep its name.
