@@ -236,3 +236,15 @@ alter table t drop "desc";
 -- before: create table t (id integer primary key, n int); create index by_n on t (n); insert into t values (1, 1), (2, 1); analyze;
 alter table t alter n set default 1;
 -- released t by_n 2 2: select * from sqlite_stat1 where tbl = 't'
+
+-- odd-double-quotes [lite lite+pg] a text does not become a column, nor a column a text
+-- before: create table t (id int primary key, state text check (state in ("active", "gone")), note text, n int); create index current on t (id) where state = "active"; insert into t values (1, 'active', 'a', 1);
+-- before: create view notes as select printf("%s!", "note") from t;
+-- reference: create table t (id bigint primary key, state text, note text, n bigint); insert into t values (1, 'active', 'a', 1);
+-- flags: --set-aside
+-- fails 55000: alter table t drop note;
+alter table t add active bool;
+insert into t values (2, 'active', 'b');
+alter table t drop n;
+-- released a! b!: select * from notes
+-- released ok: select * from pragma_integrity_check

@@ -76,3 +76,16 @@ pub(super) fn dependents(connection: &Connection) -> Result<Outcomes> {
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
     Ok(outcomes)
 }
+
+/// Finds a view or trigger that only works because SQLite reads an unknown name in double quotes as a text.
+pub(super) fn reader_of_quoted_text(connection: &Connection) -> Result<Option<String>> {
+    let lenient = dependents(connection)?;
+    let before = connection.db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML)?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
+    let strict = dependents(connection);
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, before)?;
+    let found = strict?
+        .into_iter()
+        .find(|(object, error)| error.is_some() && lenient.get(object) == Some(&None));
+    Ok(found.map(|(object, _)| object))
+}

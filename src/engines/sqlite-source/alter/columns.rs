@@ -2,17 +2,33 @@
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::schema::Column;
-use pyql_sqlite::existing::table_sql::ClauseKind;
+use pyql_sqlite::existing::table_sql::{ClauseKind, TableSql};
 use pyql_types::Value;
 use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 
 use super::definitions::{names, numbered_key};
-use super::rebuild::TableEditor;
+use super::rebuild::{TableEditor, stored_sql};
 use super::{Result, breaks};
+use crate::probes;
 use crate::values::literal;
 
 impl TableEditor<'_> {
+    /// Keeps a text in double quotes, as in `WHERE state = "active"`, from becoming a new column's name.
+    pub(super) fn free_name(&mut self, name: &str) -> Result<()> {
+        let sql = "SELECT 1 FROM sqlite_schema WHERE instr(lower(sql), lower(?1)) \
+            AND (tbl_name = ?2 COLLATE NOCASE OR type IN ('view', 'trigger') AND instr(lower(sql), lower(?2)))";
+        let names = [&quote(name), &self.old.name];
+        if self.connection.prepare(sql)?.exists(names)?
+            && let Some(column) = self.layout.columns.first()
+        {
+            // Any rename of a column gives such texts single quotes.
+            self.alter(&format!("RENAME {0} TO {0}", column.name))?;
+            self.sql = TableSql::parse(stored_sql(self.connection, &self.old.name)?);
+        }
+        Ok(())
+    }
+
     /// Adds a column that is NULL until the transaction writes its rows.
     pub(super) fn add_unfilled(&self, column: &Column) -> Result<()> {
         self.alter(&format!("ADD {}", self.new.declared(column)?))
@@ -55,7 +71,13 @@ impl TableEditor<'_> {
         self.redefine()?;
         self.sql.set_clause(name, ClauseKind::Unique, None);
         self.rebuild()?;
-        self.alter(&format!("DROP {}", quote(name)))
+        self.alter(&format!("DROP {}", quote(name)))?;
+
+        // SQLite has first given all texts single quotes, so only this column can be left over.
+        match probes::reader_of_quoted_text(self.connection)? {
+            Some(object) => Err(breaks(&object, &format!("it reads column {name}"))),
+            None => Ok(()),
+        }
     }
 
     /// Sets or drops the default or the numbering of a column.

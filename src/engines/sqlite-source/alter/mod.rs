@@ -174,6 +174,7 @@ impl Migration {
                 column,
                 fill,
             } => {
+                editor.free_name(&column.name)?;
                 if fill.is_null() && (column.default.is_some() || column.identity.is_some()) {
                     self.unfilled.push((*table, column.id));
                     editor.add_unfilled(column)

@@ -35,7 +35,7 @@ pub(super) struct TableEditor<'a> {
     pub(super) sql: TableSql,
 }
 
-fn stored_sql(connection: &Connection, table: &str) -> rusqlite::Result<String> {
+pub(super) fn stored_sql(connection: &Connection, table: &str) -> rusqlite::Result<String> {
     let sql = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?1 COLLATE NOCASE";
     connection.query_row(sql, [table], |row| row.get(0))
 }
