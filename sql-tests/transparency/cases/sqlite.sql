@@ -248,3 +248,11 @@ insert into t values (2, 'active', 'b');
 alter table t drop n;
 -- released a! b!: select * from notes
 -- released ok: select * from pragma_integrity_check
+
+-- odd-case-of-table [lite lite+pg] a new name that differs only in case
+create table "Post" (id serial primary key); create table reply (post int references "Post"); insert into "Post" default values;
+alter table "Post" rename to post;
+-- restart:
+insert into post default values returning id;
+-- released post 2: select * from sqlite_sequence
+-- released post: select "table" from pragma_foreign_key_list('reply')

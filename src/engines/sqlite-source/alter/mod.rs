@@ -25,7 +25,7 @@ use pyql_types::name::quote;
 use rusqlite::Connection;
 
 use self::definitions::Definitions;
-use self::rebuild::TableEditor;
+use self::rebuild::{OLD, TableEditor};
 use crate::connection::storage_error;
 use crate::fence::{copy_active_triggers, drop_trigger_copies};
 use crate::probes;
@@ -248,7 +248,13 @@ impl Migration {
 fn rename(editor: &TableEditor<'_>, column: &str, name: &str) -> Result<()> {
     let triggers = || programs::triggers(editor.connection).map_err(Refusal);
     let before = triggers()?;
-    editor.alter(&format!("RENAME {column} TO {}", quote(name)))?;
+    if column.is_empty() && name.eq_ignore_ascii_case(&editor.old.name) {
+        // For SQLite, the table itself has taken this name.
+        editor.alter(&format!("RENAME TO {OLD}"))?;
+        editor.run(&format!("ALTER TABLE {OLD} RENAME TO {}", quote(name)))?;
+    } else {
+        editor.alter(&format!("RENAME {column} TO {}", quote(name)))?;
+    }
 
     let schema = editor.before;
     let has_translations = |table: &str| {
