@@ -66,7 +66,7 @@ async fn says(proxy: &Proxied, text: &str) {
     eventually(text, async || proxy.log.text().contains(text)).await;
 }
 
-fn doctor(proxy: &Proxied) -> Result<String, String> {
+pub(super) fn doctor(proxy: &Proxied) -> Result<String, String> {
     let url = format!("--url=127.0.0.1:{}", proxy.http);
     let arguments = ["doctor", &url, "--user=admin", "--password", PASSWORD];
     output(Command::new(crate::program()).args(arguments))

@@ -1,6 +1,7 @@
 //! What happens to the SQLite files under `pyql proxy`.
 
 use super::Kind;
+use super::copies::doctor;
 use super::proxy::{NAMES, Server, directly, insert};
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, run};
@@ -63,6 +64,11 @@ async fn moved_source() {
     std::fs::rename(path(&source), path(&moved)).expect("it is moved");
     assert_ne!(answer(&client, &insert("c")).await, "");
     assert_eq!(directly(&moved, NAMES).await, "a b");
+    let said = doctor(&proxy).expect_err("it needs attention");
+    assert!(
+        said.contains("was removed") && !said.contains("1 of 1 in sync"),
+        "{said}"
+    );
 }
 
 async fn named_differences() {

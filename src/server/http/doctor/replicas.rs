@@ -153,10 +153,11 @@ pub(super) fn replicas(
             ));
         }
     }
+    // The last replica stays in sync even while it fails.
     if status
         .replicas
         .iter()
-        .any(|replica| replica.trouble().is_some())
+        .any(|replica| replica.trouble().is_some() || is_explained(replica))
     {
         return findings;
     }
