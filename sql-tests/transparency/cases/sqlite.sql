@@ -256,3 +256,9 @@ alter table "Post" rename to post;
 insert into post default values returning id;
 -- released post 2: select * from sqlite_sequence
 -- released post: select "table" from pragma_foreign_key_list('reply')
+
+-- odd-check-names [lite] checks without names get PostgreSQL's
+-- before: create table t (a int check (a >= 0), b int, check (a < 9), check (a < b));
+alter table t drop constraint t_a_check1, drop constraint t_check;
+insert into t values (10, 1);
+-- released CHECK: insert into t values (-1, 1)

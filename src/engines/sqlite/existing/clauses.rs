@@ -49,6 +49,11 @@ pub(super) fn add_expressions(definition: &TableSql, table: &mut Table, found: &
             Some(condition) if is_boolean_range(&condition, &table.columns) => {}
             Some(condition) => table.constraints.push(Constraint {
                 name: clause.name.clone(),
+                // PostgreSQL names a check for its column if it reads only one.
+                columns: match &clause.columns[..] {
+                    [only] => vec![only.clone()],
+                    _ => Vec::new(),
+                },
                 ..Constraint::check(&condition)
             }),
             None => found.omit(
