@@ -262,3 +262,9 @@ insert into post default values returning id;
 alter table t drop constraint t_a_check1, drop constraint t_check;
 insert into t values (10, 1);
 -- released CHECK: insert into t values (-1, 1)
+
+-- odd-untyped-column [lite] a check reads the number 5 as the text that pyql shows
+-- before: create table t (loose); insert into t values (5), ('x');
+-- reference: create table t (loose text); insert into t values (5), ('x');
+alter table t add check (loose in ('5', '6', 'x')), add constraint no_six check (loose <> '6');
+-- released no_six: insert into t values (6)

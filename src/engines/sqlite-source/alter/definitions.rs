@@ -1,6 +1,6 @@
 //! Writes the SQL for new tables, columns, constraints and indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::generated::is_generated;
@@ -26,6 +26,8 @@ pub(super) struct Definitions<'a> {
     pub(super) context: Context,
     /// The forms of the columns that the file has already.
     pub(super) forms: BTreeMap<ColumnId, String>,
+    /// The columns of texts in which the file may also have numbers.
+    pub(super) untyped: BTreeSet<ColumnId>,
     pub(super) is_strict: bool,
 }
 
@@ -82,6 +84,7 @@ impl<'a> Definitions<'a> {
             table,
             context: definition_context(schema),
             forms: BTreeMap::new(),
+            untyped: BTreeSet::new(),
             is_strict: false,
         }
     }

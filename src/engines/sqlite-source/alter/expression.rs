@@ -155,7 +155,7 @@ impl Definitions<'_> {
         }
         let not = |negated: bool| if negated { "NOT " } else { "" };
         Some(match &expression.kind {
-            Kind::Column { .. } => column_value(self.column_in(expression)?)?,
+            Kind::Column { column, .. } => self.read(self.table.columns.get(*column)?)?,
             Kind::Cast { operand, .. } => self.cast(operand, ty)?,
             Kind::And(all) => format!("({})", self.values(all)?.join(" AND ")),
             Kind::Or(all) => format!("({})", self.values(all)?.join(" OR ")),
@@ -211,6 +211,15 @@ impl Definitions<'_> {
                 arguments,
             } => self.call(expression, *function, arguments)?,
             _ => return None,
+        })
+    }
+
+    fn read(&self, column: &Column) -> Option<String> {
+        let value = column_value(self.stored(column))?;
+        Some(if self.untyped.contains(&column.id) {
+            format!("CAST({value} AS TEXT)")
+        } else {
+            value
         })
     }
 

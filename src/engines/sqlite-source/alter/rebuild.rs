@@ -16,6 +16,7 @@ use super::{Refusal, Result};
 use crate::connection::SYNTAX;
 use crate::layouts;
 use crate::probes::{texts, written_columns};
+use crate::spelling::AS_READ;
 
 /// The name of a table while its rows are copied.
 pub(super) const OLD: &str = "_pyql_rebuilt";
@@ -52,10 +53,12 @@ impl<'a> TableEditor<'a> {
         let layout = layout
             .ok_or_else(|| format!("a change of table {}, which has lost a column,", old.name))?;
         let sql = TableSql::parse(stored_sql(connection, &old.name)?);
-        let columns = old.columns.iter().zip(layout.columns.iter());
-        new.forms = columns
-            .map(|(column, stored)| (column.id, stored.form.clone()))
-            .collect();
+        for (column, stored) in old.columns.iter().zip(layout.columns.iter()) {
+            new.forms.insert(column.id, stored.form.clone());
+            if stored.compared == Some(AS_READ) {
+                new.untyped.insert(column.id);
+            }
+        }
         new.is_strict = sql.is_strict();
         Ok(TableEditor {
             connection,

@@ -158,6 +158,7 @@ impl<'a> TableEditor<'a> {
         let keeps_form = is_alike(&old.ty, &new.ty) && !changes_class;
         if !keeps_form {
             self.new.forms.remove(&new.id);
+            self.new.untyped.remove(&new.id);
             spelling::forget(self.connection, self.entries, self.old, old)?;
         }
         if !keeps_form || has_new_digits {
