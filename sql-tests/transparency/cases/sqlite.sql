@@ -268,3 +268,10 @@ insert into t values (10, 1);
 -- reference: create table t (loose text); insert into t values (5), ('x');
 alter table t add check (loose in ('5', '6', 'x')), add constraint no_six check (loose <> '6');
 -- released no_six: insert into t values (6)
+
+-- odd-replacing-keys [lite may-refuse] conflicts that only SQLite sees would delete rows
+-- before: create table a (s text collate rtrim unique on conflict replace); create table b (n int, g as (printf('%x', n)), unique (g) on conflict replace);
+-- reference: select
+-- flags: --set-aside
+-- says: table a: pyql cannot enforce its unique key (s)
+-- says: table b: pyql cannot enforce its unique key (g)

@@ -5,7 +5,7 @@ use pyql_introspection::definitions::Report;
 use pyql_introspection::{Existing, Form, Table};
 use pyql_source::layout::PLAIN;
 use pyql_sqlite::existing::programs::{self, Trigger};
-use pyql_sqlite::existing::table_sql::IndexSql;
+use pyql_sqlite::existing::table_sql::{ClauseKind, IndexSql, TableSql};
 use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 use rusqlite::{Connection, ErrorCode};
@@ -101,6 +101,12 @@ fn obstacle(connection: &Connection, table: &Table) -> rusqlite::Result<Option<S
 
     let sql = "SELECT name FROM pragma_index_list(?1, 'main') WHERE \"unique\"";
     for index in texts(connection, sql, [&table.name])? {
+        if let Some(keys) = replacing_keys(connection, table, &index)? {
+            return Ok(Some(format!(
+                "pyql cannot enforce its unique key ({keys}), so ON CONFLICT REPLACE would delete rows in this file alone. \
+                 Remove that clause."
+            )));
+        }
         if let Some(keys) = duplicated_keys(connection, table, &index)? {
             return Ok(Some(format!(
                 "its unique key ({keys}) has values that differ only for SQLite, such as 'É' and 'é' in a key that ignores case, \
@@ -109,6 +115,32 @@ fn obstacle(connection: &Connection, table: &Table) -> rusqlite::Result<Option<S
         }
     }
     Ok(None)
+}
+
+/// Returns the keys of a unique index that has ON CONFLICT REPLACE, if pyql cannot foresee its conflicts.
+fn replacing_keys(
+    connection: &Connection,
+    table: &Table,
+    index: &str,
+) -> rusqlite::Result<Option<String>> {
+    let sql =
+        "SELECT name FROM pragma_index_info(?1, 'main') WHERE name IS NOT NULL ORDER BY seqno";
+    let keys = texts(connection, sql, [index])?;
+    let is_imported = |key: &String| table.columns.iter().any(|column| column.name == *key);
+    let sql =
+        "SELECT 1 FROM pragma_index_xinfo(?1, 'main') WHERE \"key\" AND upper(coll) = 'RTRIM'";
+    if keys.iter().all(is_imported) && !connection.prepare(sql)?.exists([index])? {
+        return Ok(None);
+    }
+
+    let sql = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?1";
+    let definition = TableSql::parse(texts(connection, sql, [&table.name])?.concat());
+    let replaces = [ClauseKind::PrimaryKey, ClauseKind::Unique]
+        .into_iter()
+        .flat_map(|kind| definition.keys(kind, &keys, ""))
+        .filter_map(|clause| definition.name_after(clause, "CONFLICT"))
+        .any(|action| action.eq_ignore_ascii_case("REPLACE"));
+    Ok(replaces.then(|| joined(keys)))
 }
 
 /// Returns the keys of a unique index if pyql would take two of its entries as equal.
