@@ -275,3 +275,9 @@ alter table t add check (loose in ('5', '6', 'x')), add constraint no_six check 
 -- flags: --set-aside
 -- says: table a: pyql cannot enforce its unique key (s)
 -- says: table b: pyql cannot enforce its unique key (g)
+
+-- odd-byte-order-mark [lite] a definition that SQLite reads differently is not edited
+-- before: create table t (id int primary key, n int); pragma writable_schema = on; update sqlite_schema set sql = replace(sql, ', n', ', ' || char(65279) || 'n')
+-- reference: create table t (id bigint primary key, n bigint);
+-- fails 0A000: alter table t alter n set default 1;
+insert into t values (1) returning n;

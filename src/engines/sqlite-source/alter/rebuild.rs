@@ -54,6 +54,13 @@ impl<'a> TableEditor<'a> {
             .ok_or_else(|| format!("a change of table {}, which has lost a column,", old.name))?;
         let sql = TableSql::parse(stored_sql(connection, &old.name)?);
         for (column, stored) in old.columns.iter().zip(layout.columns.iter()) {
+            if !sql.has_column(&column.name) {
+                return Err(format!(
+                    "a change of table {}, in whose definition pyql cannot find column {},",
+                    old.name, column.name
+                )
+                .into());
+            }
             new.forms.insert(column.id, stored.form.clone());
             if stored.compared == Some(AS_READ) {
                 new.untyped.insert(column.id);

@@ -210,6 +210,11 @@ impl TableSql {
         Some(pairs.find(|pair| pair[0].is(keyword))?[1].text())
     }
 
+    /// Whether the definition of a column was found. Edits of any other column have no effect.
+    pub fn has_column(&self, name: &str) -> bool {
+        self.column(name).is_some()
+    }
+
     /// Whether a column is declared as `INTEGER`, which as a primary key is the rowid.
     pub fn is_integer(&self, column: &str) -> bool {
         self.column(column).is_some_and(|column| {
