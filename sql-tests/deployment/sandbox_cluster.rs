@@ -37,7 +37,7 @@ async fn start(data: &Path) -> (Supervisor, ServerLog) {
     let mut hosts = ["127.0.0.77", "127.0.0.1"].into_iter();
     let host = hosts
         .find(|host| TcpListener::bind((*host, 0)).is_ok())
-        .unwrap();
+        .expect("there is a loopback address");
     let log = ServerLog::create();
     let started = Command::new(program())
         .args(["sandbox", "--nodes=3", "--data"])

@@ -114,7 +114,7 @@ impl Bed {
             UNION SELECT relname FROM pg_class WHERE relname ~ '^k[0-9]+$' ORDER BY 1";
         let known = rows(&self.reference, known).await.concat();
         let random = &mut self.random;
-        let template = templates.choose(random).unwrap();
+        let template = templates.choose(random).expect("there are templates");
         self.names += 1;
         for _ in 0..DRAWS_MAX {
             let mut sql = template
@@ -128,7 +128,7 @@ impl Bed {
                     "$type",
                     ["int", "bigint", "varchar(9)", "varchar(40)"]
                         .choose(random)
-                        .unwrap(),
+                        .expect("there are types"),
                 );
             for (word, letter) in [
                 ("$table", 't'),

@@ -11,8 +11,8 @@ use pyql_expression::coerce::{self, Strength};
 use pyql_expression::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_parser::syntax::{
-    AlterAction, AlterTable, ColumnDefinition, Expr, Location, Name, PartitionAction,
-    SecurityAction, TableConstraintKind,
+    AlterAction, AlterTable, ColumnDefinition, Expr, Location, Name, PartitionAction, Path,
+    SecurityAction, TableConstraintKind, TypeName,
 };
 use pyql_plan::statement::{ColumnFill, SchemaCheck};
 use pyql_types::id::TableId;
@@ -122,15 +122,7 @@ impl DdlPlanner<'_> {
                 ty,
                 collation,
                 using,
-            } => {
-                let old = self.column(&table, column)?;
-                let new = self.type_name(ty)?;
-                self.drop_limits(&table, old, &new)?;
-                self.retype_properties(&table, column, ty, collation.as_ref())?;
-                let table = self.current(table.id)?;
-                self.set_type(&table, column, new, using.as_ref())?;
-                self.redeclare(&table, column, ty)
-            }
+            } => self.retype_column(&table, column, ty, collation.as_ref(), using.as_ref()),
             AlterAction::AddIdentity {
                 column,
                 always,
@@ -171,6 +163,23 @@ impl DdlPlanner<'_> {
             AlterAction::Security(action) => self.alter_security(id.0, action),
             AlterAction::Nothing => Ok(()),
         }
+    }
+
+    fn retype_column(
+        &mut self,
+        table: &Arc<Table>,
+        column: &Name,
+        ty: &TypeName,
+        collation: Option<&Path>,
+        using: Option<&Expr>,
+    ) -> Result<()> {
+        let old = self.column(table, column)?;
+        let new = self.type_name(ty)?;
+        self.drop_limits(table, old, &new)?;
+        self.retype_properties(table, column, ty, collation)?;
+        let table = self.current(table.id)?;
+        self.set_type(&table, column, new, using)?;
+        self.redeclare(&table, column, ty)
     }
 
     /// Finds a column of a table by name.

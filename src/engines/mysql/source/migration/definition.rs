@@ -304,7 +304,7 @@ impl Part {
     /// returns the new prefix, or `None` to leave the column out.
     pub(super) fn edit_columns(&mut self, edit: impl Fn(&str, Option<u32>) -> Option<Option<u32>>) {
         let words = grouped(&self.body);
-        let Some(list) = words.first().filter(|_| !self.has_expression()) else {
+        let (Some(list), false) = (words.first(), self.has_expression()) else {
             return;
         };
         let inner = grouped(list.get(1..list.len() - 1).unwrap_or_default());

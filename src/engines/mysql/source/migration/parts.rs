@@ -220,12 +220,15 @@ impl Draft<'_> {
                     .in_slot(new.slot)
                     .is_none_or(|old| !old.has_type_of(new))
             });
-            let Some(field) = retyped.filter(|_| kind <= PartKind::Index) else {
+            let (Some(field), true) = (retyped, kind <= PartKind::Index) else {
                 return (is_kept(name) || !may_shrink).then_some(prefix);
             };
-            let kept =
-                prefix.filter(|_| field.is_long() || field.is_text() && field.length() > prefix);
-            Some(kept.or(needed_prefix(field, columns.len()).filter(|_| kind == PartKind::Index)))
+            let keeps_prefix = field.is_long() || field.is_text() && field.length() > prefix;
+            Some(match prefix {
+                Some(_) if keeps_prefix => prefix,
+                _ if kind == PartKind::Index => needed_prefix(field, columns.len()),
+                _ => None,
+            })
         });
     }
 
