@@ -15,7 +15,12 @@ CREATE TABLE loose (b jsonb);
 CREATE TABLE refers (a numeric REFERENCES t, b bytea UNIQUE)";
 
 async fn filled<R: TestServer>() -> ReplicaPair<R> {
-    let mut pair = ReplicaPair::<R>::new(TABLES).await;
+    let tables = if R::HAS_SIDE_TABLES {
+        TABLES.to_owned()
+    } else {
+        TABLES.replace(" NULLS NOT DISTINCT", "")
+    };
+    let mut pair = ReplicaPair::<R>::new(&tables).await;
     let table = pair.table("t");
     let loose = pair.table("loose");
     let refers = pair.table("refers");
@@ -96,8 +101,9 @@ pub async fn replicas_are_copied_in_both_directions<R: TestServer>() {
     pair.embedded = embedded;
     assert_eq!(pair.compare("the copy").await, 1001);
     let table = pair.table("t");
+    let taken = if R::HAS_SIDE_TABLES { "\\N" } else { "name 7" };
     let more = [
-        pair.transaction(vec![insert(&table, &["1000", "\\N", "0"])]),
+        pair.transaction(vec![insert(&table, &["1000", taken, "0"])]),
         pair.transaction(vec![insert(&table, &["1000", "new", "0"])]),
     ];
     let outcomes = pair.apply(&more).await;

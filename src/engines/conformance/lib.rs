@@ -77,6 +77,10 @@ pub trait TestServer {
     /// The address of one database in the server.
     type Config: Server + Clone;
 
+    /// Whether the replica itself finds duplicates in the unique indexes that have a condition, an
+    /// expression or NULLS NOT DISTINCT. Otherwise the leader does, and no log entry has one.
+    const HAS_SIDE_TABLES: bool;
+
     /// Returns the shared server, and starts it if no other test is using it.
     fn get() -> Arc<Self>;
 

@@ -321,7 +321,12 @@ impl Generator {
 /// Delivers random entries, divided in different ways, and compares everything
 /// after each delivery. Counts the outcomes by SQLSTATE.
 async fn history<R: TestServer>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
-    let mut pair = ReplicaPair::<R>::new(TABLES).await;
+    let tables = if R::HAS_SIDE_TABLES {
+        TABLES.to_owned()
+    } else {
+        TABLES.replace("CREATE UNIQUE INDEX", "CREATE INDEX")
+    };
+    let mut pair = ReplicaPair::<R>::new(&tables).await;
     let mut generator = Generator {
         random: RandomState(seed),
         hidden: 0,

@@ -65,12 +65,20 @@ pub async fn tables_change_in_the_same_way<R: TestServer>() {
         pair.transaction(vec![insert(&loose_with_more(&pair), &["y", "2", "0", "4"])]),
         pair.transaction(vec![insert(&loose_with_more(&pair), &["y", "2", "9", "5"])]),
     ];
+    let mut last = Vec::from(last);
+    let mut expected = vec![false, true, false, false, true];
+    if !R::HAS_SIDE_TABLES {
+        for refused_by_leader in [2, 0] {
+            last.remove(refused_by_leader);
+            expected.remove(refused_by_leader);
+        }
+    }
     let outcomes = pair.apply(&last).await;
     let applied: Vec<bool> = outcomes
         .iter()
         .map(|outcome| outcome.result.is_ok())
         .collect();
-    assert_eq!(applied, [false, true, false, false, true]);
+    assert_eq!(applied, expected);
     assert_eq!(pair.compare("more rows").await, 7);
     pair.define("DROP TABLE refers; DROP TABLE \"Items\"; DROP TABLE loose")
         .await;

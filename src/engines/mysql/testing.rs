@@ -44,6 +44,8 @@ pub(super) async fn session(config: &Config) -> Session {
 impl TestServer for Server {
     type Config = Config;
 
+    const HAS_SIDE_TABLES: bool = true;
+
     fn get() -> Arc<Server> {
         shared(&RUNNING, Server::start)
     }

@@ -38,6 +38,8 @@ impl Server {
 impl TestServer for Server {
     type Config = Config;
 
+    const HAS_SIDE_TABLES: bool = false;
+
     fn get() -> Arc<Server> {
         shared(&RUNNING, Server::start)
     }
