@@ -9,6 +9,18 @@ use super::scope::{Job, Place, Relation, Scope};
 use super::term::{Term, is_number};
 use crate::{Column, Table};
 
+/// A random UUID of version 4 in MySQL's SQL. The server's own `uuid()` can be guessed from the time.
+pub const MYSQL_RANDOM_UUID: &str = "lower(concat(hex(random_bytes(4)), '-', hex(random_bytes(2)), '-4', substr(hex(random_bytes(2)), 2), '-', \
+    hex(8 + ascii(random_bytes(1)) % 4), substr(hex(random_bytes(2)), 2), '-', hex(random_bytes(6))))";
+
+/// The words and numbers of an expression, however a server of MySQL prints it.
+fn words(sql: &str) -> Vec<&str> {
+    let all = sql.split(|character: char| !character.is_alphanumeric() && character != '_');
+    let all = all.filter(|word| !["", "_utf8mb4", "MOD"].contains(word));
+    all.map(|word| if word == "lcase" { "lower" } else { word })
+        .collect()
+}
+
 fn translate(
     sql: &str,
     dialect: Dialect,
@@ -42,6 +54,8 @@ pub fn index_key(sql: &str, dialect: Dialect, table: &Table) -> Option<String> {
 
 /// Translates the default of a column of this type.
 pub fn default(sql: &str, dialect: Dialect, ty: &Type) -> Option<String> {
+    let is_random_uuid = words(sql) == words(MYSQL_RANDOM_UUID);
+    let sql = if is_random_uuid { "uuid()" } else { sql };
     translate(sql, dialect, Place::Table, None, &|scope, term| {
         stored(scope, &term, ty)
     })

@@ -28,7 +28,9 @@ mod translator;
 mod trigger;
 mod write;
 
-pub use self::column::{bytes, condition, constant, default, generated, index_key};
+pub use self::column::{
+    MYSQL_RANDOM_UUID, bytes, condition, constant, default, generated, index_key,
+};
 pub use self::parse::Dialect;
 pub use self::translator::Translator;
 pub use self::trigger::TranslatedTrigger;

@@ -10,6 +10,7 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};
+use pyql_introspection::translate::MYSQL_RANDOM_UUID;
 use pyql_types::name::{joined, quote};
 use pyql_types::{Numeric, Type, Value};
 
@@ -95,7 +96,7 @@ impl<'a> Expressions<'a> {
             };
         };
         match (function.intrinsic?, field.native) {
-            (Intrinsic::NewUuid, _) => Some("(uuid())".to_owned()),
+            (Intrinsic::NewUuid, _) => Some(format!("({MYSQL_RANDOM_UUID})")),
             (clock, _) if clock == Intrinsic::CurrentDate || is_date && clock == Intrinsic::Now => {
                 Some("(curdate())".to_owned())
             }
