@@ -8,6 +8,9 @@ use super::term::{Encoding, Kind, Term, chained, listed};
 use super::{Translated, differs};
 use crate::Form;
 
+/// The clause that selects Unicode's rules for upper and lower case.
+const UNICODE: &str = " COLLATE \"und-x-icu\"";
+
 impl Scope<'_> {
     /// Joins values as texts. The result is NULL if one of them is.
     pub(super) fn concatenated(self, parts: &[Term]) -> Translated<Term> {
@@ -160,14 +163,17 @@ impl Scope<'_> {
 
     /// Translates `lower` or `upper`.
     fn in_case(self, name: &str, value: &Term) -> Translated<Term> {
-        let text = self.text(value)?;
+        let mut text = self.text(value)?;
         let sql = if self.is_mysql() {
-            self.unless_generated(name)?;
+            // Every PostgreSQL replica must compute the same value, whatever its locale.
+            let is_stored = self.job.place == Place::Generated;
+            let rules = if is_stored { UNICODE } else { "" };
+            text.letters.is_collated |= is_stored;
             // MySQL maps each letter by itself, and a collation has rules for these letters.
             match name {
                 _ if !text.letters.is_collated => format!("{name}({text})"),
-                "lower" => format!("lower(translate({text}, 'Σİ', 'σi'))"),
-                _ => format!("translate(upper(translate({text}, 'ß', 'ẞ')), 'ẞ', 'ß')"),
+                "lower" => format!("lower(translate({text}, 'Σİ', 'σi'){rules})"),
+                _ => format!("translate(upper(translate({text}, 'ß', 'ẞ'){rules}), 'ẞ', 'ß')"),
             }
         } else if self.job.place == Place::IndexKey {
             // The index has to serve the application's queries.
