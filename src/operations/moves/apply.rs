@@ -60,11 +60,10 @@ impl Link {
                     Type::Text | Type::Varchar(_) | Type::Defined(_)
                 )
             };
+            let ids: Vec<_> = positions.iter().map(|at| table.columns[*at].id).collect();
+            let mut keys = table.foreign_keys.iter();
             let is_exact = !positions.iter().any(is_text)
-                || table
-                    .foreign_keys
-                    .iter()
-                    .any(|key| key.parent == parent && !key.not_valid);
+                || keys.any(|key| key.parent == parent && key.columns == ids && !key.not_valid);
             (positions.len() == parent_positions.len()).then_some(Link {
                 parent,
                 parent_positions,
