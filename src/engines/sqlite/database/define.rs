@@ -7,6 +7,8 @@ use pyql_types::Type;
 use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 
+use super::value::with_whole_offset;
+
 /// Returns the statement that creates a table of the schema.
 pub(crate) fn create_table(name: &str, schema: &Schema) -> Result<String> {
     let mut tables = schema.tables.values();
@@ -75,10 +77,12 @@ fn definition(column: &Column, key: &[ColumnId], schema: &Schema) -> Result<Stri
         text.push_str(" NOT NULL");
     }
     if let Some(default) = &column.default {
-        text.push_str(&format!(
-            " DEFAULT {}",
-            constant(&stored::text(default, None, schema))
-        ));
+        let default = stored::text(default, None, schema);
+        let value = match constant(&default).strip_suffix('\'') {
+            Some(open) => with_whole_offset(open.to_owned(), &column.ty) + "'",
+            None => constant(&default).to_owned(),
+        };
+        text.push_str(&format!(" DEFAULT {value}"));
     }
     Ok(text)
 }

@@ -96,8 +96,22 @@ pub(super) fn bound(value: &Value, ty: &Type) -> Result<Stored> {
         Value::Json(text) if becomes_other(text) => return Err(not_storable(text)),
         Value::Text(text) => Stored::Text(text.to_string()),
         Value::Bytes(bytes) => Stored::Blob(bytes.to_vec()),
-        other => Stored::Text(with_io(|io| text::to_text(other, ty, io))),
+        other => {
+            let text = with_io(|io| text::to_text(other, ty, io));
+            Stored::Text(with_whole_offset(text, ty))
+        }
     })
+}
+
+/// Adds the minutes to the offset of a time zone, without which SQLite's date functions return NULL.
+pub(super) fn with_whole_offset(text: String, ty: &Type) -> String {
+    let has_zone = matches!(ty, Type::Timestamptz(_) | Type::Timetz(_));
+    let lacks_minutes = matches!(text.as_bytes(), [.., b'+' | b'-', _, _]);
+    if has_zone && lacks_minutes {
+        text + ":00"
+    } else {
+        text
+    }
 }
 
 /// Whether a text becomes a number that prints differently, in a column that SQLite
