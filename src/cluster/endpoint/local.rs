@@ -8,6 +8,7 @@ use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::Schema;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, Term};
@@ -29,8 +30,13 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
     /// Answers the requests `Fetch`, `FetchMore`, `CloseFetch` and `Pinned`. Fails for any other.
     fn serve_rows(&self, request: EndpointRequest) -> BoxFuture<'_, CallResult>;
 
-    /// Carries out [`AgentEndpoint::release`](crate::AgentEndpoint::release) in the database.
-    async fn release(&self, sequence_values: SequenceValues) -> bool;
+    /// Carries out [`AgentEndpoint::release`](crate::AgentEndpoint::release) in the database, or rehearses
+    /// it. After a failure, the database is still a replica.
+    async fn release(
+        &self,
+        sequence_values: SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses, Fault>;
 
     /// [`ApplyEndpoint::speculate`] for a replica that has no thread of its own. `None` discards what
     /// was prepared, in case its leader is gone.

@@ -47,27 +47,26 @@ pub enum Order {
     /// Gives the source back, and keeps the data cluster's tables if their import is complete. The uuid
     /// names one of several sources.
     Detach(Option<uuid::Uuid>),
-    /// Closes the data cluster for writes, and leaves its tables to the database with this uuid. With
-    /// `sets_aside`, the owner accepts that it lacks what its engine cannot have.
+    /// Closes the data cluster for writes, and leaves its tables to a mirror.
     Release {
         /// The uuid of the external replica that keeps the tables.
         database: uuid::Uuid,
-        /// Whether to go on although its engine cannot hold some objects.
-        sets_aside: bool,
+        /// What the owner accepts that the mirror lacks.
+        consent: Consent,
     },
     /// Closes the data cluster for writes, and gives all its external replicas back.
     ReleaseAll(ReleaseOptions),
 }
 
 /// The flags of `pyql release`.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct ReleaseOptions {
     /// Whether only the checks are made.
     pub is_dry_run: bool,
     /// Whether the owner accepts that a database lacks writes.
     pub force: bool,
-    /// Whether the owner accepts that mirrors lack objects which no source has.
-    pub sets_aside: bool,
+    /// What the owner accepts that the mirrors lack, if no source has it.
+    pub consent: Consent,
     /// Whether the owner accepts that a data cluster without embedded replicas is dropped.
     pub drops_database: bool,
 }

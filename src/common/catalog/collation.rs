@@ -11,7 +11,9 @@ use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::named::{NamedObject, ObjectKind};
-use super::schema::{CommentTarget, FIRST_USER_OID, ForeignKey, Index, Namespace, Schema, Table};
+use super::schema::{
+    Column, CommentTarget, FIRST_USER_OID, ForeignKey, Index, Namespace, Schema, Table,
+};
 
 /// The oid of the first collation that is named after a locale.
 const FIRST_OF_LOCALES: u32 = 12_400;
@@ -321,6 +323,14 @@ impl Schema {
         definition
             .collator
             .filter(|collator| collator.locale.mysql_rules().is_some())
+    }
+
+    /// Whether a column has one of MySQL's collations that ignore case.
+    pub fn has_caseless_mysql_collation(&self, column: &Column) -> bool {
+        let found = column.collation.and_then(|own| self.user_collation(own));
+        found.is_some_and(|own| {
+            own.name.ends_with("_ci") && own.collation().is_some_and(Definition::is_of_mysql)
+        })
     }
 
     /// The collation that a domain declares, given the domain or an array of it.

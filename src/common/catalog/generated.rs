@@ -5,7 +5,7 @@
 
 use pyql_types::Type;
 use pyql_types::id::TableId;
-use pyql_types::name::{joined, quote};
+use pyql_types::name::quote;
 
 use crate::routine::Routine;
 use crate::schema::{Column, Index, Schema, Table};
@@ -112,25 +112,26 @@ impl Assignment {
     }
 }
 
-/// The PL/pgSQL statements of an [`ASSIGNING_TRIGGER`], given all columns but the generated ones.
-pub fn assigning_body(columns: &[(&str, Option<Assignment>)]) -> String {
+/// The PL/pgSQL statements of an [`ASSIGNING_TRIGGER`]. They name as few columns as possible, since they
+/// must outlast the migrations of a released PostgreSQL mirror. `generated` has the names of the
+/// generated columns, whose new values a trigger cannot see.
+pub fn assigning_body(assignments: &[(&str, Assignment)], generated: &[&str]) -> String {
     let mut body = String::new();
     let mut on_update = String::new();
-    for (name, assignment) in columns {
+    for (name, assignment) in assignments {
         match assignment {
-            Some(own @ Assignment::TrimScale) => body += &own.statement(name),
-            Some(own) => on_update += &own.statement(name),
-            None => {}
+            Assignment::TrimScale => body += &assignment.statement(name),
+            _ => on_update += &assignment.statement(name),
         }
     }
     if !on_update.is_empty() {
-        let [new, old] = ["NEW", "OLD"].map(|side| {
-            let names = columns.iter().map(|(name, _)| quote(name));
-            joined(names.map(|name| format!("{side}.{name}")))
+        let literals = generated.iter().map(|name| name.replace('\'', "''"));
+        let without: String = literals.map(|name| format!(" - '{name}'")).collect();
+        let [new, old] = ["NEW", "OLD"].map(|side| match generated {
+            [] => format!("{side}::text"),
+            _ => format!("(to_jsonb({side}){without})::text"),
         });
-        body += &format!(
-            "IF TG_OP = 'UPDATE' AND ROW({new})::text <> ROW({old})::text THEN {on_update}END IF; "
-        );
+        body += &format!("IF TG_OP = 'UPDATE' AND {new} <> {old} THEN {on_update}END IF; ");
     }
     body + "RETURN NEW;"
 }

@@ -52,6 +52,7 @@ pub mod schema;
 mod search;
 mod shared_map;
 pub mod source;
+pub mod source_limits;
 mod storage_name;
 pub mod stored_sql;
 pub mod temporary;

@@ -69,6 +69,18 @@ pub struct Carried {
     /// cluster's owner, and of the roles that an admin has mapped. Only their privileges reach it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub role_names: BTreeMap<UserId, String>,
+    /// The generated columns that pyql cannot compute, by table.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub omitted_columns: BTreeMap<TableId, Vec<OmittedColumn>>,
+}
+
+/// A generated column that only the source has. Its values are copied when the source is removed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct OmittedColumn {
+    /// The name, without quotes.
+    pub name: String,
+    /// The column as ADD COLUMN takes it, without its expression and its constraints.
+    pub definition: String,
 }
 
 impl Carried {
@@ -133,7 +145,8 @@ pub struct VerifiedTable {
     pub in_source: Digest,
     /// The count and hash of the rows in the data cluster.
     pub in_cluster: Digest,
-    /// Some of the rows that differ, each as its key and the kind of difference.
+    /// Some of the rows that differ, each as its key and the kind of difference, and the columns that
+    /// were not compared.
     pub differences: Vec<String>,
 }
 
@@ -194,5 +207,13 @@ impl Verification {
         self.tables
             .iter()
             .filter(|table| table.in_source != table.in_cluster)
+    }
+}
+
+impl VerifiedTable {
+    /// Whether both sides have the same rows; `None` if nothing differs, but a column was not compared.
+    pub fn is_equal(&self) -> Option<bool> {
+        let is_equal = self.in_source == self.in_cluster;
+        (!is_equal || self.differences.is_empty()).then_some(is_equal)
     }
 }

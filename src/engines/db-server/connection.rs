@@ -12,6 +12,7 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{Search, TableChanges};
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::fetch::{Condition, NthValue};
@@ -325,7 +326,8 @@ pub trait WriteConnection: Send {
         &mut self,
         schema: &Arc<Schema>,
         sequence_values: &SequenceValues,
-    ) -> Result<()>;
+        mode: ReleaseMode,
+    ) -> Result<Losses>;
 
     /// Describes some sessions of other programs whose locks may be in the way, without
     /// their statements, since these may contain secrets.

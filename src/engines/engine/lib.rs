@@ -26,6 +26,7 @@ pub mod partial;
 pub mod pending;
 pub mod position;
 pub mod recent;
+pub mod release;
 pub mod sequences;
 pub mod source;
 pub mod transfer;

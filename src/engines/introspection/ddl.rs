@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use pyql_catalog::generated::{ASSIGNING_TRIGGER, Assignment, assigning_body};
 use pyql_catalog::schema::Action;
+use pyql_catalog::source::OmittedColumn;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::name::{public, quote};
 
@@ -13,12 +14,14 @@ use super::{Collation, Column, Constraint, ConstraintKind, Existing, Table, tran
 impl Existing {
     /// The extensions, collations and types that must exist before the tables.
     pub fn types_and_extensions(&self) -> Vec<Definition> {
-        let mut columns = self.tables.iter().flat_map(|table| &table.columns);
-        let citext = columns
+        let columns = || {
+            let tables = self.tables.iter();
+            tables.flat_map(|table| table.columns.iter().chain(&table.omitted_columns))
+        };
+        let citext = columns()
             .any(|column| column.ignores_case)
             .then(Definition::citext);
-        let columns = self.tables.iter().flat_map(|table| &table.columns);
-        let collations: BTreeSet<_> = columns
+        let collations: BTreeSet<_> = columns()
             .filter_map(|column| column.collation.as_ref())
             .collect();
         let collations = collations.into_iter().map(Collation::definition);
@@ -120,17 +123,16 @@ impl Table {
 
     /// The trigger that makes the assignments which the source makes by itself.
     pub fn assigning_trigger(&self) -> Vec<Definition> {
-        let written = self
-            .columns
+        let (generated, written): (Vec<_>, Vec<_>) =
+            (self.columns.iter()).partition(|column| column.generated.is_some());
+        let generated: Vec<_> = generated.iter().map(|column| &*column.name).collect();
+        let assignments: Vec<_> = written
             .iter()
-            .filter(|column| column.generated.is_none());
-        let columns: Vec<_> = written
-            .map(|column| (&*column.name, column.assignment))
+            .filter_map(|column| Some((&*column.name, column.assignment?)))
             .collect();
-        let assignments: Vec<_> = columns.iter().filter_map(|column| column.1).collect();
         let events = match assignments[..] {
             [] => return Vec::new(),
-            _ if assignments.contains(&Assignment::TrimScale) => "INSERT OR UPDATE",
+            _ if assignments.iter().any(|own| own.1 == Assignment::TrimScale) => "INSERT OR UPDATE",
             _ => "UPDATE",
         };
         let head = format!("BEFORE {events}");
@@ -139,7 +141,7 @@ impl Table {
             ASSIGNING_TRIGGER,
             &self.name,
             &head,
-            &assigning_body(&columns),
+            &assigning_body(&assignments, &generated),
         )
         .into()
     }
@@ -166,6 +168,18 @@ impl Column {
             _ if self.ignores_case => "public.citext".to_owned(),
             Some(ty) => ty.to_string(),
             None => self.declared.clone(),
+        }
+    }
+
+    /// Describes a generated column whose expression was not translated.
+    pub fn omitted(&self) -> OmittedColumn {
+        let plain = Column {
+            not_null: false,
+            ..self.clone()
+        };
+        OmittedColumn {
+            name: self.name.clone(),
+            definition: plain.definition(),
         }
     }
 

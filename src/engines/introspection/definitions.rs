@@ -7,6 +7,7 @@ use std::sync::Arc;
 use pyql_catalog::collation;
 use pyql_catalog::consent::{Finding, SET_ASIDE};
 use pyql_catalog::schema::Action;
+use pyql_catalog::source::OmittedColumn;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::Msgpack;
 use pyql_types::name::quote;
@@ -179,6 +180,9 @@ pub struct ImportedTable {
     pub rows: u64,
     /// The estimated size on disk.
     pub bytes: u64,
+    /// The generated columns that a data cluster cannot compute. An agent of 0.5.0 sends none.
+    #[serde(default)]
+    pub omitted_columns: Vec<OmittedColumn>,
 }
 
 /// A materialized view of the source, whose rows are copied after each refresh.

@@ -138,8 +138,8 @@ pub struct Table {
     pub name: String,
     /// The columns in the order of their declaration.
     pub columns: Vec<Column>,
-    /// The names of the generated columns that are not among `columns`.
-    pub omitted_columns: Vec<String>,
+    /// The generated columns that are not among `columns`.
+    pub omitted_columns: Vec<Column>,
     /// The keys and checks, including the primary key.
     pub constraints: Vec<Constraint>,
     /// The indexes that do not belong to a constraint.
@@ -254,8 +254,10 @@ pub struct Index {
 impl Table {
     /// Leaves out the columns with these names.
     pub fn omit_columns(&mut self, names: Vec<String>) {
-        self.columns.retain(|column| !names.contains(&column.name));
-        self.omitted_columns.extend(names);
+        let omitted = self
+            .columns
+            .extract_if(.., |column| names.contains(&column.name));
+        self.omitted_columns.extend(omitted);
     }
 
     /// The columns of the primary key.
@@ -275,6 +277,17 @@ impl Existing {
     pub fn omit(&mut self, object: &str, reason: &str) {
         self.omitted
             .push(format!("{object} is not carried: {reason}"));
+    }
+
+    /// Records a generated column whose expression is not translated.
+    pub fn omit_generated(&mut self, table: &str, column: &str, sql: &str) {
+        let reason = format!(
+            "its expression {sql} may differ in PostgreSQL. Only the source has the column, until you remove the source: pyql then copies its values"
+        );
+        self.omit(
+            &format!("generated column {column} of table {table}"),
+            &reason,
+        );
     }
 
     /// Records an object that cannot be imported.

@@ -2,17 +2,22 @@
 //!
 //! [`Ordinary`] tables are built beside those of the replica, which are only read. Then one
 //! RENAME TABLE exchanges all of them and moves pyql's own tables away. So whenever the agent
-//! or the server is killed, the database is either a whole replica or has left.
+//! or the server is killed, the database is either a whole replica or has left. A rehearsal drops the
+//! new tables instead.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use pyql_catalog::consent::SET_ASIDE;
+use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{CommentTarget, Schema};
+use pyql_catalog::source_limits::without_limits;
 use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{ObjectName, releasable};
+use pyql_engine::release::{Losses, ReleaseMode, as_row_of, row_holders, without_partitions};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
@@ -23,16 +28,13 @@ use super::errors::{LOCKED, error_number};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::{NAME_CHARACTERS_MAX, folded, table_name};
-use super::ordinary::{Ordinary, OrdinaryColumn, TableProfile};
+use super::ordinary::{OTHERS, Ordinary, OrdinaryColumn, TableProfile};
 use super::rows::Inserts;
 use super::session::Session;
 use super::{name_conflicts, ownership, position, switch};
 
 /// The beginning of the names of ordinary tables until they are exchanged.
 const DRAFT: &str = "_pyql_draft_";
-
-/// The column with a JSON object of those columns for which the server has no room.
-const OTHERS: &str = "pyql_other_columns";
 
 /// The server's errors that are not caused by a definition: a lack of resources, or a killed
 /// statement.
@@ -42,39 +44,80 @@ const RESOURCE_ERRORS: [u16; 12] = [
 
 type Tables = BTreeMap<TableId, Ordinary>;
 
+/// The key that a table without one gets if the server insists on keys, as with `sql_require_primary_key`.
+/// A table can have only one column with AUTO_INCREMENT.
+const ROW_NUMBER: &str = "my_row_id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE PRIMARY KEY";
+const ROW_UUID: &str =
+    "my_row_id BINARY(16) NOT NULL DEFAULT (unhex(replace(uuid(), '-', ''))) INVISIBLE PRIMARY KEY";
+
+/// Why a definition is left out that was never sent to the server.
+const UNKNOWN: &str = "MySQL has no equivalent";
+
+/// The server's error for a duplicate key, and a reason that quotes no row.
+const DUPLICATE: u16 = 1062;
+const EQUAL_VALUES: &str = "MySQL takes two of its values for equal";
+
+/// A clause of ALTER TABLE, and what it adds.
+struct Clause {
+    sql: String,
+    object: String,
+    /// Whether the table accepts other rows without it, or fills them in another way.
+    is_rule: bool,
+}
+
+/// Builds the ordinary tables.
+struct Builder<'a> {
+    session: &'a mut Session,
+    /// The schema as the mirror stores it.
+    stored: &'a Schema,
+    names: ConstraintNames,
+    losses: Losses,
+}
+
 /// Ends the replica in a database. Foreign keys must not be checked in the session.
-pub(super) async fn release(session: &mut Session, sequence_values: &SequenceValues) -> Result<()> {
-    let schema = position::load_schema(session).await?;
-    let found = ownership::inventory(session, &ownership::table_names(&schema)).await?;
-    let schema = releasable(&schema, |table| {
+pub(super) async fn release(
+    session: &mut Session,
+    sequence_values: &SequenceValues,
+    mode: ReleaseMode,
+) -> Result<Losses> {
+    let logged = position::load_schema(session).await?;
+    let found = ownership::inventory(session, &ownership::table_names(&logged)).await?;
+    let stored = releasable(&logged, |table| {
         found.is_marked(&ObjectName::flat(&table_name(table)))
     });
-    let old: Vec<String> = schema
-        .tables
-        .values()
-        .map(|table| table_name(table))
-        .collect();
+    let old: Vec<_> = stored.tables.values().map(|own| table_name(own)).collect();
     switch::expect_unused(session, &old).await?;
-    let schema = Arc::new(schema.without_imports());
-    let mut tables = choose_types(session, &schema).await?;
-    let mut names = ConstraintNames::load(session).await?;
-    for table in tables.values_mut() {
-        let mut clauses = create(session, table).await?;
-        copy_rows(session, table).await?;
-        clauses.extend(table.indexes().iter().map(|index| format!("ADD {index}")));
-        alter(session, table, &clauses).await?;
+    let schema = Arc::new(without_limits(without_partitions(
+        &stored.without_imports(),
+    )));
+    let tables = choose_types(session, &stored, &schema).await?;
+    let mut builder = Builder {
+        names: ConstraintNames::load(session).await?,
+        session,
+        stored: &stored,
+        losses: Losses::default(),
+    };
+    builder.losses.note_missing_tables(&logged, &stored);
+    for table in tables.values() {
+        builder.build(table).await?;
     }
     for table in tables.values() {
-        alter(session, table, &foreign_keys(table, &tables, &mut names)).await?;
+        let keys = builder.foreign_keys(table, &tables);
+        builder.alter(table, &keys).await?;
         // A column that a foreign key changes cannot have a check. The key matters more.
-        let clauses = completion(table, &schema, sequence_values, &mut names);
-        alter(session, table, &clauses).await?;
+        let clauses = builder.completion(table, &schema, sequence_values);
+        builder.alter(table, &clauses).await?;
     }
-    report(&tables, &schema);
-    exchange(session, old, &tables).await?;
-    finish(session).await;
-    tracing::warn!("the database is no replica any more: the tables are ordinary ones");
-    Ok(())
+    let mut losses = builder.losses;
+    report(&tables, &schema, &mut losses);
+    if mode == ReleaseMode::Rehearsal {
+        drop_drafts(session).await?;
+    } else {
+        exchange(session, old, &tables).await?;
+        finish(session).await;
+        tracing::warn!("the database is no replica any more: the tables are ordinary ones");
+    }
+    Ok(losses)
 }
 
 /// Drops the tables of a release that was not completed.
@@ -107,15 +150,22 @@ fn draft(table: &Ordinary) -> String {
 }
 
 /// Reads all rows, and finds types that hold them.
-async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tables> {
+async fn choose_types(
+    session: &mut Session,
+    stored: &Schema,
+    schema: &Arc<Schema>,
+) -> Result<Tables> {
     let mut tables = Tables::new();
     for (id, table) in schema.tables.iter() {
-        let layout = Layout::of(table);
-        let mut pages = Pages::after(None);
         let mut contents = TableProfile::default();
-        while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
-            rows.iter()
-                .for_each(|row| contents.add(table, row, session.is_mariadb));
+        for holder in row_holders(stored, *id) {
+            let layout = Layout::of(holder);
+            let mut pages = Pages::after(None);
+            while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
+                for row in rows {
+                    contents.add(table, &as_row_of(table, holder, row), session.is_mariadb);
+                }
+            }
         }
         tables.insert(
             *id,
@@ -155,67 +205,235 @@ fn has_others(table: &Ordinary) -> bool {
     !table.others.is_empty() || table.fields.is_empty()
 }
 
-/// Creates the empty table. Returns the clauses of ALTER TABLE for what it still lacks.
-async fn create(session: &mut Session, table: &mut Ordinary) -> Result<Vec<String>> {
-    let columns = table.columns();
-    let key = table.primary_key();
-    let table = &*table;
-    let options = session.table_options();
-    let statement = |mut parts: Vec<String>| {
-        parts.extend(has_others(table).then(|| format!("{OTHERS} LONGTEXT")));
-        parts.extend(table.auto_increment_index());
-        format!(
-            "CREATE TABLE {} ({}) {options}",
-            draft(table),
-            joined(parts)
-        )
-    };
-    // The server ignores the case of more letters, so the rows may violate such a key.
-    let ids = table.table.primary_key().unwrap_or_default();
-    let ignores_case = ids
-        .iter()
-        .filter_map(|id| table.field(*id))
-        .any(|field| field.column.ty.is_citext());
-    let whole = statement(columns.iter().chain(&key).cloned().collect());
-    if !ignores_case && refusal(session, &whole).await?.is_none() {
-        return Ok(Vec::new());
+impl Builder<'_> {
+    /// Creates a table with its rows, its columns' defaults and its indexes.
+    async fn build(&mut self, table: &Ordinary) -> Result<()> {
+        let columns = table.columns(&mut self.losses);
+        let bare: Vec<_> = (table.fields.iter().map(OrdinaryColumn::definition)).collect();
+        let mut clauses = Vec::new();
+        if !self.fill(table, [&columns, &bare]).await? {
+            for ((field, whole), bare) in table.fields.iter().zip(&columns).zip(&bare) {
+                let object = format!("the default of column {}", field.column.name);
+                clauses.extend(
+                    (whole != bare).then(|| Clause::rule(format!("MODIFY {whole}"), object)),
+                );
+            }
+        }
+        for (index, clause) in table.indexes() {
+            let object = format!("index {}", index.name);
+            if index.nulls_not_distinct {
+                let part = table.describe(&format!("NULLS NOT DISTINCT of {object}"));
+                self.losses.leave_out(&part);
+            }
+            let added = Clause {
+                sql: clause.map_or_else(String::new, |clause| format!("ADD {clause}")),
+                object,
+                is_rule: (index.unique || index.is_exclusion()) && !is_generated(&index.name),
+            };
+            if added.sql.is_empty() {
+                self.leave_out(table, &added, UNKNOWN);
+            } else {
+                clauses.push(added);
+            }
+        }
+        self.alter(table, &clauses).await
     }
-    let bare: Vec<String> = table
-        .fields
-        .iter()
-        .map(OrdinaryColumn::definition)
-        .collect();
-    session.run(&statement(bare.clone())).await?;
-    let completed = columns
-        .iter()
-        .filter(|column| !bare.contains(column))
-        .map(|column| format!("MODIFY {column}"));
-    Ok(key
-        .iter()
-        .map(|key| format!("ADD {key}"))
-        .chain(completed)
-        .collect())
+
+    /// Creates a table with its rows, and with its primary key if the server can have it. Returns whether
+    /// the columns have their `whole` definitions.
+    async fn fill(&mut self, table: &Ordinary, [whole, bare]: [&[String]; 2]) -> Result<bool> {
+        let declared = table.primary_key();
+        let surrogate = table.counted().map_or(ROW_NUMBER, |_| ROW_UUID);
+        let keys = declared.as_deref().map(Some).into_iter();
+        let mut reason = "MySQL has no room for one of its columns".to_owned();
+        let mut refused = None;
+        for key in keys.chain([None, Some(surrogate)]) {
+            let is_declared = key == declared.as_deref();
+            for columns in [whole, bare] {
+                refused = self.create(table, columns, key).await?;
+                match &refused {
+                    None => {
+                        self.note_key(table, key, &reason);
+                        return Ok(columns == whole);
+                    }
+                    // The server ignores the case of more letters than pyql.
+                    Some(error) if error_number(error) == Some(DUPLICATE) => {
+                        EQUAL_VALUES.clone_into(&mut reason);
+                        break;
+                    }
+                    Some(error) if is_declared => reason = error.to_string(),
+                    Some(_) => {}
+                }
+            }
+        }
+        let reason = refused.map(|error| error.to_string()).unwrap_or_default();
+        let name = table.table.flat_name();
+        Err(StorageError::failed(format!(
+            "the server refuses table {name}: {reason}"
+        )))
+    }
+
+    fn note_key(&mut self, table: &Ordinary, key: Option<&str>, reason: &str) {
+        let name = table.table.flat_name();
+        let is_surrogate = key.is_some_and(|key| [ROW_NUMBER, ROW_UUID].contains(&key));
+        if table.table.primary_key().is_some() && (key.is_none() || is_surrogate) {
+            let text = format!("the primary key of table {name} is left out: {reason}");
+            self.losses.add("primary-key", &name, text);
+        }
+        if is_surrogate {
+            let text = format!(
+                "table {name} gets the invisible primary key my_row_id, since the server demands a key"
+            );
+            self.losses.note(text);
+        }
+    }
+
+    /// Creates a table with its rows. Returns the reason if the server cannot have it.
+    async fn create(
+        &mut self,
+        table: &Ordinary,
+        columns: &[String],
+        key: Option<&str>,
+    ) -> Result<Option<StorageError>> {
+        let mut parts = columns.to_vec();
+        parts.extend(has_others(table).then(|| format!("{OTHERS} LONGTEXT")));
+        parts.extend(key.map(str::to_owned));
+        parts.extend(table.auto_increment_index());
+        let name = draft(table);
+        let options = self.session.table_options();
+        let create = format!("CREATE TABLE {name} ({}) {options}", joined(parts));
+        if let Some(error) = refusal(self.session, &create).await? {
+            return Ok(Some(error));
+        }
+        match self.copy_rows(table).await {
+            Err(error) if error_number(&error) == Some(DUPLICATE) => {
+                self.session.run(&format!("DROP TABLE {name}")).await?;
+                Ok(Some(error))
+            }
+            copied => copied.map(|()| None),
+        }
+    }
+
+    async fn copy_rows(&mut self, table: &Ordinary) -> Result<()> {
+        let changed =
+            || StorageError::failed(format!("another program writes to table {}", table.name));
+        for holder in row_holders(self.stored, table.table.id) {
+            let layout = Layout::of(holder);
+            let mut pages = Pages::after(None);
+            while let Some(rows) = layout.next_page(self.session, ALL, &mut pages).await? {
+                let mut inserts = Inserts::new(format!("INSERT INTO {}", draft(table)));
+                for row in rows {
+                    let row = &as_row_of(&table.table, holder, row);
+                    let fields = table.fields.iter();
+                    let literals = fields.map(|field| field.literal(&row[field.position]));
+                    let mut literals = literals.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
+                    literals.extend(has_others(table).then(|| others(table, row)));
+                    inserts.add(&literals);
+                }
+                inserts.queue(self.session).await?;
+            }
+        }
+        self.session.send().await.map(drop)
+    }
+
+    /// The clauses for checks, the next number and the comment.
+    fn completion(
+        &mut self,
+        table: &Ordinary,
+        schema: &Schema,
+        sequence_values: &SequenceValues,
+    ) -> Vec<Clause> {
+        let mut clauses = Vec::new();
+        for check in table.checks() {
+            let Some(sql) = table.check(check) else {
+                self.losses.leave_out_check(&table.table, check, UNKNOWN);
+                continue;
+            };
+            clauses.push(Clause {
+                sql: format!("ADD CONSTRAINT {} {sql}", self.names.take(&check.name)),
+                object: format!("constraint {}", check.name),
+                is_rule: !is_generated(&check.name),
+            });
+        }
+        if let Some((_, sequence)) = table.counted() {
+            // The server goes on after the highest value in the column, if that is further.
+            let first = SequenceValue::before_first(sequence);
+            let value = sequence_values.get(&sequence.id).unwrap_or(&first);
+            let next = value.last_value.saturating_add(value.is_called.into());
+            let sql = format!("AUTO_INCREMENT = {}", next.max(1));
+            clauses.push(Clause::rule(sql, "the next number".to_owned()));
+            if sequence.increment != 1 || sequence.cycle {
+                let name = &sequence.name;
+                self.losses
+                    .note(format!("the options of sequence {name} are left out"));
+            }
+        }
+        let target = CommentTarget::Relation(ObjectId(table.table.id.0));
+        clauses.extend(schema.comments.get(&target).map(|text| Clause {
+            sql: format!("COMMENT {}", Literal::text(text)),
+            object: "the comment".to_owned(),
+            is_rule: false,
+        }));
+        clauses
+    }
+
+    fn foreign_keys(&mut self, table: &Ordinary, all: &Tables) -> Vec<Clause> {
+        let mut clauses = Vec::new();
+        for key in &table.table.foreign_keys {
+            let object = format!("foreign key {}", key.name);
+            if key.deferrable || key.match_full {
+                let part = table.describe(&format!("DEFERRABLE or MATCH FULL of {object}"));
+                self.losses.note(format!("{part} is left out"));
+            }
+            let parent = all.get(&key.parent);
+            match parent.and_then(|parent| table.foreign_key(key, parent, &draft(parent))) {
+                Some(sql) => {
+                    let name = self.names.take(&key.name);
+                    clauses.push(Clause::rule(format!("ADD CONSTRAINT {name} {sql}"), object));
+                }
+                None => self.leave_out(table, &Clause::rule(String::new(), object), UNKNOWN),
+            }
+        }
+        clauses
+    }
+
+    /// Applies those clauses that the server accepts, if possible all at once.
+    async fn alter(&mut self, table: &Ordinary, clauses: &[Clause]) -> Result<()> {
+        let statement = |clause: &str| format!("ALTER TABLE {} {clause}", draft(table));
+        let all = statement(&joined(clauses.iter().map(|clause| clause.sql.clone())));
+        if clauses.len() > 1 && refusal(self.session, &all).await?.is_none() {
+            return Ok(());
+        }
+        for clause in clauses {
+            match refusal(self.session, &statement(&clause.sql)).await? {
+                Some(error) if error_number(&error) == Some(DUPLICATE) => {
+                    self.leave_out(table, clause, EQUAL_VALUES);
+                }
+                Some(error) => self.leave_out(table, clause, &error.to_string()),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn leave_out(&mut self, table: &Ordinary, clause: &Clause, reason: &str) {
+        let text = format!("{} is left out: {reason}", table.describe(&clause.object));
+        if clause.is_rule {
+            self.losses.add(SET_ASIDE, "", text);
+        } else {
+            self.losses.note(text);
+        }
+    }
 }
 
-async fn copy_rows(session: &mut Session, table: &Ordinary) -> Result<()> {
-    let layout = Layout::of(&table.table);
-    let mut pages = Pages::after(None);
-    let changed =
-        || StorageError::failed(format!("another program writes to table {}", table.name));
-    while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {
-        let mut inserts = Inserts::new(format!("INSERT INTO {}", draft(table)));
-        for row in &rows {
-            let literals = table
-                .fields
-                .iter()
-                .map(|field| field.literal(&row[field.position]));
-            let mut literals = literals.collect::<Option<Vec<_>>>().ok_or_else(changed)?;
-            literals.extend(has_others(table).then(|| others(table, row)));
-            inserts.add(&literals);
+impl Clause {
+    fn rule(sql: String, object: String) -> Clause {
+        Clause {
+            sql,
+            object,
+            is_rule: true,
         }
-        inserts.queue(session).await?;
     }
-    session.send().await.map(drop)
 }
 
 /// The value of [`OTHERS`].
@@ -234,83 +452,6 @@ fn others(table: &Ordinary, row: &Row) -> Literal<'static> {
     Literal::Text(members.collect::<serde_json::Value>().to_string().into())
 }
 
-/// The clauses for checks, the next number and the comment.
-fn completion(
-    table: &Ordinary,
-    schema: &Schema,
-    sequence_values: &SequenceValues,
-    names: &mut ConstraintNames,
-) -> Vec<String> {
-    let mut clauses = Vec::new();
-    for check in table.checks() {
-        match table.check(check) {
-            Some(sql) => clauses.push(format!("ADD CONSTRAINT {} {sql}", names.take(&check.name))),
-            None => left_out(
-                table,
-                &format!("check {}: {}", check.name, table.text(&check.expression)),
-            ),
-        }
-    }
-    if let Some((_, sequence)) = table.counted() {
-        // The server goes on after the highest value in the column, if that is further.
-        let first = SequenceValue::before_first(sequence);
-        let sequence_value = sequence_values.get(&sequence.id).unwrap_or(&first);
-        clauses.push(format!(
-            "AUTO_INCREMENT = {}",
-            sequence_value
-                .last_value
-                .saturating_add(sequence_value.is_called.into())
-                .max(1)
-        ));
-        if sequence.increment != 1 || sequence.cycle {
-            left_out(table, &format!("the options of sequence {}", sequence.name));
-        }
-    }
-    let comment = schema
-        .comments
-        .get(&CommentTarget::Relation(ObjectId(table.table.id.0)));
-    clauses.extend(comment.map(|text| format!("COMMENT {}", Literal::text(text))));
-    clauses
-}
-
-fn foreign_keys(table: &Ordinary, all: &Tables, names: &mut ConstraintNames) -> Vec<String> {
-    let mut clauses = Vec::new();
-    for key in &table.table.foreign_keys {
-        match all
-            .get(&key.parent)
-            .and_then(|parent| table.foreign_key(key, parent, &draft(parent)))
-        {
-            Some(sql) => clauses.push(format!("ADD CONSTRAINT {} {sql}", names.take(&key.name))),
-            None => left_out(table, &format!("foreign key {}", key.name)),
-        }
-        if key.deferrable || key.match_full {
-            left_out(
-                table,
-                &format!("DEFERRABLE or MATCH FULL of foreign key {}", key.name),
-            );
-        }
-    }
-    clauses
-}
-
-/// Applies those clauses that the server accepts, if possible all at once.
-async fn alter(session: &mut Session, table: &Ordinary, clauses: &[String]) -> Result<()> {
-    let statement = |clause: &str| format!("ALTER TABLE {} {clause}", draft(table));
-    if clauses.len() > 1
-        && refusal(session, &statement(&clauses.join(", ")))
-            .await?
-            .is_none()
-    {
-        return Ok(());
-    }
-    for clause in clauses {
-        if let Some(error) = refusal(session, &statement(clause)).await? {
-            left_out(table, &format!("{clause}: {error}"));
-        }
-    }
-    Ok(())
-}
-
 /// Runs a definition. Returns the reason if the server cannot have it.
 async fn refusal(session: &mut Session, sql: &str) -> Result<Option<StorageError>> {
     let is_refusal = |number| !RESOURCE_ERRORS.contains(&number) && !LOCKED.contains(&number);
@@ -320,37 +461,16 @@ async fn refusal(session: &mut Session, sql: &str) -> Result<Option<StorageError
     }
 }
 
-fn left_out(table: &Ordinary, what: &str) {
-    tracing::warn!(table = table.name, "left out: {what}");
-}
-
-/// Logs the remaining differences from the data cluster.
-fn report(tables: &Tables, schema: &Schema) {
+/// Records the changed names and types, and the sequences.
+fn report(tables: &Tables, schema: &Schema, losses: &mut Losses) {
     for table in tables.values() {
-        table.left_out.iter().for_each(|what| left_out(table, what));
-        for OrdinaryColumn {
-            name,
-            declared,
-            reason,
-            ..
-        } in &table.fields
-        {
-            if let Some(reason) = reason {
-                tracing::warn!(
-                    table = table.name,
-                    "column {name} becomes {declared}: {reason}"
-                );
+        table.note_layout(losses);
+        for field in &table.fields {
+            if let Some(reason) = field.reason {
+                let column = table.describe(&format!("column {}", field.column.name));
+                losses.note(format!("{column} becomes {}: {reason}", field.declared));
             }
         }
-        if !table.others.is_empty() {
-            tracing::warn!(
-                table = table.name,
-                "the values of the columns without room are in {OTHERS}"
-            );
-        }
-    }
-    for view in schema.view_headings() {
-        tracing::warn!("left out: view {}", view.qualified());
     }
     let counted: Vec<ObjectId> = tables
         .values()
@@ -362,12 +482,12 @@ fn report(tables: &Tables, schema: &Schema) {
         .filter(|sequence| !sequence.hidden)
     {
         match counted.iter().filter(|id| **id == sequence.id).count() {
-            0 => tracing::warn!("left out: sequence {}", sequence.qualified()),
+            0 => losses.note(format!("sequence {} is left out", sequence.qualified())),
             1 => {}
-            _ => tracing::warn!(
+            _ => losses.note(format!(
                 "the tables that shared sequence {} count separately",
                 sequence.qualified()
-            ),
+            )),
         }
     }
 }

@@ -14,6 +14,7 @@ use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::{Footprint, ReplicaKind};
 use pyql_engine::partial::{Search, TableChanges};
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_engine::{Reason, StorageError};
 use pyql_macros::boxed_async;
@@ -378,8 +379,13 @@ impl WriteConnection for MysqlWriter {
         position::load_sequences(&mut self.session).await
     }
 
-    async fn release(&mut self, _: &Arc<Schema>, sequence_values: &SequenceValues) -> Result<()> {
-        release::release(&mut self.session, sequence_values).await
+    async fn release(
+        &mut self,
+        _: &Arc<Schema>,
+        sequence_values: &SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses> {
+        release::release(&mut self.session, sequence_values, mode).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

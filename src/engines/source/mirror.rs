@@ -14,6 +14,7 @@ use pyql_db_server::connection::{QueryConnection, Result, WriteConnection, unles
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Value;
@@ -92,7 +93,12 @@ pub trait Mirror: Send {
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>>;
 
     /// Creates what is pending, in a transaction of its own. A mirror also loses pyql's own objects.
-    async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()>;
+    async fn release(
+        &mut self,
+        schema: &Arc<Schema>,
+        values: &SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses>;
 
     /// See [`WriteConnection::log_ends`].
     async fn log_ends(&mut self) -> Result<(i64, i64)>;
@@ -251,5 +257,7 @@ pub(crate) async fn release_in_source(
     let database = crate::shard_tables::identity(connection, shard).await?;
     let mirror = mirror_of(connection)?;
     mirror.set_source(database.unwrap_or_default());
-    mirror.release(&schema, &values).await
+    let losses = mirror.release(&schema, &values, ReleaseMode::Final).await?;
+    losses.lines().for_each(|line| tracing::warn!("{line}"));
+    Ok(())
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
+use pyql_engine::release::Losses;
 use pyql_engine::source::message::{
     ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
     SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension, SwitchStep, ViewSummary,
@@ -89,6 +90,10 @@ impl Agent {
 
     pub(crate) async fn published(&self) -> Result<BTreeMap<String, bool>> {
         ask!(self, SourceRequest::Published, SourceAnswer::Published(tables) => tables)
+    }
+
+    pub(crate) async fn rehearse_release(&self) -> Result<Losses> {
+        ask!(self, SourceRequest::RehearseRelease, SourceAnswer::Losses(losses) => losses)
     }
 
     pub(crate) async fn marker(&self) -> Result<Position> {

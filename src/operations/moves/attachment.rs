@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::ReplicaState;
 use pyql_catalog::adoption::Share;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, Source};
+use pyql_catalog::{Replica, ReplicaState, source_limits};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_introspection::definitions::{Definitions, Report};
@@ -18,18 +19,21 @@ use pyql_manager::source::Attachment;
 use pyql_replication::replica::ReplicaHandle;
 
 use crate::agent::Agent;
-use crate::cutover::check_consent;
+use crate::cutover::{check_consent, refuse_unaccepted};
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{ImportTransaction, Statements};
-use crate::{arrival, counters, define, losses};
+use crate::{arrival, counters, define, losses, omitted};
 
 /// The timeout for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
 
 /// The time for which a removal waits until the database is given back, and the interval of looks.
-const RELEASE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const RELEASE_MAX: Duration = Duration::from_secs(60);
 const RELEASE_POLL: Duration = Duration::from_millis(50);
+
+/// The same time for a mirror whose agent has just answered, and may have to copy all rows.
+pub(crate) const CONVERSION_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The notice for a database whose agent has not confirmed the release.
 const NOT_GIVEN_BACK: &str =
@@ -221,6 +225,16 @@ impl Migration {
                 "the source was not in sync, so it may lack writes of the data cluster".to_owned(),
             );
         }
+        let is_current = has_counters
+            || source.phase == Phase::Serving
+                && source.share.arrival.is_none()
+                && self.replica_state(&source)? == Some(ReplicaState::InSync);
+        let mut work = None;
+        if is_current && !closes {
+            work = self.copy_omitted(&mut notices).await?;
+        } else if !closes {
+            notices.extend(omitted::lost(&source, &*self.site.schema()?));
+        }
         self.follower = None;
         if !source.hides_all() {
             let catalog = self.site.cluster.log.node.catalog();
@@ -232,9 +246,13 @@ impl Migration {
                 notices.extend(losses::left_out_of_source(&schema, replica));
             }
         }
-        let is_released =
-            self.replica_state(&source)?.is_none() || self.give_back(source.database).await?;
-        self.forget_source(has_counters, closes).await?;
+        let is_released = self.replica_state(&source)?.is_none()
+            || self.give_back(source.database, RELEASE_MAX).await?;
+        let work = match work {
+            Some(work) => work,
+            None => ImportTransaction::begin(&self.site).await?,
+        };
+        self.end_source(work, has_counters, closes).await?;
         Ok(Detached {
             notices,
             is_released,
@@ -251,7 +269,7 @@ impl Migration {
 
     /// Removes the replica in a database, and waits until its agent has released the tables. Returns
     /// whether it has.
-    pub(crate) async fn give_back(&self, database: uuid::Uuid) -> Result<bool> {
+    pub(crate) async fn give_back(&self, database: uuid::Uuid, limit: Duration) -> Result<bool> {
         let cluster = &self.site.cluster;
         let definition = cluster.definition()?;
         let handle = known_replica(&definition, database)
@@ -261,15 +279,15 @@ impl Migration {
             .remove_endpoint(&definition, database)
             .await?;
         Ok(match handle {
-            Some(handle) => self.await_release(&handle).await,
+            Some(handle) => self.await_release(&handle, limit).await,
             None => false,
         })
     }
 
     /// Waits until the agent of a removed replica has answered. Returns whether it has released the tables.
-    pub(crate) async fn await_release(&self, handle: &ReplicaHandle) -> bool {
+    pub(crate) async fn await_release(&self, handle: &ReplicaHandle, limit: Duration) -> bool {
         let runtime = &self.site.cluster.runtime;
-        let released = runtime.timeout(RELEASE_MAX, async {
+        let released = runtime.timeout(limit, async {
             loop {
                 let released = handle.status().released;
                 match released {
@@ -282,8 +300,17 @@ impl Migration {
     }
 
     /// Ends the state of a source that has no replica. Tables whose import is complete stay.
-    pub(crate) async fn forget_source(&mut self, has_counters: bool, closes: bool) -> Result<()> {
-        let mut work = ImportTransaction::begin(&self.site).await?;
+    pub(crate) async fn forget_source(&mut self) -> Result<()> {
+        let work = ImportTransaction::begin(&self.site).await?;
+        self.end_source(work, false, false).await
+    }
+
+    async fn end_source(
+        &mut self,
+        mut work: ImportTransaction,
+        has_counters: bool,
+        closes: bool,
+    ) -> Result<()> {
         if work.source.hides_all() {
             define::drop_all(&mut work).await?;
         } else if !has_counters
@@ -297,8 +324,12 @@ impl Migration {
         let closes = closes || work.source.phase == Phase::CuttingBack;
         let database = work.source.database;
         let closed = closes.then(|| handed_over(database, work.source.location.clone()));
-        let removal = work.schema().source_change(database, closed.as_ref());
-        work.statements.change(vec![removal]).await?;
+        let schema = work.schema();
+        let mut changes = vec![schema.source_change(database, closed.as_ref())];
+        let tables = schema.tables.values();
+        let adopted = tables.filter(|table| !closes && !schema.is_managed_in(database, table.id));
+        changes.extend(adopted.flat_map(|table| source_limits::lifted(table)));
+        work.statements.change(changes).await?;
         work.statements.commit().await?;
         self.reset();
         Ok(())
@@ -308,47 +339,51 @@ impl Migration {
     pub(crate) async fn release_to(
         &mut self,
         database: uuid::Uuid,
-        sets_aside: bool,
+        consent: &Consent,
     ) -> Result<Vec<String>> {
         let definition = self.site.cluster.definition()?;
-        let agent = self
-            .manager
-            .joins
-            .connect_to_replica(&definition, database)?;
-        let refusal = if definition.schema.source.is_some() {
-            Some("the data cluster has a source: remove that first")
-        } else if definition
-            .in_sync()
-            .all(|replica| replica.endpoint != database)
-        {
-            Some("the database is not in sync")
-        } else if definition.in_sync().count() < 2 {
-            Some("the database is the only replica in sync: DROP DATABASE leaves the tables to it")
-        } else if self
-            .site
-            .cluster
-            .log
-            .with_signals(|signals| !signals.prepared.all().is_empty())
-        {
-            Some("there are prepared transactions")
-        } else {
-            None
-        };
-        refusal.map_or(Ok(()), |refusal| Err(Failure::refused(refusal)))?;
+        let joins = &self.manager.joins;
+        let agent = joins.connect_to_replica(&definition, database)?;
+        let mirror = self.check_hand_over(database)?;
         let described = agent
             .describe()
             .await
             .map_err(|fault| Error::unavailable(fault.to_string()))?;
-        let mut lost = losses::check(&definition.schema, described.engine, sets_aside)?;
+        let losses = self.losses_of(&mirror).await?;
+        refuse_unaccepted("a hand-over", &consent.missing(losses.findings.clone()))?;
+        self.check_hand_over(database)?;
+        let mut notes: Vec<_> = losses.lines().cloned().collect();
         let catalog = self.site.cluster.log.node.catalog();
-        lost.extend(catalog.only_in_pyql(definition.id, &definition.schema, None, |_| false));
+        notes.extend(catalog.only_in_pyql(definition.id, &definition.schema, None, |_| false));
         let source = handed_over(database, described.location);
         self.set_source(Some(source)).await?;
-        Ok([lost, self.end_release().await?].concat())
+        self.end_release().await?;
+        Ok(notes)
+    }
+
+    /// Returns the mirror in a database, unless it cannot take over now.
+    fn check_hand_over(&self, database: uuid::Uuid) -> Result<Replica> {
+        let cluster = &self.site.cluster;
+        let definition = cluster.definition()?;
+        let mirror = definition.in_sync().find(|own| own.endpoint == database);
+        let has_prepared = cluster
+            .log
+            .with_signals(|signals| !signals.prepared.all().is_empty());
+        Err(Failure::refused(match mirror {
+            _ if definition.schema.source.is_some() => {
+                "the data cluster has a source: remove that first"
+            }
+            None => "the database is not in sync",
+            Some(_) if definition.in_sync().count() < 2 => {
+                "the database is the only replica in sync: DROP DATABASE leaves the tables to it"
+            }
+            Some(_) if has_prepared => "there are prepared transactions",
+            Some(mirror) => return Ok(mirror.clone()),
+        }))
     }
 
     /// Completes a release if the database has all writes, and otherwise undoes it.
-    pub(crate) async fn end_release(&mut self) -> Result<Vec<String>> {
+    pub(crate) async fn end_release(&mut self) -> Result<()> {
         let source = self.site.source()?;
         let definition = self.site.cluster.definition()?;
         let handle = known_replica(&definition, source.database)
@@ -371,10 +406,12 @@ impl Migration {
             )
             .into());
         }
-        let detached = Detached {
-            notices: Vec::new(),
-            is_released: self.give_back(source.database).await?,
-        };
-        Ok(detached.into_notices())
+        if !self.give_back(source.database, CONVERSION_MAX).await? {
+            return Err(Failure::refused(format!(
+                "pyql no longer accepts writes, and {NOT_GIVEN_BACK}. The agent's log has the reason. \
+                 To let pyql accept the writes again instead, run `pyql move remove`"
+            )));
+        }
+        Ok(())
     }
 }

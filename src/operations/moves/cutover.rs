@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::try_join;
 use pyql_catalog::ReplicaState;
-use pyql_catalog::consent::{Consent, Finding, flags_for, names_for};
+use pyql_catalog::consent::{Consent, Finding, SET_ASIDE, flags_for, names_for};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
@@ -57,12 +57,20 @@ fn refuse_cutover(report: &Report, unaccepted: &[Finding]) -> Result<()> {
         "there can be no cutover",
         report.refusals.iter().chain(&report.cutover_obstacles),
     )?;
+    refuse_unaccepted("a cutover", unaccepted)
+}
+
+/// Fails if there are findings, and names the flags with which a step accepts them.
+pub(crate) fn refuse_unaccepted(step: &str, unaccepted: &[Finding]) -> Result<()> {
     let title = format!(
-        "a cutover needs {}, or in SQL accept => '{{{}}}', because of these",
+        "{step} needs {}, or in SQL accept => '{{{}}}', because of these",
         flags_for(unaccepted),
         names_for(unaccepted).join(",")
     );
-    let lines: Vec<_> = unaccepted.iter().map(Finding::to_string).collect();
+    // The error may not have room for all, and `--set-aside` names nothing.
+    let mut sorted: Vec<_> = unaccepted.iter().collect();
+    sorted.sort_by_key(|finding| finding.name == SET_ASIDE);
+    let lines: Vec<_> = sorted.into_iter().map(Finding::to_string).collect();
     refuse_any(&title, lines.iter())
 }
 

@@ -20,7 +20,7 @@ use crate::failure::{Failure, Result};
 use crate::follow::Follower;
 use crate::migration::Migration;
 use crate::work::ImportTransaction;
-use crate::{carry, counters, load};
+use crate::{carry, counters, load, omitted};
 
 /// Whether a source's write fence is closed during its import, so that no stream is needed.
 pub(crate) fn is_fenced(source: &Source) -> bool {
@@ -153,6 +153,9 @@ impl Migration {
         work.progress.position = position;
         work.progress.unloaded = &row_tables(&work.schema()) - &loaded;
         define::expect_tables(&work, definitions, report)?;
+        if self.site.is_upgraded(&self.agent()?) {
+            omitted::record(&mut work, definitions);
+        }
         if !work.progress.unloaded.is_empty()
             && work
                 .source

@@ -14,6 +14,7 @@
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `carry` brings roles, grants, settings and the rows of materialized views;
+//! - `omitted` copies the generated columns that pyql cannot compute, when their source leaves;
 //! - `follow` reads the change stream, and `apply` writes its changes;
 //! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
 //!
@@ -43,6 +44,7 @@ mod load;
 mod losses;
 mod migration;
 mod native;
+mod omitted;
 mod pipeline;
 mod published;
 mod refill;
@@ -58,7 +60,7 @@ use std::sync::Arc;
 use pyql_base::runtime::TaskSet;
 use pyql_manager::NodeServices;
 
-pub use losses::left_out_of_mirror;
+pub use losses::known_losses;
 pub use sqlite_source::differences_in_sqlite;
 
 /// Starts a driver in each term in which this node leads a data cluster.

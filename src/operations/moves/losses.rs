@@ -1,41 +1,102 @@
 //! What a database would lack if the data cluster were released to it.
+//!
+//! The schema tells which objects an engine cannot have at all. For the tables, the mirror itself is
+//! asked: it rehearses its release.
+
+use std::time::Duration;
 
 use pyql_catalog::collation::Definition;
-use pyql_catalog::generated::is_generated;
+use pyql_catalog::consent::SET_ASIDE;
+use pyql_catalog::generated::repeats_primary_key;
+use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
-use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{EngineKind, Replica};
+use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_catalog::{EngineKind, Replica, ReplicaState};
+use pyql_engine::release::Losses;
 use pyql_expression::function::large_object;
-use pyql_expression::stored;
 
-use crate::failure::{Result, refuse_any};
+use crate::agent::Agent;
+use crate::failure::{Failure, Result};
+use crate::migration::Migration;
 
-/// Names what is left out. Fails if rows would not be where applications look for them, or if something
-/// is left out without the owner's consent.
-pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Result<Vec<String>> {
+/// The time that a mirror gets to apply the writes that it has missed during a rehearsal, and the
+/// interval of looks.
+const CATCH_UP_MAX: Duration = Duration::from_secs(600);
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
+impl Migration {
+    /// All that a mirror in sync would lack after its release. Fails if the release would.
+    pub(crate) async fn losses_of(&self, mirror: &Replica) -> Result<Losses> {
+        let cluster = &self.site.cluster;
+        let mut losses = known_losses(&*self.site.schema()?, mirror.engine);
+        let handle = cluster.replicas.handle(mirror.id);
+        let handle = handle.ok_or_else(|| Failure::refused("the database is not in sync"))?;
+        let format = handle.endpoint.agent().map(|agent| agent.format());
+        if format < Some(Format::V0_6) {
+            let text = "the agent runs pyql 0.5.0, and names only in its log what the tables lack. Upgrade the agent first";
+            losses.add(SET_ASIDE, "", text.to_owned());
+            return Ok(losses);
+        }
+        self.show_activity(Some("rehearsing the release"));
+        let rehearsed = Agent(handle.endpoint.clone()).rehearse_release().await;
+        losses.extend(rehearsed.map_err(|failure| {
+            let reason = failure.reason();
+            Failure::refused(format!(
+                "nothing was changed, because the release of the mirror would fail: {reason}"
+            ))
+        })?);
+        let is_behind = |replica: Replica| {
+            matches!(
+                replica.state,
+                ReplicaState::OutOfSync | ReplicaState::CatchingUp
+            )
+        };
+        let caught_up = async {
+            while cluster.replicas.replica(mirror.id).is_some_and(is_behind) {
+                cluster.runtime.sleep(CATCH_UP_POLL).await;
+            }
+        };
+        // The caller checks the state again.
+        let _ = cluster.runtime.timeout(CATCH_UP_MAX, caught_up).await;
+        Ok(losses)
+    }
+}
+
+/// What the schema alone tells about the losses of a released mirror.
+pub fn known_losses(schema: &Schema, engine: EngineKind) -> Losses {
+    let mut losses = Losses::default();
+    for source in schema.sources() {
+        for (table, columns) in &source.carried.omitted_columns {
+            for (table, column) in schema.table(*table).into_iter().flat_map(|table| {
+                columns
+                    .iter()
+                    .map(|column| (table.flat_name(), &column.name))
+            }) {
+                losses.leave_out(&format!("generated column {column} of table {table}"));
+            }
+        }
+    }
     let (of_mysql, objects): (Vec<_>, Vec<_>) = schema
         .objects
         .values()
         .partition(|object| object.collation().is_some_and(Definition::is_of_mysql));
-    let weakened = of_mysql.iter().map(|collation| {
-        format!(
-            "collation {} is left out: its columns keep their types, and citext ignores only case",
-            collation.name
-        )
-    });
-    if engine == EngineKind::Postgres {
-        return Ok(weakened.chain(changes_in_postgres(schema)).collect());
+    for collation in of_mysql {
+        let name = &collation.name;
+        losses.note(format!("collation {name} is left out: its columns keep their types, and citext ignores only case"));
     }
-    let partitioned = schema
-        .visible_tables()
-        .filter(|table| schema.is_partitioned(table.id));
-    refuse_any(
-        "only PostgreSQL can take partitioned tables. Move their rows to plain tables first",
-        partitioned
-            .map(|table| table.flat_name().into_owned())
-            .collect::<Vec<_>>()
-            .iter(),
-    )?;
+    for table in schema.visible_tables() {
+        for key in keys_with_case(schema, table) {
+            let text = format!(
+                "key {key} of table {} stops ignoring case",
+                table.flat_name()
+            );
+            losses.add(SET_ASIDE, "", text);
+        }
+    }
+    if engine == EngineKind::Postgres {
+        losses.notes.extend(changes_in_postgres(schema));
+        return losses;
+    }
     let views = schema
         .views
         .keys()
@@ -46,7 +107,7 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         .values()
         .map(|routine| format!("routine {}", routine.name));
     let parts = schema.visible_tables().flat_map(|table| {
-        let lost = lost_parts(schema, table, engine).into_iter();
+        let lost = lost_parts(schema, table).into_iter();
         lost.map(|part| format!("{part} of table {}", table.flat_name()))
     });
     let objects = objects
@@ -58,26 +119,30 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
             large_object::PAGES.flat_name()
         )
     });
-    let lost: Vec<_> = views
-        .chain(large)
-        .chain(routines)
-        .chain(objects)
-        .chain(collated(schema))
-        .chain(parts)
-        .collect();
-    let consent = "a hand-over needs --set-aside, or set_aside => true, since that database cannot have these";
-    if !sets_aside {
-        refuse_any(consent, lost.iter())?;
+    let all = views.chain(large).chain(routines).chain(objects);
+    for object in all.chain(collated(schema)).chain(parts) {
+        losses.leave_out(&object);
     }
-    let notices = lost.iter().map(|object| format!("{object} is left out"));
-    let more =
-        "the agent's log names the types that were changed, and what else the database has refused";
-    Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
+    losses
 }
 
-/// Names what a mirror lacks after a release that needs no consent, since a source has it all.
-pub fn left_out_of_mirror(schema: &Schema, engine: EngineKind) -> Vec<String> {
-    check(schema, engine, true).unwrap_or_else(|failure| vec![failure.reason().replace('\n', " ")])
+/// The unique keys over a column that ignores case only because of its MySQL collation.
+fn keys_with_case(schema: &Schema, table: &Table) -> Vec<String> {
+    let relies_on_collation =
+        |column: &Column| !column.ty.is_citext() && schema.has_caseless_mysql_collation(column);
+    let keys = table.indexes.iter().filter(|index| {
+        let ids = index.plain_columns().unwrap_or_default();
+        let mut columns = ids.iter().filter_map(|id| table.column(*id));
+        index.unique && columns.any(relies_on_collation)
+    });
+    keys.map(|index| {
+        if repeats_primary_key(index, table) {
+            "PRIMARY".to_owned()
+        } else {
+            index.name.clone()
+        }
+    })
+    .collect()
 }
 
 /// Names what a MySQL or SQLite source lacks of the tables that it has not adopted, once it has left.
@@ -133,7 +198,6 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
             ));
         }
     }
-    notices.push("the agent's log names anything that the database has refused".to_owned());
     notices
 }
 
@@ -163,7 +227,8 @@ fn collated(schema: &Schema) -> Vec<String> {
     found
 }
 
-fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {
+/// The parts of a table that neither MySQL nor SQLite gets.
+fn lost_parts(schema: &Schema, table: &Table) -> Vec<String> {
     let triggers = schema.triggers.get(&table.id).into_iter().flatten();
     let mut lost: Vec<_> = triggers
         .map(|trigger| format!("trigger {}", trigger.name))
@@ -174,26 +239,16 @@ fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String>
         .into_iter()
         .flat_map(|privileges| &privileges.policies);
     lost.extend(policies.map(|policy| format!("policy {}", policy.name)));
-    let generated = table
-        .visible()
-        .filter(|(_, column)| column.generated.is_some());
-    lost.extend(generated.map(|(_, column)| format!("the expression of column {}", column.name)));
-    if engine == EngineKind::Sqlite {
-        let checks = table
-            .checks
-            .iter()
-            .filter(|check| !is_generated(&check.name));
-        lost.extend(checks.map(|check| format!("constraint {}", check.name)));
-        for (position, column) in table.visible() {
-            let is_kept = match stored::numbering_sequence(column, schema) {
-                Some(_) => table.key_positions() == [position],
-                None => column
-                    .default
-                    .as_ref()
-                    .is_none_or(|default| stored::is_literal(default, schema)),
-            };
-            lost.extend((!is_kept).then(|| format!("the default of column {}", column.name)));
-        }
+    if schema.is_partitioned(table.id) && schema.partition_parent(table.id).is_none() {
+        lost.push(
+            "the partitioning (the table gets the rows of its partitions, which go away)"
+                .to_owned(),
+        );
+    }
+    if !schema.inheritors(table.id).is_empty() {
+        lost.push(
+            "the inheritance (the table no longer shows the rows of its children)".to_owned(),
+        );
     }
     lost
 }

@@ -3,14 +3,17 @@
 //! The data cluster closes for writes first, so that both sides never accept them at once. With a
 //! source it closes as for a cutback, which the driver undoes unless the source has left.
 
+use std::time::Duration;
+
 use pyql_catalog::source::Phase;
-use pyql_catalog::{ClusterState, Replica};
+use pyql_catalog::{ClusterState, Replica, ReplicaState};
 use pyql_engine::source::message::SourceRequest;
 use pyql_manager::admin::CatalogAdmin;
 use pyql_manager::source::ReleaseOptions;
 
 use crate::agent::Agent;
-use crate::attachment::handed_over;
+use crate::attachment::{CONVERSION_MAX, RELEASE_MAX, handed_over};
+use crate::cutover::refuse_unaccepted;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::losses;
 use crate::migration::Migration;
@@ -26,11 +29,24 @@ struct Leaving {
     replica: Replica,
     /// The database's address without a password, or else its agent's endpoint id.
     name: String,
+    /// Whether its agent has answered.
+    is_reached: bool,
+}
+
+impl Leaving {
+    /// The time for which a release waits for the database.
+    fn release_max(&self) -> Duration {
+        if self.is_reached {
+            CONVERSION_MAX
+        } else {
+            RELEASE_MAX
+        }
+    }
 }
 
 impl Migration {
     /// Returns notes on what exists only in pyql. It can be repeated after any failure.
-    pub(crate) async fn release_all(&mut self, options: ReleaseOptions) -> Result<Vec<String>> {
+    pub(crate) async fn release_all(&mut self, options: &ReleaseOptions) -> Result<Vec<String>> {
         let definition = self.site.cluster.definition()?;
         let all = self.external_replicas(&definition, options).await?;
         let phase = definition.schema.source.as_ref().map(|source| source.phase);
@@ -43,19 +59,19 @@ impl Migration {
             ));
         };
         self.check_release(&all, options)?;
-        let mut notes = self.left_behind(&definition, &all, options)?;
+        if !keeps_copy(&definition) && !options.drops_database && !options.is_dry_run {
+            return Err(Failure::refused(format!(
+                "nothing was released, because {MUST_DROP}. --dry-run lists that, and --drop-database accepts it. \
+                 To keep a read-only copy instead, run `pyql replicas enable-embedded` first"
+            )));
+        }
+        let mut notes = self.left_behind(&definition, &all, options).await?;
         if options.is_dry_run {
             notes.extend(
                 all.iter()
                     .map(|leaving| format!("{} would be released", leaving.name)),
             );
             return Ok(notes);
-        }
-        if !keeps_copy(&definition) && !options.drops_database {
-            return Err(Failure::refused(format!(
-                "nothing was released, because {MUST_DROP}. --dry-run lists that, and --drop-database accepts it. \
-                 To keep a read-only copy instead, run `pyql replicas enable-embedded` first"
-            )));
         }
 
         // Once this entry is acknowledged, each replica that is still in sync has all writes.
@@ -104,7 +120,7 @@ impl Migration {
     async fn external_replicas(
         &self,
         definition: &ClusterState,
-        options: ReleaseOptions,
+        options: &ReleaseOptions,
     ) -> Result<Vec<Leaving>> {
         let joins = &self.manager.joins;
         let mut all = Vec::new();
@@ -114,7 +130,9 @@ impl Migration {
             }
             let endpoint = replica.endpoint;
             let agent = joins.connect_to_replica(definition, endpoint)?;
-            let name = match agent.describe().await {
+            let described = agent.describe().await;
+            let is_reached = described.is_ok();
+            let name = match described {
                 Ok(found) => found.location,
                 Err(_) if options.force => format!("endpoint {endpoint}"),
                 Err(fault) => {
@@ -126,13 +144,14 @@ impl Migration {
             all.push(Leaving {
                 replica: replica.clone(),
                 name,
+                is_reached,
             });
         }
         Ok(all)
     }
 
     /// Fails if a database would lack writes, unless the owner accepts that.
-    fn check_release(&self, all: &[Leaving], options: ReleaseOptions) -> Result<()> {
+    fn check_release(&self, all: &[Leaving], options: &ReleaseOptions) -> Result<()> {
         let cluster = &self.site.cluster;
         let definition = cluster.definition()?;
         let has_prepared = cluster
@@ -167,17 +186,19 @@ impl Migration {
 
     /// Lists what the databases do not get. Fails if only pyql would have an object afterwards,
     /// unless the owner accepts that.
-    fn left_behind(
+    async fn left_behind(
         &self,
         definition: &ClusterState,
         all: &[Leaving],
-        options: ReleaseOptions,
+        options: &ReleaseOptions,
     ) -> Result<Vec<String>> {
         let schema = &definition.schema;
         let source = schema.first_source();
         let catalog = self.site.cluster.log.node.catalog();
         let mut notes = catalog.only_in_pyql(definition.id, schema, source, |_| false);
-        for Leaving { replica, name } in all {
+        let mut unaccepted = Vec::new();
+        for leaving in all {
+            let Leaving { replica, name, .. } = leaving;
             if replica.state.needs_repair() {
                 notes.push(format!("{name} is not in sync, so it may lack writes"));
             }
@@ -185,12 +206,27 @@ impl Migration {
                 notes.extend(losses::left_out_of_source(schema, replica));
                 continue;
             }
-            let left_out = match source {
-                Some(_) => losses::left_out_of_mirror(schema, replica.engine),
-                None => losses::check(schema, replica.engine, options.sets_aside)?,
+            let losses = if options.is_dry_run {
+                // Writes would wait for a rehearsal.
+                notes.push(format!("the release itself also tries out the tables of {name}, and names what they would lack"));
+                losses::known_losses(schema, replica.engine)
+            } else if leaving.is_reached && replica.state == ReplicaState::InSync {
+                match self.losses_of(replica).await {
+                    Err(failure) if options.force => {
+                        notes.push(format!("{name} may stay a replica: {}", failure.reason()));
+                        continue;
+                    }
+                    losses => losses?,
+                }
+            } else {
+                losses::known_losses(schema, replica.engine)
             };
-            notes.extend(left_out.iter().map(|note| format!("in {name}, {note}")));
+            notes.extend(losses.lines().map(|line| format!("in {name}, {line}")));
+            if source.is_none() {
+                unaccepted.extend(options.consent.missing(losses.findings));
+            }
         }
+        refuse_unaccepted("the release", &unaccepted)?;
         notes.push(if keeps_copy(definition) {
             "the pyql database stays as a read-only copy: drop it once your application works without pyql".to_owned()
         } else if options.drops_database {
@@ -228,7 +264,7 @@ impl Migration {
                 notes.append(&mut detached.notices);
                 detached.is_released
             } else {
-                self.give_back(endpoint).await?
+                self.give_back(endpoint, leaving.release_max()).await?
             };
             if !is_released {
                 fenced.push(leaving.name.clone());
@@ -251,7 +287,7 @@ impl Migration {
         let mut fenced = Vec::new();
         for (leaving, handle) in all.iter().zip(handles) {
             match handle {
-                Some(handle) if self.await_release(&handle).await => {}
+                Some(handle) if self.await_release(&handle, leaving.release_max()).await => {}
                 _ => fenced.push(leaving.name.clone()),
             }
         }

@@ -23,6 +23,7 @@ use crate::agent::Snapshot;
 use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
+use crate::omitted;
 use crate::verify_views::ViewResults;
 use crate::work::Statements;
 
@@ -40,6 +41,8 @@ const DIFFERENCES_MAX: usize = 20;
 pub(crate) struct Comparison {
     pub(crate) source: Snapshot,
     cluster: Statements,
+    /// The state of the source, which knows the columns that cannot be compared.
+    state: Arc<Source>,
     tables: BTreeSet<TableId>,
     time: i64,
     /// The views that are translations, and so have to be compared too.
@@ -165,6 +168,7 @@ impl Migration {
             tables,
             time,
             translations: translated_views(&adopted, &own, agent.0.engine()),
+            state: own,
             drift,
             runtime: cluster.runtime.clone(),
         })
@@ -232,6 +236,8 @@ impl Comparison {
             differences = compare::differences(in_source, listed);
             differences.truncate(DIFFERENCES_MAX);
         }
+        let skipped = omitted::of(&self.state, &self.cluster.schema, table.id).iter();
+        differences.extend(skipped.map(|own| format!("column {} was not compared", own.name)));
         Ok(VerifiedTable {
             name: table.flat_name().into_owned(),
             in_source: total(&theirs),
@@ -269,13 +275,20 @@ fn total(buckets: &BTreeMap<u32, Digest>) -> Digest {
 fn verdict(verification: &Verification) -> Result<String> {
     let unequal: Vec<_> = verification.unequal().map(|table| &*table.name).collect();
     if unequal.is_empty() {
-        let rows = verification.tables.iter().fold(0, |sum: u64, table| {
+        let all = verification.tables.iter();
+        let (equal, partial): (Vec<_>, Vec<_>) = all.partition(|own| own.is_equal().is_some());
+        let rows = equal.iter().fold(0, |sum: u64, table| {
             sum.saturating_add(table.in_cluster.rows)
         });
-        return Ok(format!(
-            "{} tables with {rows} rows are equal",
-            verification.tables.len()
-        ));
+        let mut text = format!("{} tables with {rows} rows are equal", equal.len());
+        for table in partial {
+            let skipped = table.differences.join(", ");
+            text += &format!(
+                "; in table {}, {skipped}, and the other columns agree",
+                table.name
+            );
+        }
+        return Ok(text);
     }
     Err(Failure::from(Error::new(
         SqlState::DATA_EXCEPTION,

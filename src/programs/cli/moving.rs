@@ -103,7 +103,12 @@ enum Step {
     HandOver {
         /// The endpoint ID of the external replica, as shown by "pyql move"
         endpoint: uuid::Uuid,
-        /// Accepts that MySQL or SQLite lacks the views, routines and triggers
+        /// Accepts that the database lacks something. Give the name that the error shows in brackets, such as
+        /// primary-key:pages. Repeat the flag for more names
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        accept: Vec<String>,
+        /// Short for --accept set-aside: the database may lack views, routines, triggers, constraints and defaults
         #[arg(long)]
         set_aside: bool,
     },
@@ -256,7 +261,9 @@ fn standing(cluster: &str, state: &Json) -> String {
     if source.is_null() {
         return format!("{cluster} has no source.\n");
     }
+    let is_partial = list(&state["verification"]).any(|table| table["is_equal"].is_null());
     let verified = source["verified"][1].as_u64().map(|unequal| match unequal {
+        0 if is_partial => "nothing differed, but some columns were not compared".to_owned(),
         0 => "all tables were equal".to_owned(),
         _ => format!("{unequal} tables were not equal"),
     });
@@ -320,10 +327,10 @@ fn verification(state: &Json) -> String {
             in_source,
             in_cluster,
             checksum,
-            if table["is_equal"] == true {
-                "equal".to_owned()
-            } else {
-                format!("differs {differences}")
+            match table["is_equal"].as_bool() {
+                Some(true) => "equal".to_owned(),
+                Some(false) => format!("differs {differences}"),
+                None => format!("incomplete {differences}"),
             },
         ]
     });

@@ -8,6 +8,7 @@ use clap::{ArgMatches, Args};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::leaving::NOT_CARRIED;
 use serde::Deserialize;
 use serde_json::json;
@@ -23,9 +24,8 @@ const RELEASE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The flags for a stopped proxy, and those for a running cluster.
 const OFFLINE_FLAGS: [&str; 3] = ["db", "mirror", "data"];
-const CLUSTER_FLAGS: [&str; 7] = [
+const CLUSTER_FLAGS: [&str; 6] = [
     "url",
-    "set_aside",
     "drop_database",
     "user",
     "password",
@@ -87,12 +87,16 @@ pub(super) struct Release {
     #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL,
         help_heading = "A running cluster")]
     url: Vec<String>,
-    /// Accepts that MySQL or SQLite mirrors lack the views, routines and triggers, if no source has them
-    #[arg(long, help_heading = "A running cluster")]
-    set_aside: bool,
     /// Accepts that the pyql database is dropped if the nodes have no copy of its rows. Otherwise it stays, read-only
     #[arg(long, help_heading = "A running cluster")]
     drop_database: bool,
+    /// Accepts that a mirror lacks something that no source has. Give the name that the error shows in
+    /// brackets, such as primary-key:pages. Repeat the flag for more names
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    accept: Vec<String>,
+    /// Short for --accept set-aside: a mirror may lack views, routines, triggers, constraints and defaults
+    #[arg(long)]
+    set_aside: bool,
     /// Makes all checks, lists what exists only in pyql, and changes nothing
     #[arg(long)]
     dry_run: bool,
@@ -135,6 +139,7 @@ impl Release {
             mirrors: &self.mirror,
             data: self.data.as_deref(),
             force: self.force,
+            consent: Consent::new(self.accept.clone(), self.set_aside),
             is_dry_run: self.dry_run,
             runtime: &runtime,
         };
@@ -152,6 +157,7 @@ impl Release {
             "dry_run": self.dry_run,
             "force": self.force,
             "set_aside": self.set_aside,
+            "accept": self.accept,
             "drop_database": self.drop_database,
         });
         let answer = nodes.post(&path, &login, &step).await?;

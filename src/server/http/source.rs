@@ -43,6 +43,8 @@ enum Step {
         endpoint: uuid::Uuid,
         #[serde(default)]
         set_aside: bool,
+        #[serde(default)]
+        accept: Vec<String>,
     },
     Release {
         #[serde(default)]
@@ -51,6 +53,8 @@ enum Step {
         force: bool,
         #[serde(default)]
         set_aside: bool,
+        #[serde(default)]
+        accept: Vec<String>,
         #[serde(default)]
         drop_database: bool,
     },
@@ -81,7 +85,7 @@ async fn show(
     let table = |table: &VerifiedTable| {
         json!({
             "table": table.name,
-            "is_equal": table.in_source == table.in_cluster,
+            "is_equal": table.is_equal(),
             "source_rows": table.in_source.rows,
             "cluster_rows": table.in_cluster.rows,
             "checksum": format!("{:032x}", table.in_source.hash),
@@ -132,19 +136,21 @@ async fn take_step(
         Step::HandOver {
             endpoint,
             set_aside,
+            accept,
         } => Order::Release {
             database: endpoint,
-            sets_aside: set_aside,
+            consent: Consent::new(accept, set_aside),
         },
         Step::Release {
             dry_run,
             force,
             set_aside,
+            accept,
             drop_database,
         } => Order::ReleaseAll(ReleaseOptions {
             is_dry_run: dry_run,
             force,
-            sets_aside: set_aside,
+            consent: Consent::new(accept, set_aside),
             drops_database: drop_database,
         }),
     };

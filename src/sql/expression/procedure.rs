@@ -154,6 +154,8 @@ impl Procedure {
         let parameter = |name, ty, default| Parameter { name, ty, default };
         let texts = Type::Array(Box::new(Type::Text));
         let option = |name| parameter(name, Type::Bool, Some(Value::Bool(false)));
+        let accept = parameter("accept", texts.clone(), Some(Value::Null));
+        let endpoint = parameter("endpoint", Type::Uuid, None);
         let database = parameter("database", Type::Text, Some(Value::Null));
         match self {
             Procedure::SetJoinUsers => vec![parameter("users", texts, None)],
@@ -163,12 +165,12 @@ impl Procedure {
                 vec![
                     parameter("address", Type::Text, None),
                     parameter("token", Type::Text, None),
-                    parameter("tables", texts.clone(), Some(Value::Null)),
+                    parameter("tables", texts, Some(Value::Null)),
                     option("replace"),
                     parameter("embedded", Type::Bool, Some(Value::Null)),
                     option("follow"),
                     option("set_aside"),
-                    parameter("accept", texts, Some(Value::Null)),
+                    accept,
                 ]
             }
             Procedure::SetLimit => vec![
@@ -201,17 +203,12 @@ impl Procedure {
                 vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
             }
             Procedure::EndArchiving | Procedure::AcceptArchive => Vec::new(),
-            Procedure::Cutover => vec![
-                option("set_aside"),
-                parameter("accept", texts, Some(Value::Null)),
-            ],
+            Procedure::Cutover => vec![option("set_aside"), accept],
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
             Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],
-            Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
-            Procedure::HandOver => {
-                vec![parameter("endpoint", Type::Uuid, None), option("set_aside")]
-            }
+            Procedure::Remove => vec![endpoint],
+            Procedure::HandOver => vec![endpoint, option("set_aside"), accept],
             Procedure::SetNativeMode => vec![parameter("enabled", Type::Bool, None)],
             Procedure::MapRole => vec![
                 parameter("name", Type::Text, None),

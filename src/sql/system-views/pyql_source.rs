@@ -126,7 +126,7 @@ fn verification_rows(view: &CatalogView) -> SparseRows {
         rows.extend(verification.tables.iter().map(|table| {
             vec![
                 Value::text(&*table.name),
-                Value::Bool(table.in_source == table.in_cluster),
+                table.is_equal().map_or(Value::Null, Value::Bool),
                 int(table.in_source.rows),
                 int(table.in_cluster.rows),
                 Value::text(format!("{:032x}", table.in_source.hash)),

@@ -6,6 +6,7 @@ use pyql_endpoint::{
     Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, ReplicaPosition,
 };
 use pyql_engine::index_build::{BuildRequest, BuildState};
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_sqlite::hash::{HashConnection, HashSnapshot};
 use pyql_types::id::{Incarnation, Index};
 use pyql_types::write::Write;
@@ -33,7 +34,7 @@ pub(super) enum WriterJob {
     /// Answers whether an index is being built ahead.
     IsBuilding(JobReply<bool>),
     Adopt(Box<ConvertedFile>, JobReply<()>),
-    Release(pyql_catalog::SequenceValues, JobReply<()>),
+    Release(pyql_catalog::SequenceValues, ReleaseMode, JobReply<Losses>),
 }
 
 /// A snapshot that is to be taken at an index of the log.

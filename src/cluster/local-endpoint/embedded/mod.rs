@@ -44,6 +44,7 @@ use pyql_engine::copy::{beside, copy_path};
 use pyql_engine::hash::TableChunk;
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::recent::ChangeHistory;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_executor::read::{Reader, SlowReads};
 use pyql_macros::boxed_async;
 use pyql_sqlite::background::{Background, Throttle};
@@ -531,14 +532,12 @@ impl LocalEndpoint for Embedded {
     }
 
     /// Leaves the tables of a user's file to its owner.
-    async fn release(&self, logged: SequenceValues) -> bool {
-        if self.user_copies.is_some()
-            && let Err(fault) = self.ask(|reply| WriterJob::Release(logged, reply)).await
-        {
-            tracing::warn!(%fault, "the file still has what belongs to a replica");
-            return false;
+    async fn release(&self, logged: SequenceValues, mode: ReleaseMode) -> Result<Losses, Fault> {
+        if self.user_copies.is_none() {
+            return Ok(Losses::default());
         }
-        true
+        self.ask(|reply| WriterJob::Release(logged, mode, reply))
+            .await
     }
 
     async fn close(&self) {

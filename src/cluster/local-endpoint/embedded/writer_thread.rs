@@ -21,6 +21,7 @@ use pyql_engine::copy::{copy_path, remove_leftovers, remove_log};
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::position::LogPosition;
 use pyql_engine::recent::ChangeHistory;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::{Reason, StorageError};
 use pyql_executor::read::Reader;
 use pyql_sqlite::checkpoint::Checkpointer;
@@ -183,8 +184,8 @@ impl WriterThread {
             WriterJob::Adopt(new, reply) => {
                 let _ = reply.send(self.adopt(*new));
             }
-            WriterJob::Release(logged, reply) => {
-                let _ = reply.send(self.release(&logged));
+            WriterJob::Release(logged, mode, reply) => {
+                let _ = reply.send(self.release(&logged, mode));
             }
         }
     }
@@ -573,13 +574,16 @@ impl WriterThread {
     }
 
     /// Makes the tables of a user's file ordinary ones.
-    fn release(&mut self, logged: &SequenceValues) -> Result<(), Fault> {
-        self.writer()?;
+    fn release(&mut self, logged: &SequenceValues, mode: ReleaseMode) -> Result<Losses, Fault> {
+        let losses = self.writer()?.release_losses().map_err(failed)?;
+        if mode == ReleaseMode::Rehearsal {
+            return Ok(losses);
+        }
         let writer = self.writer.take();
         self.close_file();
         let released = writer.map_or(Ok(()), |writer| writer.release(logged));
         self.released = released.is_ok();
-        released.map_err(failed)
+        released.map(|()| losses).map_err(failed)
     }
 
     /// Restores a deleted file from the connection that still has it open.

@@ -39,6 +39,7 @@ use pyql_engine::copy::copy_path;
 use pyql_engine::hash::TableChunk;
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_engine::{StorageError, may_be_transient};
 use pyql_macros::boxed_async;
@@ -647,29 +648,35 @@ impl LocalEndpoint for ServerEndpoint {
     }
 
     /// Leaves the tables to the owner of the database.
-    async fn release(&self, sequence_values: SequenceValues) -> bool {
-        let mut is_released = false;
+    async fn release(
+        &self,
+        sequence_values: SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
-        for attempt in 1..=RELEASE_TRIES {
+        let mut attempts = 0;
+        let released = loop {
+            attempts += 1;
             let released = match self.writer(state).await {
                 Ok(writer) => self
-                    .ahead_of_readers(writer.release(&sequence_values))
+                    .ahead_of_readers(writer.release(&sequence_values, mode))
                     .await
                     .map_err(failed),
                 Err(fault) => Err(fault),
             };
-            is_released = released.is_ok();
-            let Err(fault) = released else { break };
-            if attempt == RELEASE_TRIES || !matches!(fault, Fault::Locked { .. }) {
-                tracing::error!(%fault, "the tables are still those of a replica; use --release");
-                break;
+            match released {
+                Err(fault @ Fault::Locked { .. }) if attempts < RELEASE_TRIES => {
+                    tracing::warn!(%fault, "the tables are not released yet");
+                }
+                released => break released,
             }
-            tracing::warn!(%fault, "the tables are not released yet");
+        };
+        if mode == ReleaseMode::Final {
+            state.writer = None;
+            self.begin_incarnation(state);
         }
-        state.writer = None;
-        self.begin_incarnation(state);
-        is_released
+        released
     }
 
     async fn stream_out(

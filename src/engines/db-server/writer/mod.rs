@@ -27,6 +27,7 @@ use pyql_engine::position::{
     LogPosition, OUTCOME_WINDOW, check_meaning, oldest_outcomes, pack, unpack,
 };
 use pyql_engine::recent::{ChangeHistory, RecentKeys};
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::chunk::{ChunkReader, changes};
@@ -174,14 +175,18 @@ impl Writer {
     }
 
     /// Ends the replica. Its tables stay as ordinary tables.
-    pub async fn release(&mut self, sequence_values: &SequenceValues) -> Result<(), StorageError> {
+    pub async fn release(
+        &mut self,
+        sequence_values: &SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses, StorageError> {
         self.recover_position().await?;
         let schema = Arc::clone(&self.schema);
         let stored = self.session.load_sequences().await?;
         let sequence_values = pyql_engine::sequences::at_release(&schema, sequence_values, &stored);
         let mut done = self
             .session_to_replace()
-            .release(&schema, &sequence_values)
+            .release(&schema, &sequence_values, mode)
             .await;
         if let Err(error) = &mut done {
             self.recover_position().await?;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::StorageError;
 use crate::ownership::{Inventory, ObjectName};
+use crate::release::Losses;
 
 /// A request of the leader to the agent of an external replica.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
@@ -82,6 +83,8 @@ pub enum SourceRequest {
     },
     /// Answered by [`SourceAnswer::Published`]. An agent of version 0.5.0 does not know it.
     Published,
+    /// Asks a mirror for [`SourceAnswer::Losses`]. An agent of version 0.5.0 does not know it.
+    RehearseRelease,
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -245,6 +248,8 @@ pub enum SourceAnswer {
     Refilling(Vec<String>),
     /// Whether each table is published, by its flat name. It is empty if nothing can be.
     Published(BTreeMap<String, bool>),
+    /// What a mirror would lack after a release.
+    Losses(Losses),
 }
 
 /// Why a request was not carried out.
@@ -456,6 +461,7 @@ impl SourceRequest {
         matches!(
             self,
             SourceRequest::Examine(_)
+                | SourceRequest::RehearseRelease
                 | SourceRequest::Refill(_)
                 | SourceRequest::Enlist { .. }
                 | SourceRequest::Snapshot(

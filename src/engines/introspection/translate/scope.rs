@@ -9,7 +9,7 @@ use sqlparser::ast::{Ident, NamedWindowDefinition, ObjectName};
 use super::parse::{Dialect, Language};
 use super::term::{Kind, Term};
 use super::{Translated, differs};
-use crate::Table;
+use crate::{Column, Table};
 
 /// The maximum depth of the tree. Each operator of a chain counts.
 const DEPTH_MAX: usize = 200;
@@ -147,10 +147,13 @@ impl Relation {
             is_generated: column.generated.is_some(),
             ..Field::new(&column.name, Ok(Term::column(column, dialect)))
         });
-        let omitted = table.omitted_columns.iter().map(|name| Field {
-            is_generated: true,
-            ..Field::new(name, Err(format!("the column {name} is not carried")))
-        });
+        let omitted = table
+            .omitted_columns
+            .iter()
+            .map(|Column { name, .. }| Field {
+                is_generated: true,
+                ..Field::new(name, Err(format!("the column {name} is not carried")))
+            });
         Relation {
             name: table.name.clone(),
             sql: public(&table.name),

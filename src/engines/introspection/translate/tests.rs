@@ -16,7 +16,10 @@ fn table() -> Table {
         });
     Table {
         columns: columns.into(),
-        omitted_columns: vec!["gone".to_owned()],
+        omitted_columns: vec![Column {
+            name: "gone".to_owned(),
+            ..Column::default()
+        }],
         ..Table::default()
     }
 }

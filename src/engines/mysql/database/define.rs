@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
+use pyql_engine::release::Losses;
 use pyql_types::name::{joined, quote};
 
 use super::failure::reported;
@@ -45,13 +46,22 @@ pub(super) async fn create_table(
             Error::unsupported(format_args!("foreign key {} on MySQL", key.name))
         })?);
     }
-    let mut parts = ordinary.columns();
+    let mut losses = Losses::default();
+    ordinary.note_layout(&mut losses);
+    let mut parts = ordinary.columns(&mut losses);
     parts.extend(ordinary.primary_key());
     parts.extend(ordinary.auto_increment_index());
-    parts.extend(ordinary.indexes());
+    for (index, clause) in ordinary.indexes() {
+        match clause {
+            Some(clause) if !index.nulls_not_distinct => parts.push(clause),
+            _ => losses.leave_out(&format!("index {}", index.name)),
+        }
+    }
     parts.extend(keys);
-    match ordinary.left_out.first() {
-        Some(what) => Err(Error::unsupported(format_args!("{what} on MySQL"))),
+    match losses.lines().next() {
+        Some(loss) => Err(Error::unsupported(format_args!(
+            "this table on MySQL, where {loss},"
+        ))),
         None => Ok(format!(
             "CREATE TABLE {} ({}) {}",
             quote(name),

@@ -134,11 +134,7 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
             .and_then(|ty| translate::generated(sql, Dialect::Mysql, &plain, ty));
         column.generated = if is_complete(sql) { translated } else { None };
         if column.generated.is_none() {
-            found.note(
-                &listed.object("generated column", &field.name),
-                "not carried",
-                &format!("its expression {sql} may differ in PostgreSQL"),
-            );
+            found.omit_generated(&listed.name, &field.name, sql);
             omitted.push(field.name.clone());
         }
     }

@@ -12,17 +12,21 @@ use pyql_catalog::schema::{
     Action, Check, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_engine::release::Losses;
 use pyql_expression::stored;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
 use super::column_types::Literal;
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
-use super::names::{NameAllocator, OWN, unreserved};
+use super::names::{NameAllocator, unreserved};
 
 pub(super) use contents::TableProfile;
 use expression::Expressions;
 pub(super) use field::OrdinaryColumn;
+
+/// The column with a JSON object of those columns for which the server has no room.
+pub(super) const OTHERS: &str = "pyql_other_columns";
 
 /// The maximum number of characters in the comment of a column.
 const COMMENT_CHARACTERS_MAX: usize = 1024;
@@ -35,8 +39,6 @@ pub(super) struct Ordinary {
     pub(super) fields: Vec<OrdinaryColumn>,
     /// The positions of the other columns.
     pub(super) others: Vec<usize>,
-    /// The parts of the definition that had to be omitted so far.
-    pub(super) left_out: Vec<String>,
     schema: Arc<Schema>,
     is_mariadb: bool,
 }
@@ -51,33 +53,22 @@ impl Ordinary {
         let layout = Layout::of(table);
         let mut fields = Vec::new();
         let mut others = Vec::new();
-        let mut left_out = Vec::new();
-        if layout.name.starts_with(OWN) {
-            left_out.push(format!("the name {}", quote(&table.name)));
-        }
-        for (position, column) in table.visible() {
-            let Some(stored) = &layout.columns[position] else {
-                left_out.push(format!("a separate column {}", quote(&column.name)));
-                others.push(position);
-                continue;
-            };
-            let field =
-                OrdinaryColumn::of(table, position, stored, contents.of(position), is_mariadb);
-            if field.name != column.name {
-                left_out.push(format!(
-                    "the name {} of column {}",
-                    quote(&column.name),
-                    field.name
-                ));
+        for (position, _) in table.visible() {
+            match &layout.columns[position] {
+                Some(stored) => {
+                    let seen = contents.of(position);
+                    fields.push(OrdinaryColumn::of(
+                        table, position, stored, seen, is_mariadb,
+                    ));
+                }
+                None => others.push(position),
             }
-            fields.push(field);
         }
         Ordinary {
             name: unreserved(&layout.name),
             table: table.clone(),
             fields,
             others,
-            left_out,
             schema: schema.clone(),
             is_mariadb,
         }
@@ -108,15 +99,14 @@ impl Ordinary {
     }
 
     /// The complete definition of each of the fields.
-    pub(super) fn columns(&mut self) -> Vec<String> {
+    pub(super) fn columns(&self, losses: &mut Losses) -> Vec<String> {
         let mut all = Vec::new();
-        let mut left_out = Vec::new();
         let counted = self.counted().map(|(field, _)| field.column.id);
         for field in &self.fields {
             let column = &field.column;
             let mut sql = field.definition();
-            let mut leave_out =
-                |what: &str| left_out.push(format!("{what} of column {}", quote(&column.name)));
+            let object = self.describe(&format!("column {}", column.name));
+            let mut leave_out = |what: &str| losses.leave_out(&format!("{what} of {object}"));
             if counted == Some(column.id) {
                 sql.push_str(" AUTO_INCREMENT");
             } else if column.identity.is_some() {
@@ -139,15 +129,39 @@ impl Ordinary {
                 .get(&CommentTarget::Column(self.table.id, column.id))
             {
                 Some(text) if text.chars().count() > COMMENT_CHARACTERS_MAX => {
-                    leave_out("the comment")
+                    losses.note(format!("the comment of {object} is left out"))
                 }
                 Some(text) => sql.push_str(&format!(" COMMENT {}", Literal::text(text))),
                 None => {}
             }
             all.push(sql);
         }
-        self.left_out.extend(left_out);
         all
+    }
+
+    /// Records the names that the server does not take, and the columns for which it has no room.
+    pub(super) fn note_layout(&self, losses: &mut Losses) {
+        let name = self.table.flat_name();
+        if self.name != name {
+            losses.note(format!("table {name} is named {}", self.name));
+        }
+        for field in self.fields.iter().filter(|own| own.name != own.column.name) {
+            let column = self.describe(&format!("column {}", field.column.name));
+            losses.note(format!("{column} is named {}", field.name));
+        }
+        if let Some(first) = self.others.first() {
+            let text = format!(
+                "table {name} has no room for {} columns, beginning with {}. Their values are in the JSON of column {OTHERS}",
+                self.others.len(),
+                self.table.columns[*first].name
+            );
+            losses.add("columns", &name, text);
+        }
+    }
+
+    /// Names a part of the table for its owner.
+    pub(super) fn describe(&self, part: &str) -> String {
+        format!("{part} of table {}", self.table.flat_name())
     }
 
     /// The one column that can have AUTO_INCREMENT, if possible of the primary key, and its
@@ -176,34 +190,23 @@ impl Ordinary {
             .then(|| format!("INDEX ({})", quote(&field.name)))
     }
 
-    pub(super) fn primary_key(&mut self) -> Option<String> {
-        let names = self.names(&self.table.primary_key()?);
-        self.left_out
-            .extend(names.is_none().then(|| "the primary key".to_owned()));
-        Some(format!("PRIMARY KEY ({})", names?))
+    /// `None` also if the server has no room for one of its columns.
+    pub(super) fn primary_key(&self) -> Option<String> {
+        let names = self.names(&self.table.primary_key()?)?;
+        Some(format!("PRIMARY KEY ({names})"))
     }
 
-    pub(super) fn indexes(&mut self) -> Vec<String> {
-        let mut all = Vec::new();
+    /// The other indexes, each with its clause if the server can express it.
+    pub(super) fn indexes(&self) -> impl Iterator<Item = (&Index, Option<String>)> {
         let mut names = NameAllocator::of_indexes();
-        for index in self
-            .table
-            .indexes
-            .iter()
-            .filter(|index| !index.options.primary && !repeats_primary_key(index, &self.table))
-        {
-            let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
-            match self.index_parts(index) {
-                Some(parts) if index.unique => all.push(format!("UNIQUE {name} ({parts})")),
-                Some(parts) => all.push(format!("INDEX {name} ({parts})")),
-                None => self.left_out.push(format!("index {name}")),
-            }
-            if index.nulls_not_distinct {
-                self.left_out
-                    .push(format!("NULLS NOT DISTINCT of index {name}"));
-            }
-        }
-        all
+        let all = self.table.indexes.iter();
+        all.filter(|index| !index.options.primary && !repeats_primary_key(index, &self.table))
+            .map(move |index| {
+                let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
+                let kind = if index.unique { "UNIQUE" } else { "INDEX" };
+                let parts = self.index_parts(index);
+                (index, parts.map(|parts| format!("{kind} {name} ({parts})")))
+            })
     }
 
     /// Translates the expression of a generated column; `None` if the server cannot express it.

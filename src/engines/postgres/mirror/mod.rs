@@ -16,6 +16,8 @@ mod columns;
 mod copy;
 mod creating;
 mod dropping;
+mod generated;
+mod imported;
 mod keys;
 mod own_tables;
 mod rebuild;
@@ -34,6 +36,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{Queries, SchemaStep};
@@ -251,12 +254,24 @@ impl Mirror for SourceConnection {
         Ok(results.iter().map(|rows| !rows.is_empty()).collect())
     }
 
-    async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()> {
+    async fn release(
+        &mut self,
+        schema: &Arc<Schema>,
+        values: &SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses> {
         self.account = None;
         self.run("BEGIN").await?;
         self.plan_for_scans().await?;
-        Editor::open(self).await?.release(schema, values).await?;
-        self.run("COMMIT").await.map(drop)
+        let losses = Editor::open(self)
+            .await?
+            .release(schema, values, mode)
+            .await?;
+        let end = match mode {
+            ReleaseMode::Final => "COMMIT",
+            ReleaseMode::Rehearsal => "ROLLBACK",
+        };
+        self.run(end).await.map(|_| losses)
     }
 
     async fn log_ends(&mut self) -> Result<(i64, i64)> {

@@ -133,6 +133,15 @@ impl Editor<'_> {
     /// Drops a table or moves it aside, for a successor.
     pub(super) async fn retire(&mut self, table: &Table, schema: &Arc<Schema>) -> Result<()> {
         self.strip(table, schema).await?;
+        self.drop_stripped(table, schema).await
+    }
+
+    /// Ends a [retirement](Self::retire) that has begun with [`Self::strip`].
+    pub(super) async fn drop_stripped(
+        &mut self,
+        table: &Table,
+        schema: &Arc<Schema>,
+    ) -> Result<()> {
         for sequence in schema.sequences_of(table.id).filter(|own| !own.hidden) {
             self.discard(Part::Sequence(sequence.id), schema).await?;
         }

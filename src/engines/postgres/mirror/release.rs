@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use pyql_binder::constant_context;
 use pyql_catalog::SequenceValues;
+use pyql_catalog::consent::SET_ASIDE;
 use pyql_catalog::schema::{Schema, Table, View, ViewKind};
 use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::ownership::{Inventory, ObjectName, releasable};
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_expression::function::partition::key_text;
 use pyql_source::engine::Queries;
 use pyql_types::id::TableId;
@@ -24,13 +26,28 @@ use crate::{large_objects, privileges};
 /// The bytes of a name that leave room for a suffix within PostgreSQL's limit of 63.
 const STEM_BYTES_MAX: usize = 40;
 
+/// Whether an application can notice that a part is missing, other than by its speed or its privileges.
+fn is_needed(part: Part, schema: &Schema) -> bool {
+    match part {
+        Part::Index(table, id) => {
+            let mut indexes = schema.table(table).into_iter().flat_map(|own| &own.indexes);
+            let index = indexes.find(|index| index.id == id);
+            index.is_none_or(|index| index.unique || index.is_exclusion())
+        }
+        Part::Remark(_) | Part::Access(_) | Part::DefaultGrants(_) | Part::Durability(_) => false,
+        Part::IndexAttachment(..) | Part::LookupIndex(..) | Part::RowIdentity(_) => false,
+        _ => true,
+    }
+}
+
 impl Editor<'_> {
     /// See [`pyql_source::mirror::Mirror::release`].
     pub(super) async fn release(
         mut self,
         logged: &Arc<Schema>,
         values: &SequenceValues,
-    ) -> Result<()> {
+        mode: ReleaseMode,
+    ) -> Result<Losses> {
         self.connection.idle_session().exclude_snapshots().await?;
         self.account.learn(logged);
         let stored = &self.account.view(logged);
@@ -48,7 +65,10 @@ impl Editor<'_> {
             logged.without_imports()
         };
         self.discard_objects(stored, &visible).await?;
-        let whole = &Arc::new(self.avoid_clashes(releasable(&visible, is_own), &found));
+        let mut losses = Losses::default();
+        let own = releasable(&visible, is_own);
+        losses.note_missing_tables(&visible, &own);
+        let whole = &Arc::new(self.avoid_clashes(own, &found, &mut losses));
         let tables = &self.account.view(whole);
 
         if self.connection.is_mirror {
@@ -66,9 +86,38 @@ impl Editor<'_> {
         roles.is_superuser = true;
         roles.bypasses_row_security = true;
         self.account.prune(tables);
-        self.complete_tables(tables).await?;
-        let schema = &self.materialize(tables, whole).await?;
+        let tables = &self.complete_tables(tables).await?;
+        let schema = &self.materialize(tables, whole, &mut losses).await?;
         self.add_generating_triggers(schema).await?;
+        // No rollback would undo it.
+        if mode == ReleaseMode::Final {
+            self.position_sequences(schema, values, &mut losses).await?;
+        }
+        self.account.prune(schema);
+        for (part, reason) in self.account.pending() {
+            let text = format!("{} is left out: {reason}", describe(part, schema));
+            if is_needed(part, schema) {
+                losses.add(SET_ASIDE, "", text);
+            } else {
+                losses.note(text);
+            }
+        }
+        if self.connection.is_mirror {
+            large_objects::release_mirror(self.connection.idle_session()).await?;
+            own_tables::drop_all(self.connection).await?;
+        } else {
+            let list = self.connection.syntax().own("pending");
+            self.run(&format!("DROP TABLE {list}")).await?;
+        }
+        Ok(losses)
+    }
+
+    async fn position_sequences(
+        &mut self,
+        schema: &Arc<Schema>,
+        values: &SequenceValues,
+        losses: &mut Losses,
+    ) -> Result<()> {
         for sequence in schema.sequences.values() {
             let is_mirrored = !sequence.hidden && !self.account.has_adopted(sequence.id.0);
             if is_mirrored && self.account.has(Part::Sequence(sequence.id)) {
@@ -76,29 +125,11 @@ impl Editor<'_> {
                 if let Err(error) = self.attempt(&sql.unwrap_or_default(), schema).await? {
                     let object = describe(Part::Sequence(sequence.id), schema);
                     let reason = reason_of(&error);
-                    tracing::warn!(
-                        object,
-                        reason,
-                        "the released mirror lacks a sequence's position"
-                    );
+                    losses.note(format!("the position of {object} is left out: {reason}"));
                 }
             }
         }
-        self.account.prune(schema);
-        for (part, reason) in self.account.pending() {
-            let object = describe(part, schema);
-            tracing::warn!(
-                object,
-                reason,
-                "the released mirror lacks a part of the schema"
-            );
-        }
-        if !self.connection.is_mirror {
-            let list = self.connection.syntax().own("pending");
-            return self.run(&format!("DROP TABLE {list}")).await;
-        }
-        large_objects::release_mirror(self.connection.idle_session()).await?;
-        own_tables::drop_all(self.connection).await
+        Ok(())
     }
 
     /// Looks up the names of the relations and routines.
@@ -115,15 +146,15 @@ impl Editor<'_> {
 
     /// Gives another name to each pending object whose name the database's owner uses, since a release
     /// cannot be refused for that.
-    fn avoid_clashes(&self, schema: Schema, found: &Inventory) -> Schema {
+    fn avoid_clashes(&self, schema: Schema, found: &Inventory, losses: &mut Losses) -> Schema {
         let mut released = schema.clone();
-        let rename = |wanted: ObjectName, name: &mut String, id: u32| {
+        let mut rename = |wanted: ObjectName, name: &mut String, id: u32| {
             if found.mark(&wanted).is_some() {
                 let other = format!(
                     "{}_pyql_{id}",
                     &name[..name.floor_char_boundary(STEM_BYTES_MAX)]
                 );
-                tracing::warn!(%name, other, "released under another name, because the database's owner uses its name");
+                losses.note(format!("{name} is released under another name, {other}, because the database's owner uses its name"));
                 *name = other;
             }
         };
@@ -172,8 +203,9 @@ impl Editor<'_> {
         released
     }
 
-    /// Creates all pending parts that the server can add to a table.
-    async fn complete_tables(&mut self, schema: &Arc<Schema>) -> Result<()> {
+    /// Creates all pending parts that the server can add to a table. Returns the schema that it then has.
+    async fn complete_tables(&mut self, logged: &Arc<Schema>) -> Result<Arc<Schema>> {
+        let schema = &self.leave_imported_rules(logged).await?;
         let roots = schema.partitioning.keys().copied();
         for root in
             roots.filter(|id| schema.is_partitioned(*id) && schema.partition_parent(*id).is_none())
@@ -190,13 +222,16 @@ impl Editor<'_> {
             matches!(part, Part::ColumnType(..) | Part::Collation(..))
         })
         .await?;
+        let schema = &self.move_lengths_to_types(schema).await?;
+        self.restore_generated(schema).await?;
         for table in schema.tables.values() {
             if schema.is_partitioned(table.id) && !self.account.has(Part::PartitionKey(table.id)) {
                 self.repartition(table, true, schema).await?;
             }
         }
         self.set_unlogged(schema).await?;
-        self.complete(schema).await
+        self.complete(schema).await?;
+        Ok(schema.clone())
     }
 
     /// Makes tables UNLOGGED without their foreign keys, since a cycle of these allows no order.
@@ -283,7 +318,12 @@ impl Editor<'_> {
     }
 
     /// Replaces the tables of the materialized views by these. Returns the schema that the server then has.
-    async fn materialize(&mut self, tables: &Arc<Schema>, whole: &Schema) -> Result<Arc<Schema>> {
+    async fn materialize(
+        &mut self,
+        tables: &Arc<Schema>,
+        whole: &Schema,
+        losses: &mut Losses,
+    ) -> Result<Arc<Schema>> {
         let mut schema = tables.clone();
         let all = whole.views.values();
         for view in all.filter(|view| !tables.views.contains_key(&view.id)) {
@@ -295,7 +335,11 @@ impl Editor<'_> {
                     self.run("ROLLBACK TO materialize").await?;
                     self.account = account;
                     let object = describe(Part::View(view.id), whole);
-                    tracing::warn!(object, reason, "a materialized view is released as a table");
+                    losses.add(
+                        SET_ASIDE,
+                        "",
+                        format!("{object} is released as a table: {reason}"),
+                    );
                 }
             }
             self.run("RELEASE materialize").await?;
@@ -338,7 +382,7 @@ impl Editor<'_> {
         Ok(Ok(with_view))
     }
 
-    /// The server cannot make a column generated, and adding it again would move it to the end.
+    /// Computes the columns that have not [become generated](Self::restore_generated) again.
     async fn add_generating_triggers(&mut self, schema: &Arc<Schema>) -> Result<()> {
         let context = constant_context(schema);
         for table in schema.tables.values() {
@@ -350,13 +394,11 @@ impl Editor<'_> {
                 Ok(()) => "a trigger computes the column instead".to_owned(),
                 Err(error) => reason_of(&error),
             };
-            let own = self
-                .account
-                .lacking()
-                .filter(|part| matches!(part, Part::Generated(id, _) if *id == table.id));
-            for part in own.collect::<Vec<_>>() {
-                self.account
-                    .set_pending(part, outcome.clone(), Retry::Never);
+            let own = self.account.pending();
+            let own = own.filter(|own| matches!(own.0, Part::Generated(id, _) if id == table.id));
+            let own = own.map(|(part, reason)| (part, format!("{reason}; {outcome}")));
+            for (part, reason) in own.collect::<Vec<_>>() {
+                self.account.set_pending(part, reason, Retry::Never);
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::source::OmittedColumn;
 use pyql_catalog::source::Phase;
 use pyql_db_server::connection::Result;
 use pyql_engine::source::message::Scope;
@@ -358,6 +359,7 @@ fn add_table(
         growth: growth(table, columns, &parts, known),
         ..table_definition(table, columns, &parts, 0)
     };
+    let omitted_columns = omitted_columns(draft.report(), &object, columns);
     let imported = ImportedTable {
         object,
         namespace: namespace.clone(),
@@ -365,8 +367,24 @@ fn add_table(
         is_streamed,
         rows: rows.parse().unwrap_or(0),
         bytes: bytes.parse().unwrap_or(0),
+        omitted_columns,
     };
     draft.add_table(&definition, imported);
+}
+
+/// The generated columns of a table that the report leaves out.
+fn omitted_columns(report: &Report, table: &str, columns: &[ListedColumn]) -> Vec<OmittedColumn> {
+    let generated = columns.iter().filter(|column| !column[4].is_empty());
+    let omitted = generated.filter_map(|[_, name, declared, ..]| {
+        report.omission_of(&format!("generated column {name} of {table}"))?;
+        let is_known = Type::named(declared).is_some_and(|ty| ty.is_storable());
+        let ty = if is_known { declared } else { "text" };
+        Some(OmittedColumn {
+            name: name.clone(),
+            definition: format!("{} {ty}", quote(name)),
+        })
+    });
+    omitted.collect()
 }
 
 /// Whether an import may copy a table again, since the source accepts the writes.

@@ -103,6 +103,7 @@ fn add_table(draft: &mut Draft, table: &StorageTable, bytes: u64) {
         is_streamed: true,
         rows: 0,
         bytes,
+        omitted_columns: Vec::new(),
     };
     draft.add_table(&definition, imported);
 }

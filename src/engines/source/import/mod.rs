@@ -138,6 +138,7 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
         is_streamed: true,
         rows: table.rows,
         bytes: table.bytes,
+        omitted_columns: table.omitted_columns.iter().map(Column::omitted).collect(),
     };
     draft.add_table(&definition, imported);
     draft.found.cascades.extend(cascades(table, dialect));

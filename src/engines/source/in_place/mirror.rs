@@ -14,6 +14,7 @@ use pyql_db_server::connection::{
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::TableChanges;
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::Row;
@@ -193,9 +194,14 @@ impl WriteConnection for MirrorWriter {
         self.writer.load_sequences().await
     }
 
-    async fn release(&mut self, schema: &Arc<Schema>, values: &SequenceValues) -> Result<()> {
+    async fn release(
+        &mut self,
+        schema: &Arc<Schema>,
+        values: &SequenceValues,
+        mode: ReleaseMode,
+    ) -> Result<Losses> {
         self.writer.forget_transaction();
-        self.mirror()?.release(schema, values).await
+        self.mirror()?.release(schema, values, mode).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

@@ -14,6 +14,7 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{self, TableChanges};
 use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
@@ -824,7 +825,12 @@ impl WriteConnection for Writer {
         SequenceEntries::positions(self.connection()).await
     }
 
-    async fn release(&mut self, _: &Arc<Schema>, _: &SequenceValues) -> Result<()> {
+    async fn release(
+        &mut self,
+        _: &Arc<Schema>,
+        _: &SequenceValues,
+        _: ReleaseMode,
+    ) -> Result<Losses> {
         Err(StorageError::failed("a source is released by its service"))
     }
 

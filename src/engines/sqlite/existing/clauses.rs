@@ -32,12 +32,7 @@ pub(super) fn add_expressions(definition: &TableSql, table: &mut Table, found: &
             .as_ref()
             .and_then(|ty| translate::generated(&sql, Dialect::Sqlite, &plain, ty));
         if column.generated.is_none() {
-            let object = format!("generated column {} of table {}", column.name, table.name);
-            found.note(
-                &object,
-                "not carried",
-                &format!("its expression {sql} may differ in PostgreSQL"),
-            );
+            found.omit_generated(&table.name, &column.name, &sql);
             omitted.push(column.name.clone());
         }
     }

@@ -657,6 +657,11 @@ impl Writer {
         changed
     }
 
+    /// The connection, for reading.
+    pub(super) fn connection(&self) -> &Connection {
+        self.database.connection()
+    }
+
     /// Sets the checksum to a random value that no other replica has, so that this one is copied
     /// from the others. This is needed because another program may have changed any row.
     pub fn distrust(&mut self, random: u128) -> Result<(), StorageError> {

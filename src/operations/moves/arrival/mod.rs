@@ -19,6 +19,7 @@ use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Object, Report};
 
 pub(crate) use self::definitions::keep_order;
+use crate::attachment::RELEASE_MAX;
 use crate::cutover::check_report;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
@@ -109,6 +110,9 @@ impl Migration {
         let earlier = std::mem::take(&mut work.source_mut().imported);
         work = define::create(work, &found.before_rows, &mut attempt.report).await?;
         define::expect_tables(&work, found, &attempt.report)?;
+        if self.site.is_upgraded(&self.agent()?) {
+            crate::omitted::record(&mut work, found);
+        }
         // SQLite's NOCASE knows only the letters of ASCII, so an ASCII-only citext does not alter it.
         if self.agent()?.0.engine() != EngineKind::Sqlite {
             let altered = define::altered_citext(&work.schema(), before.next_object, found);
@@ -290,8 +294,8 @@ impl Migration {
             .as_ref()
             .is_some_and(|arrival| arrival.is_joining)
         {
-            self.give_back(source.database).await?;
-            return self.forget_source(false, false).await;
+            self.give_back(source.database, RELEASE_MAX).await?;
+            return self.forget_source().await;
         }
         self.undo_arrival(false).await.map(drop)
     }

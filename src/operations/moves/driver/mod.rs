@@ -189,8 +189,8 @@ impl Driver {
         let state = migration.replica_state(source)?;
         match (source.phase, state, source.automatic) {
             (Phase::HandedOver, None, _) => return Ok(None),
-            (Phase::HandedOver, ..) => drop(migration.end_release().await?),
-            (_, None, _) => migration.forget_source(false, false).await?,
+            (Phase::HandedOver, ..) => migration.end_release().await?,
+            (_, None, _) => migration.forget_source().await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
                 Box::pin(self.accept_direct_changes()).await?;
@@ -463,11 +463,10 @@ impl Driver {
                 attached => attached.map(|_| Vec::new()),
             },
             Order::Detach(database) => self.remove_source(database).await,
-            Order::Release {
-                database,
-                sets_aside,
-            } => self.migration.release_to(database, sets_aside).await,
-            Order::ReleaseAll(options) => Box::pin(self.migration.release_all(options)).await,
+            Order::Release { database, consent } => {
+                Box::pin(self.migration.release_to(database, &consent)).await
+            }
+            Order::ReleaseAll(options) => Box::pin(self.migration.release_all(&options)).await,
             Order::Cutback { discards } => {
                 self.show_error(None);
                 self.migration.cut_back(discards).await

@@ -28,6 +28,7 @@ use pyql_endpoint::{
 };
 use pyql_engine::StorageError;
 use pyql_engine::copy::remove_leftovers;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::source::message::SourceError;
 use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
@@ -110,6 +111,11 @@ impl Default for AgentOptions {
             retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
         }
     }
+}
+
+fn not_released(reason: impl std::fmt::Display) -> Error {
+    let message = format!("the tables are still those of a replica: {reason}");
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
 impl AgentReplica {
@@ -290,9 +296,8 @@ impl AgentReplica {
         match call.request {
             EndpointRequest::Release(sequence_values) => {
                 queries.close().await;
-                self.end(&*replica, sequence_values)
-                    .await
-                    .map(|()| EndpointAnswer::Done)
+                self.end(&*replica, sequence_values).await?;
+                Ok(EndpointAnswer::Done)
             }
             request @ (EndpointRequest::Fetch(_)
             | EndpointRequest::FetchMore(_)
@@ -347,48 +352,49 @@ impl AgentReplica {
     /// Leaves the tables to the owner of the database, without being asked by a
     /// node. Does nothing if the database is no replica.
     pub async fn release(&self) -> ErrorResult<()> {
-        self.release_at(&SequenceValues::default()).await
+        self.release_at(&SequenceValues::default()).await.map(drop)
     }
 
-    async fn release_at(&self, values: &SequenceValues) -> ErrorResult<()> {
-        let failed = |reason: String| {
-            let message = format!("the tables are still those of a replica: {reason}");
-            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        };
+    async fn release_at(&self, values: &SequenceValues) -> ErrorResult<Losses> {
         let as_source = self.release_source(None, values).await;
-        if as_source.map_err(|fault| failed(fault.to_string()))? {
+        if as_source.map_err(not_released)? {
             tracing::warn!(
                 "the source accepts writes again. If its data cluster still serves, remove the source there: the two differ from now on"
             );
-            return Ok(());
+            return Ok(Losses::default());
         }
         let described = self.database.describe(&self.runtime).await;
-        let (found, _) = described.map_err(|error| failed(error.to_string()))?;
-        let Some(cluster_id) = found else {
-            return Ok(());
+        let Some(cluster_id) = described.map_err(not_released)?.0 else {
+            return Ok(Losses::default());
         };
-        let replica = self.replica(cluster_id).await;
-        let opened = replica.map_err(|fault| failed(fault.to_string()))?;
+        let opened = self.replica(cluster_id).await.map_err(not_released)?;
         let ended = self.end(&*opened.replica, values.clone()).await;
-        ended.map_err(|fault| failed(fault.to_string()))
+        ended.map_err(not_released)
+    }
+
+    /// Tells what a mirror of this data cluster would lack after a release. Fails if the release would.
+    pub async fn rehearse_release(&self, cluster: ClusterId) -> Result<Losses, Fault> {
+        let replica = self.replica(cluster).await?.replica;
+        let values = SequenceValues::default();
+        replica.release(values, ReleaseMode::Rehearsal).await
     }
 
     async fn end(
         &self,
         replica: &dyn LocalEndpoint,
         sequence_values: SequenceValues,
-    ) -> Result<(), Fault> {
-        let is_released = replica.release(sequence_values).await;
+    ) -> Result<Losses, Fault> {
+        let released = replica.release(sequence_values, ReleaseMode::Final).await;
         self.close().await;
         self.note_release();
-        if is_released && self.source.take_leaves_no_trace() {
+        let losses = released.inspect_err(
+            |fault| tracing::error!(%fault, "the tables are still those of a replica; use --release"),
+        )?;
+        losses.lines().for_each(|line| tracing::warn!("{line}"));
+        if self.source.take_leaves_no_trace() {
             self.forget_identity(&SequenceValues::default()).await?;
         }
-        if is_released {
-            Ok(())
-        } else {
-            Err(Fault::Failed("the agent's log says why".to_owned()))
-        }
+        Ok(losses)
     }
 
     fn note_release(&self) {

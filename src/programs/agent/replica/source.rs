@@ -10,6 +10,7 @@ use pyql_endpoint::{CopyFile, CopySource, Fault, ReplicaPosition};
 use pyql_engine::StorageError;
 use pyql_engine::copy::copy_path;
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_engine::transfer::CopyWriter;
 use pyql_source::shard::Shard;
@@ -38,6 +39,11 @@ impl AgentReplica {
     ) -> Result<SourceAnswer, SourceError> {
         if let SourceRequest::Refill(request) = &request {
             return self.refill(cluster, request).await;
+        }
+        if matches!(request, SourceRequest::RehearseRelease) {
+            let rehearsed = self.rehearse_release(cluster).await;
+            let failed = |fault: Fault| SourceError::Failed(fault.to_string());
+            return rehearsed.map(SourceAnswer::Losses).map_err(failed);
         }
         if matches!(request, SourceRequest::Enlist { .. }) {
             self.expect_leader();
@@ -126,7 +132,11 @@ impl AgentReplica {
             .await?
             .replica;
         let emptied = mirror.copy_in(empty, Arc::default()).await;
-        let is_released = emptied.is_ok() && mirror.release(SequenceValues::default()).await;
+        let is_released = emptied.is_ok()
+            && (mirror
+                .release(SequenceValues::default(), ReleaseMode::Final)
+                .await)
+                .is_ok();
         mirror.close().await;
         emptied?;
         if !is_released {
@@ -186,13 +196,14 @@ impl AgentReplica {
 
     /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too. `values` has the
     /// positions of sequences in the log, and is empty without it.
-    pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<(), Error> {
+    pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<Losses, Error> {
         let failed = |fault: Fault| Error::unavailable(fault.to_string());
+        let mut losses = Losses::default();
         if !self.is_source().await.map_err(failed)? {
-            self.release_at(values).await?;
+            losses = self.release_at(values).await?;
         }
-        let forgotten = self.forget_identity(values).await;
-        forgotten.map_err(failed)
+        self.forget_identity(values).await.map_err(failed)?;
+        Ok(losses)
     }
 
     /// See [`shard_tables::end_join`].

@@ -161,6 +161,7 @@ impl Proxy {
                 mirrors: &self.mirror,
                 data: self.data.as_deref(),
                 force: self.consent.force,
+                consent: self.accepted.consent(),
                 is_dry_run: false,
                 runtime: &runtime,
             };

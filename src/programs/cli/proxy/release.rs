@@ -9,9 +9,12 @@ use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
+use pyql_catalog::consent::{Consent, flags_for};
 use pyql_catalog::{ClusterState, DatabasePlace, EngineKind, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
+use pyql_engine::release::Losses;
+use pyql_moves::known_losses;
 use pyql_node::recover::{StoppedState, stopped_state};
 use pyql_source::shard_tables::identity;
 use pyql_source::standing::{Standing, sequences_at_release};
@@ -34,6 +37,8 @@ const WRITER_PAUSE: Duration = Duration::from_millis(200);
 const FORMER_SOURCE: &str = "The former source was not released, and may lack writes. If it still exists, release it with --db and --force.\n";
 
 const SOURCE_IS_LOST: &str = "If the source is lost, give a mirror as --db, with --data.";
+
+const NAME_THE_DIRECTORY: &str = "If the source is lost, name the proxy's directory with --data. Its log tells whether the mirror has all writes.";
 
 /// An agent that no node calls.
 struct Offline {
@@ -60,13 +65,14 @@ impl CheckedMirror<'_> {
         }
     }
 
-    async fn release(&self, values: &SequenceValues, runtime: &Runtime) -> Result<()> {
+    async fn release(&self, values: &SequenceValues, runtime: &Runtime) -> Result<Losses> {
         if let Some(agent) = &self.agent {
             return agent.replica.release_without_trace(values).await;
         }
         let mut connection = self.database.connect(runtime).await?;
         let forgotten = connection.forget_identity().await;
-        forgotten.map_err(|error| self.database.unread(&error))
+        forgotten.map_err(|error| self.database.unread(&error))?;
+        Ok(Losses::default())
     }
 }
 
@@ -80,6 +86,8 @@ pub(crate) struct OfflineRelease<'a> {
     pub(crate) data: Option<&'a Path>,
     /// Whether the owner accepts that writes may be lost.
     pub(crate) force: bool,
+    /// What the owner accepts that a mirror lacks, if it is released without its source.
+    pub(crate) consent: Consent,
     /// Whether only the checks are made.
     pub(crate) is_dry_run: bool,
     pub(crate) runtime: &'a Runtime,
@@ -120,13 +128,9 @@ impl OfflineRelease<'_> {
         if let Some(Err(error)) = &lock {
             risks.push(format!("The proxy may still run: {error}."));
         }
-        let data = if matches!(lock, Some(Ok(_))) {
-            data
-        } else {
-            None
-        };
-
         let is_in_use = matches!(lock, Some(Err(_)));
+        let data = if is_in_use { None } else { data };
+
         let role = final_role(source, is_in_use, &mut risks, runtime).await?;
         let log = read_log(data, role.cluster(), &mut risks, runtime).await;
         let state = log.as_ref().and_then(|log| log.cluster.as_ref());
@@ -143,8 +147,7 @@ impl OfflineRelease<'_> {
             }
             (Role::Mirror(_), None) => {
                 risks.push("It is a mirror, and other replicas may have later writes.".to_owned());
-                let advice = "If the source is lost, name the proxy's directory with --data. Its log tells whether the mirror has all writes.";
-                risks.extend(self.data.is_none().then(|| advice.to_owned()));
+                risks.extend(self.data.is_none().then(|| NAME_THE_DIRECTORY.to_owned()));
             }
             (Role::Source(_), _) if !is_original => risks.push(
                 "The proxy's source has another URL, so this may be a copy. No mirror is released with it."
@@ -158,17 +161,18 @@ impl OfflineRelease<'_> {
         }
         self.accept(source, &risks)?;
 
+        let losses = self.check_losses(source, &role, state).await?;
         if self.is_dry_run {
-            print_dry_run(source, &checked);
+            print_dry_run((source, &losses), &checked, role.cluster()).await;
         } else {
             let logged = state.map(|state| state.sequence_values.clone());
             release_all(source, &checked, &logged.unwrap_or_default(), runtime).await?;
             let goes_on = matches!(role, Role::Source(_))
                 && checked.is_empty()
                 && state.is_some_and(|state| has_only_mirrors(state));
-            if is_original
+            if let Some((data, cluster)) = data.zip(role.cluster())
+                && is_original
                 && !goes_on
-                && let Some((data, cluster)) = data.zip(role.cluster())
             {
                 Progress::note_release(data, cluster, runtime)?;
             }
@@ -187,6 +191,39 @@ impl OfflineRelease<'_> {
             print("This was a dry run. Nothing was changed.\n");
         }
         Ok(())
+    }
+
+    /// If the database is a mirror, returns what its tables would lack. Fails if the owner has not accepted
+    /// all losses. `--force` accepts them, and the release itself then names them.
+    async fn check_losses(
+        &self,
+        database: &Database,
+        role: &Role,
+        state: Option<&Arc<ClusterState>>,
+    ) -> Result<Losses> {
+        let (Role::Mirror(cluster), true) = (role, !self.force || self.is_dry_run) else {
+            return Ok(Losses::default());
+        };
+        let agent = Offline::open(database, self.runtime).await?;
+        let rehearsed = agent.rehearse(database, *cluster).await;
+        agent.replica.close().await;
+        let losses = rehearsed?;
+        let known = state.map(|state| known_losses(&state.schema, database.engine.engine()));
+        let findings = [known.unwrap_or_default().findings, losses.findings.clone()].concat();
+        let missing = self.consent.missing(findings);
+        if missing.is_empty() || self.force {
+            return Ok(losses);
+        }
+        let lines: Vec<_> = missing
+            .iter()
+            .map(|own| printable(&own.to_string()))
+            .collect();
+        let error = refused(format!(
+            "{} was not released, because it would lack something",
+            database.name
+        ));
+        let hint = format!("To accept that, add: {}", flags_for(&missing));
+        Err(error.detail(lines.join("\n")).hint(hint))
     }
 
     fn missing_directory(&self) -> Option<String> {
@@ -368,12 +405,35 @@ fn check_log(standing: &Standing, data: &Path, log: Option<&StoppedState>) -> Op
     }
 }
 
-fn print_dry_run(source: &Database, mirrors: &[CheckedMirror<'_>]) {
+/// `source` may be a mirror, and then comes with what it would lack.
+async fn print_dry_run(
+    (source, losses): (&Database, &Losses),
+    mirrors: &[CheckedMirror<'_>],
+    cluster: Option<ClusterId>,
+) {
     print(&format!("{} would be released.\n", source.name));
+    print_losses(source, losses);
     for mirror in mirrors {
         let name = &mirror.database.name;
-        print(&format!("{name} would be released{}.\n", mirror.lag()));
+        let rehearsed = match mirror.agent.as_ref().zip(cluster) {
+            Some((agent, cluster)) => agent.rehearse(mirror.database, cluster).await,
+            None => Ok(Losses::default()),
+        };
+        match rehearsed {
+            Ok(losses) => {
+                print(&format!("{name} would be released{}.\n", mirror.lag()));
+                print_losses(mirror.database, &losses);
+            }
+            Err(error) => print(&format!("Warning: {}.\n", printable(error.message()))),
+        }
     }
+}
+
+fn print_losses(mirror: &Database, losses: &Losses) {
+    let lines = losses
+        .lines()
+        .map(|line| format!("in {}, {line}", mirror.name));
+    print_notes(&lines.collect::<Vec<_>>());
 }
 
 /// Prints what the released databases do not get.
@@ -408,9 +468,9 @@ fn print_only_in_pyql(
     let mut all: Vec<_> = mirrors.iter().map(|mirror| mirror.database).collect();
     all.extend(matches!(role, Role::Mirror(_)).then_some(source));
     for mirror in all {
-        let left_out = pyql_moves::left_out_of_mirror(schema, mirror.engine.engine());
+        let losses = known_losses(schema, mirror.engine.engine());
         let name = &mirror.name;
-        notes.extend(left_out.iter().map(|note| format!("in {name}, {note}")));
+        notes.extend(losses.lines().map(|line| format!("in {name}, {line}")));
     }
     print_notes(&notes);
     Ok(())
@@ -460,7 +520,7 @@ async fn release_all(
                 .map(|(id, value)| (*id, *value)),
         );
     }
-    Offline::open(source, runtime)
+    let losses = Offline::open(source, runtime)
         .await?
         .replica
         .release_without_trace(logged)
@@ -475,16 +535,18 @@ async fn release_all(
         "{} was released, and accepts direct writes.\n",
         source.name
     ));
+    print_losses(source, &losses);
     for mirror in checked {
         let name = &mirror.database.name;
         let released = mirror.release(&values, runtime).await;
-        released.map_err(|error| {
+        let losses = released.map_err(|error| {
             error.hint(format!("Release {name} by itself, with --db and --force."))
         })?;
         print(&format!(
             "{name} is now an ordinary database{}.\n",
             mirror.lag()
         ));
+        print_losses(mirror.database, &losses);
     }
     Ok(())
 }
@@ -599,6 +661,12 @@ impl Offline {
             checksum: found.checksum,
             ..LogPosition::default()
         })
+    }
+
+    async fn rehearse(&self, mirror: &Database, cluster: ClusterId) -> Result<Losses> {
+        let rehearsed = self.replica.rehearse_release(cluster).await;
+        let name = &mirror.name;
+        rehearsed.map_err(|fault| refused(format!("the release of {name} would fail: {fault}")))
     }
 
     async fn open(database: &Database, runtime: &Runtime) -> Result<Offline> {

@@ -95,10 +95,10 @@ impl Administration<'_> {
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
             (Procedure::RepairSource, []) => Order::Repair,
-            (Procedure::HandOver, [Value::Uuid(endpoint), Value::Bool(sets_aside)]) => {
+            (Procedure::HandOver, [Value::Uuid(endpoint), Value::Bool(sets_aside), accept]) => {
                 Order::Release {
                     database: uuid::Uuid::from_bytes(*endpoint),
-                    sets_aside: *sets_aside,
+                    consent: consent(accept, *sets_aside)?,
                 }
             }
             _ => return Err(null_argument()),

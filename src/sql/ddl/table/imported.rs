@@ -98,12 +98,15 @@ impl DdlPlanner<'_> {
         if old.columns == new.columns || !old.columns.iter().any(|own| assignment(own).is_some()) {
             return Ok(());
         }
-        let written = new.visible().filter(|(_, own)| own.generated.is_none());
-        let columns = written.map(|(_, column)| {
-            let kept = old.column(column.id).and_then(assignment);
-            (&*column.name, kept.and_then(|own| own.for_type(&column.ty)))
+        let (generated, written): (Vec<_>, Vec<_>) = (new.visible().map(|(_, column)| column))
+            .partition(|column| column.generated.is_some());
+        let generated: Vec<_> = generated.iter().map(|column| &*column.name).collect();
+        let assignments = written.iter().filter_map(|column| {
+            let kept = old.column(column.id).and_then(assignment)?;
+            Some((&*column.name, kept.for_type(&column.ty)?))
         });
-        let body = format!("BEGIN {} END", assigning_body(&columns.collect::<Vec<_>>()));
+        let statements = assigning_body(&assignments.collect::<Vec<_>>(), &generated);
+        let body = format!("BEGIN {statements} END");
         if body == routine.body {
             return Ok(());
         }

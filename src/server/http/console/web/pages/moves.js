@@ -91,7 +91,7 @@ function move(cluster) {
 }
 
 function figures({ phase, rows_done, rows_total, lag_seconds, retained_bytes, verified_at, unequal_tables }) {
-  const verdict = unequal_tables > 0 ? "" : ": all tables were equal";
+  const verdict = unequal_tables > 0 ? "" : ": no table differed";
   return [
     phase === "importing" && rows_done !== null && `${number(rows_done)} of about ${number(rows_total)} rows.`,
     lag_seconds !== null && `Lag: ${duration(lag_seconds)}.`,
@@ -146,10 +146,11 @@ function verify(name) {
         ["Table", (it) => it.table_name],
         ["Source", (it) => number(it.source_rows), "number"],
         ["pyql", (it) => number(it.cluster_rows), "number"],
-        ["Result", (it) => (it.is_equal === "t" ? badge("Equal", "good") : [badge("Differs", "bad"), " ", it.differences])],
+        ["Result", (it) => (it.is_equal === "t" ? badge("Equal", "good") : [it.is_equal === "f" ? badge("Differs", "bad") : badge("Incomplete", "warn"), " ", it.differences])],
       ];
-      const unequal = rows.filter((it) => it.is_equal !== "t").length;
-      return [h("p", unequal > 0 ? `Found differences in ${count(unequal, "table")}.` : "All tables are equal."), table(columns, rows)];
+      const unequal = rows.filter((it) => it.is_equal === "f").length;
+      const verdict = rows.every((it) => it.is_equal === "t") ? "All tables are equal." : "The compared columns are equal.";
+      return [h("p", unequal > 0 ? `Found differences in ${count(unequal, "table")}.` : verdict), table(columns, rows)];
     },
   });
 }
@@ -227,7 +228,7 @@ function release(name, { endpoint, address }) {
   ask({
     title: `Release ${name} to ${address}?`,
     text: "pyql stops accepting writes, and the external replica becomes a standalone database with all rows.",
-    fields: checkbox("Set aside the views, routines and triggers that MySQL and SQLite cannot take", "aside"),
+    fields: checkbox("Set aside the views, routines, triggers, constraints and defaults that this database cannot take", "aside"),
     action: "Release",
     isDangerous: true,
     act: async ({ aside }, signal) =>

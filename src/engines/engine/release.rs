@@ -1,0 +1,139 @@
+//! What all engines share when they turn a mirror into an ordinary database.
+
+use std::sync::Arc;
+
+use pyql_catalog::consent::{Finding, SET_ASIDE};
+use pyql_catalog::generated::is_generated;
+use pyql_catalog::schema::{Check, Schema, Table};
+use pyql_macros::Msgpack;
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of findings, and of notes, that a release lists one by one.
+const LISTED_MAX: usize = 1000;
+
+/// Whether a release takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReleaseMode {
+    /// The database stops being a mirror.
+    Final,
+    /// The database stays a mirror, and only tells what a release would lose, or why it would fail.
+    Rehearsal,
+}
+
+/// How a released mirror differs from its data cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
+pub struct Losses {
+    /// The missing objects, columns, keys, constraints and defaults. They need consent if no source has them.
+    pub findings: Vec<Finding>,
+    /// The other differences, such as a changed type, or a missing index that enforces nothing.
+    pub notes: Vec<String>,
+}
+
+impl Losses {
+    /// Records an object, a constraint or a default that is missing.
+    pub fn leave_out(&mut self, object: &str) {
+        self.add(SET_ASIDE, "", format!("{object} is left out"));
+    }
+
+    /// Records a check that is missing. A check that an import has added needs no consent.
+    pub fn leave_out_check(&mut self, table: &Table, check: &Check, reason: &str) {
+        let text = format!(
+            "constraint {} of table {} is left out: {reason}",
+            check.name,
+            table.flat_name()
+        );
+        if is_generated(&check.name) {
+            self.note(text);
+        } else {
+            self.add(SET_ASIDE, "", text);
+        }
+    }
+
+    /// Records something that the owner must accept by the name `kind:object`; see [`Finding::new`].
+    pub fn add(&mut self, kind: &str, object: &str, text: String) {
+        let mut finding = Finding::new(kind, object, text);
+        if self.findings.len() >= LISTED_MAX {
+            finding = Finding::new(kind, "", "more is left out than can be listed".to_owned());
+        }
+        if !self.findings.contains(&finding) {
+            self.findings.push(finding);
+        }
+    }
+
+    /// Records a difference that needs no consent.
+    pub fn note(&mut self, text: String) {
+        if self.notes.len() < LISTED_MAX {
+            self.notes.push(text);
+        }
+    }
+
+    /// Adds the losses that another step has found.
+    pub fn extend(&mut self, other: Losses) {
+        self.findings.extend(other.findings);
+        self.notes.extend(other.notes);
+    }
+
+    /// Records the tables that [`releasable`](crate::ownership::releasable) has left out.
+    pub fn note_missing_tables(&mut self, schema: &Schema, releasable: &Schema) {
+        for table in schema.visible_tables() {
+            if releasable.table(table.id).is_none() {
+                let name = table.flat_name();
+                let text = format!(
+                    "table {name} and its rows are missing, because another program has dropped or replaced it"
+                );
+                self.add("table", &name, text);
+            }
+        }
+    }
+
+    /// The text of each finding and note.
+    pub fn lines(&self) -> impl Iterator<Item = &String> {
+        let findings = self.findings.iter().map(|finding| &finding.text);
+        findings.chain(&self.notes)
+    }
+}
+
+/// The schema for an engine without partitions. A partitioned table is an ordinary table there, with the
+/// rows of its [`row_holders`].
+pub fn without_partitions(schema: &Schema) -> Schema {
+    let mut merged = schema.clone();
+    for table in schema.tables.values() {
+        let parent = schema.partition_parent(table.id);
+        if parent.is_some() || schema.is_partitioned(table.id) {
+            merged.partitioning.remove(&table.id);
+        }
+        if parent.is_some_and(|(parent, _)| schema.table(parent).is_some()) {
+            merged.tables.remove(&table.id);
+        }
+    }
+    let kept: Vec<TableId> = merged.tables.keys().copied().collect();
+    for id in &kept {
+        merged.tables.update(*id, |table| {
+            let keys = &mut table.foreign_keys;
+            keys.retain(|key| kept.binary_search(&key.parent).is_ok());
+            keys.iter_mut().for_each(|key| key.to_partitions = false);
+        });
+    }
+    merged
+}
+
+/// The table and its partitions, as a mirror stores them.
+pub fn row_holders(schema: &Schema, table: TableId) -> Vec<&Arc<Table>> {
+    let tree = schema.partition_tree(table).into_iter();
+    tree.filter_map(|id| schema.table(id)).collect()
+}
+
+/// Converts a row of one of a table's [`row_holders`], whose columns can have another order.
+pub fn as_row_of(table: &Table, holder: &Table, mut row: Row) -> Row {
+    if holder.id == table.id {
+        return row;
+    }
+    let values = table.columns.iter().map(|column| {
+        let found = holder.column_named(&column.name);
+        let value = found.and_then(|(position, _)| row.get_mut(position));
+        value.map_or(Value::Null, |value| std::mem::replace(value, Value::Null))
+    });
+    values.collect()
+}
