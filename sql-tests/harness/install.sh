@@ -144,6 +144,8 @@ install_programs() {
         for version in 14 18; do
             has "$tools/postgresql-$version/bin/initdb" || conda_install "$tools/postgresql-$version" postgresql=$version || not_installed "PostgreSQL $version"
         done
+        unpack schemas usr/share/zoneminder cacti icinga2-ido-mysql kamailio-mysql-modules zabbix-server-mysql zoneminder ||
+            not_installed "the published MySQL schemas"
         # NetBox needs a newer Python than Debian 12 has, and compiles its driver.
         need /usr/include/postgresql/libpq-fe.h libpq-dev
         has "$tools/netbox/bin/redis-server" || conda_install "$tools/netbox" python=3.12 pip redis-server || not_installed NetBox

@@ -168,7 +168,7 @@ async fn only_the_new_database_remains(moved: &mut Move) {
 async fn losses_of_a_hand_over_are_named(moved: &mut Move) {
     let tables = "CREATE SEQUENCE users_seq; CREATE VIEW one AS SELECT 1;
         CREATE TABLE users (id int DEFAULT nextval('users_seq'::text) PRIMARY KEY, made timestamp DEFAULT now());
-        CREATE TABLE days (day int) PARTITION BY RANGE (day); INSERT INTO users DEFAULT VALUES";
+        INSERT INTO users DEFAULT VALUES";
     moved.bed.create_cluster("lossy", tables).await;
     (moved.kind, moved.name) = (Kind::File, "lossy");
     moved.join(&[]).await;
@@ -180,13 +180,8 @@ async fn losses_of_a_hand_over_are_named(moved: &mut Move) {
     )
     .await;
     refused(
-        moved.step(&["hand-over", &endpoint, "--set-aside"]),
-        "partitioned tables",
-    );
-    run(&client, "DROP TABLE days").await;
-    refused(
         moved.step(&["hand-over", &endpoint]),
-        "view one\nthe default of column made of table users",
+        "view one is left out\n[set-aside] the default of column made of table users",
     );
     let said = moved.step(&["hand-over", &endpoint, "--set-aside"]);
     assert!(

@@ -16,6 +16,7 @@ mod following;
 mod join_faults;
 mod large_objects;
 mod leaving;
+mod losses;
 mod mysql;
 mod mysql_migrations;
 mod other_users;

@@ -139,6 +139,16 @@ pub(crate) fn migrations_reach_source(create: impl Fn(&str) -> String) -> Result
     })
 }
 
+/// Loads a published schema into MySQL, or compares it with the PostgreSQL database to which it has moved.
+pub(crate) fn check_moved_schema(arguments: &[&str]) -> Result<(), String> {
+    let python = environment(
+        "moved",
+        &["psycopg[binary]", "pymysql"],
+        "import psycopg, pymysql",
+    )?;
+    run_with(&python, "../applications/moved.py", arguments)
+}
+
 /// Runs all applications but NetBox.
 pub(crate) async fn applications_work() -> Vec<String> {
     through_follower("applications", APPLICATIONS, IMPORTS).await
