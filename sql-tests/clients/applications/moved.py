@@ -20,7 +20,7 @@ import pymysql
 SCRIPTS = {
     "cacti": ["cacti/conf_templates/cacti.sql"],
     "icinga": ["icinga2-ido-mysql/schema/mysql.sql"],
-    "kamailio": ["kamailio/mysql/standard-create.sql", "kamailio/mysql/[!s]*-create.sql"],
+    "kamailio": ["kamailio/mysql/standard-create.sql", "kamailio/mysql/[!is]*-create.sql"],
     "zabbix": [f"zabbix-server-mysql/{part}.sql.gz" for part in ("schema", "images", "data")],
     "zoneminder": ["zoneminder/db/zm_create.sql", "zoneminder/db/triggers.sql"],
 }
@@ -93,7 +93,7 @@ def sample(column, number):
 def load(source, directory):
     paths = [path for pattern in SCRIPTS[source.name] for path in sorted(pathlib.Path(directory).glob(pattern))]
     script = b"\n".join((gzip.open if path.suffix == ".gz" else open)(path, "rb").read() for path in paths)
-    client = ["mariadb", "--no-defaults", "--default-character-set=utf8mb4", "-h127.0.0.1", f"-P{source.url.port}", "-uroot", source.name]
+    client = ["mariadb", "--no-defaults", "--default-character-set=utf8mb4", "-h127.0.0.1", f"-P{source.url.port}", "-uapp", source.name]
     subprocess.run(client, input=b"SET sql_mode = '';\n" + SKIPPED.sub(b"", script), check=True)
 
     # A child can only be filled after its parents.
