@@ -282,7 +282,7 @@ impl Existing {
     /// Records a generated column whose expression is not translated.
     pub fn omit_generated(&mut self, table: &str, column: &str, sql: &str) {
         let reason = format!(
-            "its expression {sql} may differ in PostgreSQL. Only the source has the column, until you remove the source: pyql then copies its values"
+            "its expression {sql} may differ in PostgreSQL. Only the source has the column. pyql copies its values when you remove the source, if that is in sync"
         );
         self.omit(
             &format!("generated column {column} of table {table}"),

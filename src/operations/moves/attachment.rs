@@ -39,6 +39,10 @@ pub(crate) const CONVERSION_MAX: Duration = Duration::from_secs(6 * 3600);
 const NOT_GIVEN_BACK: &str =
     "the database was not given back yet: stop its agent, and run `pyql release --force --db URL`";
 
+/// The advice after a hand-over whose outcome is unknown.
+const FINISH: &str =
+    "If the database still refuses writes, stop its agent, and run `pyql release --force --db URL`";
+
 /// What the removal of a source has to report.
 pub(crate) struct Detached {
     pub(crate) notices: Vec<String>,
@@ -72,6 +76,13 @@ pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
         carried: Carried::default(),
         share: Share::default(),
     }
+}
+
+/// The notice for a hand-over that is undone, although its database may have been released.
+fn reopened(location: &str) -> String {
+    format!(
+        "warning: pyql accepts writes again. If {location} accepts writes too, the two differ from now on: use only one"
+    )
 }
 
 /// Fails with 0A000 if a report rules out the import.
@@ -225,6 +236,9 @@ impl Migration {
                 "the source was not in sync, so it may lack writes of the data cluster".to_owned(),
             );
         }
+        if source.phase == Phase::HandedOver && !closes {
+            notices.push(reopened(&source.location));
+        }
         let is_current = has_counters
             || source.phase == Phase::Serving
                 && source.share.arrival.is_none()
@@ -342,6 +356,14 @@ impl Migration {
         consent: &Consent,
     ) -> Result<Vec<String>> {
         let definition = self.site.cluster.definition()?;
+        if let Some(earlier) = &definition.schema.source
+            && earlier.phase == Phase::HandedOver
+        {
+            let location = &earlier.location;
+            return Err(Failure::refused(format!(
+                "the data cluster was already handed over to {location}. {FINISH}"
+            )));
+        }
         let joins = &self.manager.joins;
         let agent = joins.connect_to_replica(&definition, database)?;
         let mirror = self.check_hand_over(database)?;
@@ -408,8 +430,7 @@ impl Migration {
         }
         if !self.give_back(source.database, CONVERSION_MAX).await? {
             return Err(Failure::refused(format!(
-                "pyql no longer accepts writes, and {NOT_GIVEN_BACK}. The agent's log has the reason. \
-                 To let pyql accept the writes again instead, run `pyql move remove`"
+                "pyql no longer accepts writes, but the agent has not confirmed the release. {FINISH}"
             )));
         }
         Ok(())

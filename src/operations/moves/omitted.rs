@@ -13,6 +13,7 @@ use pyql_introspection::definitions::Definitions;
 use pyql_source::import::applied;
 use pyql_source::layout::stores_rows;
 use pyql_types::id::TableId;
+use pyql_types::name::quote;
 
 use crate::failure::{Failure, Result};
 use crate::load;
@@ -42,31 +43,52 @@ pub(crate) fn of<'a>(source: &'a Source, schema: &Schema, table: TableId) -> &'a
     found.map_or(&[], Vec::as_slice)
 }
 
-/// Each column with its description for the owner, and the statement that adds it.
-fn additions(source: &Source, schema: &Schema) -> Vec<(TableId, String, String)> {
+/// An omitted column that is to be added to its table.
+struct Addition {
+    table: TableId,
+    /// The description for the owner.
+    object: String,
+    /// The statements that add the column, with its imported type and then as text. An import chooses
+    /// some types by the values that it finds, and no check has limited this column since.
+    statements: Vec<String>,
+}
+
+fn additions(source: &Source, schema: &Schema) -> Vec<Addition> {
     let mut all = Vec::new();
     for (id, columns) in &source.carried.omitted_columns {
         let Some(table) = schema.table(*id) else {
             continue;
         };
+        let add = |column: &str| format!("ALTER TABLE {} ADD COLUMN {column}", table.qualified());
         for OmittedColumn { name, definition } in columns {
-            let object = format!("generated column {name} of table {}", table.flat_name());
-            let add = format!("ALTER TABLE {} ADD COLUMN {definition}", table.qualified());
-            all.extend(
-                table
-                    .column_named(name)
-                    .is_none()
-                    .then_some((*id, object, add)),
-            );
+            let mut statements = vec![add(definition)];
+            if !definition.ends_with(" bytea") {
+                statements.push(add(&format!("{} text", quote(name))));
+            }
+            all.extend(table.column_named(name).is_none().then(|| Addition {
+                table: *id,
+                object: format!("generated column {name} of table {}", table.flat_name()),
+                statements,
+            }));
         }
     }
     all
 }
 
 /// Says that the columns of a source stay behind.
-pub(crate) fn lost(source: &Source, schema: &Schema) -> impl Iterator<Item = String> + use<> {
+pub(crate) fn lost(source: &Source, schema: &Schema) -> Vec<String> {
     let all = additions(source, schema).into_iter();
-    all.map(|(_, object, _)| format!("{object} was not copied, so only the source has it"))
+    all.map(|own| own.lost("the source is not in sync"))
+        .collect()
+}
+
+impl Addition {
+    fn lost(&self, reason: &str) -> String {
+        format!(
+            "warning: only the source has {}, since {reason}",
+            self.object
+        )
+    }
 }
 
 impl Migration {
@@ -76,38 +98,50 @@ impl Migration {
         &mut self,
         notices: &mut Vec<String>,
     ) -> Result<Option<ImportTransaction>> {
-        let source = self.site.source()?;
         let schema = self.site.schema()?;
-        let additions = additions(&source, &schema);
-        if additions.is_empty() {
-            return Ok(None);
-        }
-        match Box::pin(self.add_columns(&additions)).await {
-            Ok(work) => {
-                notices.extend(additions.iter().map(|(_, object, _)| {
-                    format!("{object} is now an ordinary column at the end of the table: it has its values, but nothing computes new ones")
-                }));
-                Ok(Some(work))
+        let mut all = additions(&*self.site.source()?, &schema);
+        // Each failure uses up a statement.
+        while !all.is_empty() {
+            let (tables, reason) = match Box::pin(self.add_columns(&all)).await {
+                Ok(work) => {
+                    notices.extend(all.iter().map(|own| {
+                        format!("{} is now an ordinary column without constraints, at the end of the table. It has its values, but nothing computes new ones", own.object)
+                    }));
+                    return Ok(Some(work));
+                }
+                Err(Failure::Source(SourceError::Outdated(tables, reason))) => (tables, reason),
+                Err(failure) => return Err(failure),
+            };
+            let is_suspect = |own: &Addition| {
+                let mut lineages = tables.iter().flat_map(|id| schema.lineage(*id));
+                lineages.any(|id| id == own.table)
+            };
+            if !all.iter().any(is_suspect) {
+                return Err(SourceError::Outdated(tables, reason).into());
             }
-            // Another program has dropped or changed such a column.
-            Err(Failure::Source(SourceError::Outdated(_, reason))) => {
-                notices.extend(lost(&source, &schema).map(|lost| format!("{lost}: {reason}")));
-                Ok(None)
+            let can_be_text = all
+                .iter()
+                .any(|own| is_suspect(own) && own.statements.len() > 1);
+            for own in all.iter_mut().filter(|own| is_suspect(own)) {
+                if own.statements.len() > 1 || !can_be_text {
+                    own.statements.remove(0);
+                }
             }
-            Err(failure) => Err(failure),
+            // Another program has dropped such a column.
+            let failed = all.extract_if(.., |own| own.statements.is_empty());
+            notices.extend(failed.map(|own| own.lost(&reason)));
         }
+        Ok(None)
     }
 
-    async fn add_columns(
-        &mut self,
-        all: &[(TableId, String, String)],
-    ) -> Result<ImportTransaction> {
+    async fn add_columns(&mut self, all: &[Addition]) -> Result<ImportTransaction> {
         let agent = self.agent()?;
+        let statements = || all.iter().filter_map(|own| own.statements.first());
         let mut planned = self.site.adopted()?;
-        for (_, _, add) in all {
+        for add in statements() {
             planned = applied(&planned, add, pyql_planner::plan)?;
         }
-        let trees = all.iter().flat_map(|own| planned.partition_tree(own.0));
+        let trees = all.iter().flat_map(|own| planned.partition_tree(own.table));
         let tables: BTreeSet<_> = trees.filter(|id| stores_rows(&planned, *id)).collect();
         let open = |has_position| {
             agent.snapshot(SnapshotRequest {
@@ -125,7 +159,7 @@ impl Migration {
             self.take_counters().await?;
         }
         let mut work = ImportTransaction::begin(&self.site).await?;
-        for (_, _, add) in all {
+        for add in statements() {
             work.statements.define(add).await?;
         }
         // The locks of these tables keep their writers away from now on.
