@@ -11,8 +11,9 @@ use crate::generated::{LENGTH_LIMIT, RANGE_LIMIT, VALUES_LIMIT, is_generated};
 use crate::schema::{Check, Column, Schema, Table};
 use crate::stored_sql::{Fragment, StoredSql};
 
-/// The sizes of MySQL's `tinyblob`, `blob` and `mediumblob`, and of its text types.
-const TYPE_SIZES: [u32; 3] = [255, 65_535, 16_777_215];
+/// The size of MySQL's `blob` and `text`, which no declared length reaches. A `tinyblob` cannot be told
+/// from the much more common `varbinary(255)`, and keeps its limit.
+const BLOB_BYTES: u32 = 65_535;
 
 /// The beginning of the name of the check that remains of the range of an unsigned number.
 const UNSIGNED: &str = "unsigned_";
@@ -45,12 +46,16 @@ pub fn without_limits(schema: Schema) -> Schema {
     schema.apply(&changes).unwrap_or(schema)
 }
 
+/// Whether a check stands for a type of the source, and not for a check there.
+pub fn is_imported_limit(check: &Check) -> bool {
+    is_generated(&check.name) || check.name.starts_with(UNSIGNED)
+}
+
 /// The column and the number of characters, if a check stands for the length of a `char` or `varchar`.
 pub fn declared_length<'a>(table: &'a Table, check: &Check) -> Option<(&'a Column, u32)> {
     let column = table.column(limited_column(check)?)?;
     let counts_bytes = matches!(check.expression.fragments().first(), Some(Fragment::Text(text)) if text.contains("octet_length"));
-    // A `tinytext` of a character set with single bytes looks like the much more common `varchar(255)`.
-    let length = length_of(check).filter(|length| *length > 0 && *length < TYPE_SIZES[1])?;
+    let length = length_of(check).filter(|length| *length > 0 && *length < BLOB_BYTES)?;
     (!counts_bytes).then_some((column, length))
 }
 
@@ -62,7 +67,7 @@ fn is_declared(table: &Table, check: &Check) -> bool {
         return column.ty.is_string() || column.ty.is_citext();
     }
     match column.ty {
-        Type::Bytea => length_of(check).is_some_and(|length| !TYPE_SIZES.contains(&length)),
+        Type::Bytea => length_of(check).is_some_and(|length| length < BLOB_BYTES),
         _ => declared_length(table, check).is_some(),
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use pyql_catalog::consent::{Finding, SET_ASIDE};
-use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{Check, Schema, Table};
+use pyql_catalog::source_limits::is_imported_limit;
 use pyql_macros::Msgpack;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
@@ -40,11 +40,11 @@ impl Losses {
     /// Records a check that is missing. A check that an import has added needs no consent.
     pub fn leave_out_check(&mut self, table: &Table, check: &Check, reason: &str) {
         let text = format!(
-            "constraint {} of table {} is left out: {reason}",
+            "check {} of table {} is left out: {reason}",
             check.name,
             table.flat_name()
         );
-        if is_generated(&check.name) {
+        if is_imported_limit(check) {
             self.note(text);
         } else {
             self.add(SET_ASIDE, "", text);
@@ -84,6 +84,47 @@ impl Losses {
                     "table {name} and its rows are missing, because another program has dropped or replaced it"
                 );
                 self.add("table", &name, text);
+            }
+        }
+    }
+
+    /// Records the rules that go with the partitions of a schema; see [`without_partitions`].
+    pub fn note_partitions(&mut self, schema: &Schema) {
+        for table in schema.visible_tables() {
+            let name = table.flat_name();
+            let own = schema.partitioning_of(table.id);
+            let is_own = |id| !own.inherited.contains_key(&id);
+            let parent = own.parent.as_ref().and_then(|(id, _)| schema.table(*id));
+            for key in table.foreign_keys.iter().filter(|key| is_own(key.id)) {
+                if parent.is_some() || schema.partition_parent(key.parent).is_some() {
+                    self.leave_out(&format!("foreign key {} of table {name}", key.name));
+                }
+            }
+            let Some(parent) = parent else {
+                continue;
+            };
+            if table.primary_key().is_some() && parent.primary_key().is_none() {
+                let text = format!("the primary key of partition {name} is left out");
+                self.add("primary-key", &name, text);
+            }
+            for index in table.indexes.iter().filter(|index| is_own(index.id)) {
+                if (index.unique || index.is_exclusion()) && !index.options.primary {
+                    self.leave_out(&format!("index {} of partition {name}", index.name));
+                }
+            }
+            for check in &table.checks {
+                if parent.checks.iter().all(|other| other.name != check.name) {
+                    self.leave_out(&format!("check {} of partition {name}", check.name));
+                }
+            }
+            for (_, column) in table.visible() {
+                let above = parent.column_named(&column.name);
+                if column.not_null && above.is_some_and(|(_, above)| !above.not_null) {
+                    self.leave_out(&format!(
+                        "NOT NULL of column {} of partition {name}",
+                        column.name
+                    ));
+                }
             }
         }
     }

@@ -96,6 +96,19 @@ pub(super) struct Layouts {
     adopted: Option<source::Layouts>,
 }
 
+/// The bytes that a column can take in a page.
+fn in_page(native: Native) -> usize {
+    let short = native.bytes().filter(|bytes| *bytes <= LONG_BYTES.0);
+    short.unwrap_or(LONG_BYTES.1)
+}
+
+/// Whether the server accepts a table with columns of these types.
+pub(super) fn has_room_for(columns: impl Iterator<Item = Native> + Clone) -> bool {
+    let declared = columns.clone().filter_map(|native| native.bytes());
+    declared.sum::<usize>() <= DECLARED_BYTES_MAX
+        && columns.map(in_page).sum::<usize>() <= PAGE_BYTES_MAX
+}
+
 impl Layouts {
     pub(super) fn of_source(adopted: source::Layouts) -> Layouts {
         Layouts {
@@ -222,12 +235,6 @@ impl Layout {
         let mut declared = 0;
         let mut count = 0;
         let mut definition = 0;
-        let in_page = |native: Native| {
-            native
-                .bytes()
-                .filter(|bytes| *bytes <= LONG_BYTES.0)
-                .unwrap_or(LONG_BYTES.1)
-        };
         let columns = self
             .table
             .columns

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use pyql_catalog::consent::SET_ASIDE;
 use pyql_catalog::generated::is_generated;
-use pyql_catalog::schema::{CommentTarget, Schema};
-use pyql_catalog::source_limits::without_limits;
+use pyql_catalog::schema::{CommentTarget, ForeignKey, Schema};
+use pyql_catalog::source_limits::{is_imported_limit, without_limits};
 use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::Pages;
@@ -57,6 +57,9 @@ const UNKNOWN: &str = "MySQL has no equivalent";
 const DUPLICATE: u16 = 1062;
 const EQUAL_VALUES: &str = "MySQL takes two of its values for equal";
 
+/// The server's error for a comparison of columns with different collations.
+const MIXED_COLLATIONS: u16 = 1267;
+
 /// A clause of ALTER TABLE, and what it adds.
 struct Clause {
     sql: String,
@@ -98,11 +101,12 @@ pub(super) async fn release(
         losses: Losses::default(),
     };
     builder.losses.note_missing_tables(&logged, &stored);
+    builder.losses.note_partitions(&stored);
     for table in tables.values() {
         builder.build(table).await?;
     }
     for table in tables.values() {
-        let keys = builder.foreign_keys(table, &tables);
+        let keys = builder.foreign_keys(table, &tables).await?;
         builder.alter(table, &keys).await?;
         // A column that a foreign key changes cannot have a check. The key matters more.
         let clauses = builder.completion(table, &schema, sequence_values);
@@ -351,8 +355,8 @@ impl Builder<'_> {
             };
             clauses.push(Clause {
                 sql: format!("ADD CONSTRAINT {} {sql}", self.names.take(&check.name)),
-                object: format!("constraint {}", check.name),
-                is_rule: !is_generated(&check.name),
+                object: format!("check {}", check.name),
+                is_rule: !is_imported_limit(check),
             });
         }
         if let Some((_, sequence)) = table.counted() {
@@ -377,7 +381,7 @@ impl Builder<'_> {
         clauses
     }
 
-    fn foreign_keys(&mut self, table: &Ordinary, all: &Tables) -> Vec<Clause> {
+    async fn foreign_keys(&mut self, table: &Ordinary, all: &Tables) -> Result<Vec<Clause>> {
         let mut clauses = Vec::new();
         for key in &table.table.foreign_keys {
             let object = format!("foreign key {}", key.name);
@@ -385,16 +389,59 @@ impl Builder<'_> {
                 let part = table.describe(&format!("DEFERRABLE or MATCH FULL of {object}"));
                 self.losses.note(format!("{part} is left out"));
             }
-            let parent = all.get(&key.parent);
-            match parent.and_then(|parent| table.foreign_key(key, parent, &draft(parent))) {
-                Some(sql) => {
-                    let name = self.names.take(&key.name);
-                    clauses.push(Clause::rule(format!("ADD CONSTRAINT {name} {sql}"), object));
-                }
-                None => self.leave_out(table, &Clause::rule(String::new(), object), UNKNOWN),
+            let found = all
+                .get(&key.parent)
+                .and_then(|parent| Some((table.foreign_key(key, parent, &draft(parent))?, parent)));
+            let Some((sql, parent)) = found else {
+                self.leave_out(table, &Clause::rule(String::new(), object), UNKNOWN);
+                continue;
+            };
+            let name = self.names.take(&key.name);
+            let clause = Clause::rule(format!("ADD CONSTRAINT {name} {sql}"), object);
+            if self.has_new_orphans(table, key, parent).await? {
+                let reason = "MySQL finds no parent for some rows that spell their key differently";
+                self.leave_out(table, &clause, reason);
+            } else {
+                clauses.push(clause);
             }
         }
-        clauses
+        Ok(clauses)
+    }
+
+    /// The server does not check the rows, and its collation may differ from that of the key in pyql.
+    async fn has_new_orphans(
+        &mut self,
+        table: &Ordinary,
+        key: &ForeignKey,
+        parent: &Ordinary,
+    ) -> Result<bool> {
+        let pairs = key.columns.iter().zip(&key.parent_columns);
+        let pairs: Vec<_> = pairs
+            .filter_map(|(own, other)| table.field(*own).zip(parent.field(*other)))
+            .collect();
+        let is_loose = |field: &OrdinaryColumn| {
+            field.column.collation.is_some() || field.column.ty.is_citext()
+        };
+        if key.not_valid || !pairs.iter().any(|(own, _)| is_loose(own)) {
+            return Ok(false);
+        }
+        let mut present = String::new();
+        let mut equal = Vec::new();
+        for (own, other) in pairs {
+            present += &format!("c.{} IS NOT NULL AND ", quote(&own.name));
+            equal.push(format!("p.{} = c.{}", quote(&other.name), quote(&own.name)));
+        }
+        let sql = format!(
+            "SELECT 1 FROM {} AS c WHERE {present}NOT EXISTS (SELECT 1 FROM {} AS p WHERE {}) LIMIT 1",
+            draft(table),
+            draft(parent),
+            equal.join(" AND ")
+        );
+        match self.session.fetch(&sql).await {
+            // The server then refuses the key as well.
+            Err(error) if error_number(&error) == Some(MIXED_COLLATIONS) => Ok(false),
+            found => Ok(!found?.is_empty()),
+        }
     }
 
     /// Applies those clauses that the server accepts, if possible all at once.
@@ -467,8 +514,11 @@ fn report(tables: &Tables, schema: &Schema, losses: &mut Losses) {
         table.note_layout(losses);
         for field in &table.fields {
             if let Some(reason) = field.reason {
-                let column = table.describe(&format!("column {}", field.column.name));
-                losses.note(format!("{column} becomes {}: {reason}", field.declared));
+                let change = format!("column {} becomes {}", field.column.name, field.declared);
+                losses.note(format!(
+                    "{change} in table {}: {reason}",
+                    table.table.flat_name()
+                ));
             }
         }
     }

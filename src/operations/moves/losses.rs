@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pyql_catalog::collation::Definition;
 use pyql_catalog::consent::SET_ASIDE;
-use pyql_catalog::generated::repeats_primary_key;
+use pyql_catalog::generated::{assigning_routine, repeats_primary_key};
 use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Column, Schema, Table};
@@ -187,6 +187,12 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
         let name = table.flat_name();
         if schema.views.contains_key(&table.id) {
             notices.push(format!("materialized view {name} is computed anew"));
+        }
+        if let Some(routine) = assigning_routine(schema, table.id) {
+            notices.push(format!(
+                "function {} makes the source's automatic assignments in table {name}, now also in cascades. Edit it when you rename or drop a column that it names",
+                routine.name
+            ));
         }
         let policies = &schema.privileges_of(table.id.0).policies;
         let has_roles = schema

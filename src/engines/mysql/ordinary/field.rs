@@ -1,6 +1,6 @@
 //! Chooses the type of a column: the usual one if it holds all values, otherwise text.
 
-use pyql_catalog::schema::{Column, Table};
+use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
@@ -44,7 +44,6 @@ impl OrdinaryColumn {
         position: usize,
         stored: &StoredColumn,
         seen: ColumnProfile,
-        is_mariadb: bool,
     ) -> OrdinaryColumn {
         let column = &table.columns[position];
         let mut field = OrdinaryColumn {
@@ -61,14 +60,20 @@ impl OrdinaryColumn {
         if let Some(room) = room_in_keys(table, column.id) {
             field.limit(room);
         }
-        if column.ty.is_citext() {
-            field.declared.push_str(if is_mariadb {
-                " COLLATE utf8mb4_uca1400_nopad_as_ci"
-            } else {
-                " COLLATE utf8mb4_0900_as_ci"
-            });
-        }
         field
+    }
+
+    /// Makes a `citext` ignore case, and also accents if it has done that in its source.
+    pub(super) fn collate(&mut self, schema: &Schema, is_mariadb: bool) {
+        if self.column.ty.is_citext() {
+            let family = if is_mariadb { "uca1400_nopad" } else { "0900" };
+            let accents = if schema.has_caseless_mysql_collation(&self.column) {
+                "ai"
+            } else {
+                "as"
+            };
+            self.declared += &format!(" COLLATE utf8mb4_{family}_{accents}_ci");
+        }
     }
 
     /// Gives the column the type that it has in a source. The default of a long column is an expression.

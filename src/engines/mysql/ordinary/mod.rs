@@ -5,20 +5,22 @@ mod contents;
 mod expression;
 mod field;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::generated::repeats_primary_key;
 use pyql_catalog::schema::{
     Action, Check, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
+use pyql_catalog::source_limits::declared_length;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_engine::release::Losses;
 use pyql_expression::stored;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
-use super::column_types::Literal;
-use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
+use super::column_types::{Literal, Native};
+use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS, has_room_for};
 use super::names::{NameAllocator, unreserved};
 
 pub(super) use contents::TableProfile;
@@ -53,13 +55,18 @@ impl Ordinary {
         let layout = Layout::of(table);
         let mut fields = Vec::new();
         let mut others = Vec::new();
-        for (position, _) in table.visible() {
+        let lengths = declared_lengths(table, &layout);
+        for (position, column) in table.visible() {
             match &layout.columns[position] {
                 Some(stored) => {
-                    let seen = contents.of(position);
-                    fields.push(OrdinaryColumn::of(
-                        table, position, stored, seen, is_mariadb,
-                    ));
+                    let mut stored = stored.clone();
+                    if let Some(length) = lengths.get(&column.id) {
+                        stored.native = Native::Varchar(*length);
+                    }
+                    let mut field =
+                        OrdinaryColumn::of(table, position, &stored, contents.of(position));
+                    field.collate(schema, is_mariadb);
+                    fields.push(field);
                 }
                 None => others.push(position),
             }
@@ -249,13 +256,17 @@ impl Ordinary {
         parts.collect::<Option<Vec<_>>>().map(joined)
     }
 
-    /// All checks but the range that a join has given to the column with AUTO_INCREMENT, on
-    /// which the server allows none.
+    /// All checks but the lengths that the types enforce, and the range that a join has given to the
+    /// column with AUTO_INCREMENT, on which the server allows none.
     pub(super) fn checks(&self) -> impl Iterator<Item = &Check> {
         let counted = self.counted();
         let expressions = self.expressions();
         self.table.checks.iter().filter(move |check| {
-            !counted.is_some_and(|(field, _)| {
+            let length = declared_length(&self.table, check);
+            let is_in_type = length.is_some_and(|(column, length)| {
+                matches!(self.field(column.id).map(|own| own.native), Some(Native::Varchar(own)) if own <= length)
+            });
+            !is_in_type && !counted.is_some_and(|(field, _)| {
                 expressions.is_integer_range(&self.text(&check.expression), field)
             })
         })
@@ -263,6 +274,10 @@ impl Ordinary {
 
     /// `None` if the server cannot express the condition.
     pub(super) fn check(&self, check: &Check) -> Option<String> {
+        if let Some((column, length)) = declared_length(&self.table, check) {
+            let name = quote(&self.field(column.id)?.name);
+            return Some(format!("CHECK (char_length({name}) <= {length})"));
+        }
         Some(format!(
             "CHECK ({})",
             self.expressions()
@@ -297,5 +312,23 @@ impl Ordinary {
             words(key.on_delete)?,
             words(key.on_update)?
         ))
+    }
+}
+
+/// The lengths that the texts had in their source; none if the server's rows have no room for all of them.
+fn declared_lengths(table: &Table, layout: &Layout) -> BTreeMap<ColumnId, u32> {
+    let checks = table.checks.iter();
+    let declared = checks.filter_map(|check| declared_length(table, check));
+    let lengths: BTreeMap<_, _> = declared
+        .map(|(column, length)| (column.id, length))
+        .collect();
+    let natives = layout.columns.iter().flatten().map(|stored| {
+        let length = lengths.get(&stored.id);
+        length.map_or(stored.native, |length| Native::Varchar(*length))
+    });
+    if has_room_for(natives) {
+        lengths
+    } else {
+        BTreeMap::new()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pyql_catalog::generated::is_generated;
+use pyql_catalog::generated::{is_generated, repeats_primary_key};
 use pyql_catalog::schema::{Column, Index, IndexKey, Schema, Table};
 use pyql_catalog::source_limits::{declared_length, without_limits};
 use pyql_catalog::stored_sql::{Fragment, StoredSql};
@@ -32,6 +32,15 @@ impl Editor<'_> {
                 {
                     new.tables
                         .update(table.id, |own| own.indexes[position] = lowered);
+                }
+            }
+            // Without its collation, this index only repeats the primary key.
+            for index in &table.indexes {
+                if repeats_primary_key(index, table)
+                    && self.renew(Part::Index(table.id, index.id), old).await?
+                {
+                    new.tables
+                        .update(table.id, |own| own.indexes.retain(|own| own.id != index.id));
                 }
             }
         }

@@ -132,6 +132,10 @@ pub(crate) fn ordinary(value: &Value, ty: &Type, as_text: bool) -> Result<Stored
     match value {
         Value::Numeric(number) if as_text => Ok(Stored::Text(number.to_string())),
         Value::Float(number) if number.is_nan() => Ok(Stored::Text("NaN".to_owned())),
+        // The double with the same digits, so that `r = 1.1` finds the row.
+        Value::Float(number) if *ty == Type::Float4 => Ok(Stored::Real(
+            (*number as f32).to_string().parse().unwrap_or(*number),
+        )),
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => {
             Ok(Stored::Text(text.to_string()))
         }

@@ -33,6 +33,9 @@ use crate::writer::Writer;
 /// The name of a table while its rows are copied.
 const OLD: &str = "_pyql_old";
 
+const WEAKER_TYPES: &str =
+    "SQLite enforces no lengths or precisions, and citext ignores only the case of ASCII letters";
+
 impl Writer {
     /// Names what the tables would lack after a [release](Writer::release).
     pub fn release_losses(&self) -> Result<Losses, StorageError> {
@@ -40,6 +43,8 @@ impl Writer {
         let mut losses = Losses::default();
         let stored = own_schema(connection, &mut losses)?;
         let ordinary = ordinary_schema(connection, &stored)?;
+        losses.note_partitions(&stored);
+        losses.note(WEAKER_TYPES.to_owned());
         for table in ordinary.visible_tables() {
             if let Some(old) = stored.table(table.id) {
                 compare(old, table, &stored, &mut losses);
@@ -101,8 +106,14 @@ fn own_schema(connection: &Connection, losses: &mut Losses) -> Result<Schema, St
 /// Records what the ordinary table `new` lacks.
 fn compare(old: &Table, new: &Table, schema: &Schema, losses: &mut Losses) {
     let table = old.flat_name();
+    if new.storage_name() != table {
+        losses.note(format!("table {table} is named {}", new.storage_name()));
+    }
     for ((_, had), (_, has)) in old.visible().zip(new.visible()) {
         let column = format!("column {} of table {table}", had.name);
+        if has.name != had.name {
+            losses.note(format!("{column} is named {}", has.name));
+        }
         let has_default = had.default.is_some() || had.identity.is_some();
         if has_default && has.default.is_none() && has.identity.is_none() {
             losses.leave_out(&format!("the default of {column}"));
