@@ -19,6 +19,9 @@ const SHOP: &str = "
         UNIQUE (email(191))) CHARSET utf8mb4;
     CREATE TABLE orders (id int PRIMARY KEY, buyer int unsigned, note varchar(9), shout varchar(9) AS (upper(note)) STORED,
         changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP, FOREIGN KEY (buyer) REFERENCES users (id));
+    CREATE TABLE words (word varchar(9) PRIMARY KEY, flag tinyint(1) AS (ascii(word) - 97) STORED);
+    CREATE TABLE uses (word varchar(9), FOREIGN KEY (word) REFERENCES words (word));
+    INSERT INTO words (word) VALUES ('b'); INSERT INTO uses VALUES ('B');
     CREATE TABLE log (line text, digest char(32) AS (md5(line)) STORED, changed timestamp NULL ON UPDATE CURRENT_TIMESTAMP);
     INSERT INTO users (email, name) VALUES ('Émile@X.org', 'Rob'); INSERT INTO orders (id, buyer, note) VALUES (1, 1, 'a');
     INSERT INTO log (line) VALUES ('a'), ('a')";
@@ -33,6 +36,10 @@ const IN_POSTGRESQL: &[(&str, &str)] = &[
     ("SELECT attname FROM pg_attribute WHERE attrelid = 'orders'::regclass AND attnum > 0 ORDER BY attnum", "id buyer note shout changed"),
     ("INSERT INTO users (email) VALUES ('öl@x.ORG')", "23505"),
     ("INSERT INTO orders (id, buyer) VALUES (9, 9)", "23503"),
+    ("SELECT flag FROM words ORDER BY word", "1 2"),
+    ("SELECT conname FROM pg_constraint WHERE conname LIKE 'pyql%'", ""),
+    ("INSERT INTO uses VALUES ('C')", ""),
+    ("INSERT INTO uses VALUES ('d')", "23503"),
     ("UPDATE orders SET buyer = -1", "23514"),
     ("UPDATE users SET name = 'Robert'", "23514"),
     ("SELECT count(*) FROM users WHERE name = 'ROB' AND name LIKE 'r%'", "1"),
@@ -53,6 +60,7 @@ const EVENTS: &str = "
     CREATE TABLE all_old_events PARTITION OF old_events FOR VALUES WITH (MODULUS 1, REMAINDER 0);
     CREATE TABLE new_events (at timestamptz, token uuid, day date NOT NULL, id int NOT NULL);
     ALTER TABLE events ATTACH PARTITION new_events DEFAULT;
+    ALTER TABLE new_events ADD CONSTRAINT positive CHECK (id > 0);
     CREATE TABLE notes (event int, day date, FOREIGN KEY (event, day) REFERENCES events);
     CREATE TABLE pages (url text PRIMARY KEY); CREATE TABLE tags (name text);
     CREATE UNIQUE INDEX one_tag ON tags (lower(name));
@@ -85,7 +93,7 @@ async fn from_mysql_to_postgresql() {
     let verdicts = "SELECT table_name, is_equal FROM pyql.verification ORDER BY 1";
     assert_eq!(
         answer(&client, verdicts).await,
-        "log NULL orders t users NULL"
+        "log NULL orders t users NULL uses t words NULL"
     );
     refused(
         moved.step(&["cutover"]),
@@ -97,6 +105,8 @@ async fn from_mysql_to_postgresql() {
     moved.bed.is_in_sync("shop").await.expect("all are in sync");
     let more = "INSERT INTO users (email, name) VALUES ('Öl@x.org', 'Ann'); INSERT INTO log (line) VALUES ('b')";
     run(&client, more).await;
+    // The import has taken this flag for a boolean.
+    run(&client, "INSERT INTO words VALUES ('c')").await;
     let later = "UPDATE users SET born = '2040-01-01' WHERE name = 'Ann'";
     assert_eq!(answer(&client, later).await, "23514");
 
@@ -112,6 +122,8 @@ async fn from_mysql_to_postgresql() {
     moved.bed.is_in_sync("shop").await.expect("all are in sync");
     let handed = moved.step(&["hand-over", &mirror_id(&client).await]);
     handed.expect("nothing is lost");
+    let again = moved.step(&["hand-over", &mirror_id(&client).await]);
+    refused(again, "already handed over");
     let target = moved.bed.database("target").await;
     for (sql, expected) in IN_POSTGRESQL {
         assert_eq!(answer(&target, sql).await, *expected, "{sql}");
@@ -126,6 +138,32 @@ async fn from_mysql_to_postgresql() {
     let client = moved.client().await;
     run(&client, "INSERT INTO log (line) VALUES ('z')").await;
     assert_eq!(answer(&client, copied).await, DIGEST_OF_B);
+}
+
+async fn from_mysql_to_mysql() {
+    let tables = "CREATE TABLE words (word varchar(9) PRIMARY KEY, meaning varchar(300));
+        CREATE TABLE uses (word varchar(9), FOREIGN KEY (word) REFERENCES words (word));
+        CREATE TABLE padded (word varchar(9), CONSTRAINT blank FOREIGN KEY (word) REFERENCES words (word));
+        INSERT INTO words VALUES ('cafe', ''); INSERT INTO uses VALUES ('Café'); INSERT INTO padded VALUES ('cafe ')";
+    let mut moved = Move::new(Kind::Mysql, "words", tables).await;
+    moved.join(&["--action", "init"]).await;
+    let joined = moved.bed.join_new(Engine::Mysql, "target", "words", &[]);
+    let _target = joined.await.expect("it joins");
+    moved.bed.is_in_sync("words").await.expect("it is filled");
+    moved.remove().await;
+    let mirror = mirror_id(&moved.client().await).await;
+    refused(
+        moved.step(&["hand-over", &mirror]),
+        "foreign key blank of table padded",
+    );
+    let handed = moved.step(&["hand-over", &mirror, "--set-aside"]);
+    handed.expect("it is accepted");
+    let kept = "SELECT count(*) FROM uses JOIN words USING (word); SELECT column_type FROM information_schema.columns
+        WHERE table_schema = database() AND table_name = 'words' ORDER BY ordinal_position";
+    assert_eq!(
+        moved.bed.mysql().run("target", kept),
+        "1 varchar(9) varchar(300)"
+    );
 }
 
 /// pyql lacks the first collation, so it cannot find the children by itself.
@@ -215,6 +253,7 @@ async fn hand_over_to_sqlite() {
     let mirror = mirror_id(&client).await;
     for loss in [
         "the partitioning",
+        "check positive of partition new_events",
         "index one_tag of table tags",
         "the default of column token",
     ] {
@@ -302,6 +341,7 @@ async fn published_schema(name: &'static str) -> Result<(), String> {
 tests! {
     #![ignore = "run by ./test"]
     move_to_postgresql_keeps_columns_keys_and_limits: from_mysql_to_postgresql().await,
+    move_to_another_mysql_keeps_lengths_and_accents: from_mysql_to_mysql().await,
     followed_cascade_finds_children_beside_another_key: cascade_beside_another_key().await,
     hand_over_to_mariadb_asks_before_it_loses_a_key:
         hand_over_to_mysql(Mysql::with(&["--innodb-force-primary-key=ON".to_owned()])).await,

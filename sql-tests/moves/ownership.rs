@@ -233,7 +233,7 @@ async fn replace_users(moved: &Move) {
         .run("CREATE TABLE mine (id int PRIMARY KEY); INSERT INTO mine VALUES (7)")
         .await;
     let exchange = match moved.kind {
-        Kind::Postgres => "DROP TABLE users; ALTER TABLE mine RENAME TO users",
+        Kind::Postgres => "DROP TABLE users CASCADE; ALTER TABLE mine RENAME TO users",
         Kind::Mysql => "RENAME TABLE users TO former, mine TO users; DROP TABLE former",
         Kind::File => "BEGIN IMMEDIATE; DROP TABLE users; ALTER TABLE mine RENAME TO users; COMMIT",
     };

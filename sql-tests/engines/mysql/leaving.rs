@@ -122,7 +122,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
             agent.says("the tables are ordinary ones").await?;
             for logged in [
                 "check regular",
-                "\"later\"",
+                "check later",
                 "column until becomes LONGTEXT",
             ] {
                 agent.says(logged).await?;
