@@ -3,7 +3,7 @@
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::generated::lifts_limits;
+use pyql_catalog::generated::{LENGTH_LIMIT, lifts_limits};
 use pyql_catalog::schema::Column;
 use pyql_source::engine::{SchemaStep, Translation};
 use pyql_types::id::ColumnId;
@@ -15,6 +15,7 @@ use super::plan::Draft;
 use crate::column_types::{Literal, Native};
 use crate::existing::charset::Charset;
 use crate::existing::collation::locale;
+use crate::layout::KEY_BYTES_MAX;
 
 /// The length of a text in a key, which the server needs. Three of them fit into an index.
 pub(super) const KEY_CHARACTERS: u32 = 255;
@@ -93,6 +94,12 @@ impl Draft<'_> {
             {
                 format!("TIMESTAMP({digits})")
             }
+            Native::Text if let Some(length) = self.limit(new, "length(") => {
+                Native::Varchar(length).to_string()
+            }
+            Native::Blob if let Some(length) = self.limit(new, "octet_length(") => {
+                format!("VARBINARY({length})")
+            }
             Native::Text if is_key => Native::Varchar(key_length).to_string(),
             Native::Blob if is_key => format!("VARBINARY({key_length})"),
             Native::Uuid => "CHAR(36)".to_owned(),
@@ -132,6 +139,25 @@ impl Draft<'_> {
             field.set(Attribute::Check, None);
         }
         Ok(())
+    }
+
+    /// The length to which a check of an import limits a column of a new table, as in a dump of a restored
+    /// copy. Keys are added later, and need the column to be short. `measure` begins the check.
+    fn limit(&self, column: &Column, measure: &str) -> Option<u32> {
+        if self.old.is_some() {
+            return None;
+        }
+        let mut checks = self.new.checks.iter();
+        let check = checks.find(|own| {
+            own.name.starts_with(LENGTH_LIMIT) && own.expression.uses_column(column.id)
+        })?;
+        let text = self
+            .ordinary(self.new, &self.migration.after)
+            .text(&check.expression);
+        let (value, bound) = text.rsplit_once("<=")?;
+        let length = bound.trim_matches([' ', ')']).parse().ok()?;
+        let is_short = (1..=KEY_BYTES_MAX as u32 / 4).contains(&length);
+        (is_short && value.trim_start_matches('(').starts_with(measure)).then_some(length)
     }
 
     /// Fails for a label that the server would trim, or would store or print with `?`.
