@@ -15,7 +15,7 @@ use crate::harness::wait::eventually;
 
 pub(super) const KEY: &str = "a key of more than thirty-two characters";
 
-pub(super) const ARCHIVE: &str = "--from store --key-file key";
+pub(crate) const ARCHIVE: &str = "--from store --key-file key";
 
 const GROUP: &str = "
     CREATE ROLE readers; CREATE USER app PASSWORD 'the old one' IN ROLE readers CONNECTION LIMIT 9;

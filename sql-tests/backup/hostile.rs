@@ -178,14 +178,23 @@ async fn forged_backups_are_refused() {
     tool.fails(forge(&tool, &of_admin), "must be member of role \"admin\"");
     let second = b"2\0\0\0\x03101";
     for (old, new, expected) in [
-        (&b"Ben"[..], &b"ANN"[..], "cannot be stored"),
-        (second, b"1", "cannot be stored"),
-        (second, b"3", "violates a foreign key"),
+        (
+            &second[..],
+            &b"1"[..],
+            "row (id)=(1) of table accounts is refused",
+        ),
         (b"high", b"huge", "invalid input value for enum"),
     ] {
         tool.fails(forge(&tool, &with_rows(&parts, old, new)), expected);
     }
     assert_eq!(dumped(&sandbox, "company"), before);
+    let orphaned = with_rows(&parts, second, b"3");
+    tool.says(forge(&tool, &orphaned), "is restored as NOT VALID");
+    let repeated = with_rows(&parts, b"Ben", b"ANN");
+    tool.says(
+        forge(&tool, &repeated),
+        "without UNIQUE, because row (id)=(2)",
+    );
     tool.says(forge(&tool, &parts), "has the state");
 }
 

@@ -4,12 +4,16 @@
 pub(crate) mod archive;
 mod clocks;
 mod clones;
+mod guide;
 mod hostile;
+mod in_place;
 mod mistakes;
 mod old;
 mod outages;
+pub(crate) mod own_dump;
 mod pinned;
 mod point_in_time;
+pub(crate) mod proxy;
 mod stores;
 mod unlogged;
 
@@ -21,7 +25,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_postgres::Client;
 
 use crate::clients::dump::dump;
-use crate::harness::group::Group;
+use crate::harness::group::{Group, PASSWORD};
+use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::{Sandbox, logs};
 
@@ -45,11 +50,28 @@ impl Tool {
         .on(node, user, password)
     }
 
+    /// The admin of a proxy, in a directory.
+    pub(crate) fn of_proxy(directory: &Arc<tempfile::TempDir>, proxy: &Proxied) -> Tool {
+        let tool = Tool {
+            variables: Vec::new(),
+            directory: directory.clone(),
+        };
+        tool.at(
+            format!("http://127.0.0.1:{}", proxy.http),
+            "admin",
+            PASSWORD,
+        )
+    }
+
     /// The same directory with another node or user.
     pub(crate) fn on(&self, node: &Sandbox, user: &str, password: &str) -> Tool {
+        self.at(node.url(), user, password)
+    }
+
+    fn at(&self, url: String, user: &str, password: &str) -> Tool {
         let variables = vec![
             ("PYQL", crate::program().to_owned()),
-            ("PYQL_URL", node.url()),
+            ("PYQL_URL", url),
             ("PYQL_USER", user.to_owned()),
             ("PYQL_PASSWORD", password.to_owned()),
         ];
@@ -88,7 +110,7 @@ impl Tool {
     }
 
     #[track_caller]
-    fn says(&self, arguments: &str, expected: &str) -> String {
+    pub(crate) fn says(&self, arguments: &str, expected: &str) -> String {
         match self.run(arguments) {
             Ok(printed) if printed.contains(expected) => printed,
             other => panic!("{arguments}: {other:?}, without {expected:?}\n{}", logs()),

@@ -27,7 +27,7 @@ const SECRET: &str = "not-to-be-shown";
 
 /// A bucket in memory. It checks no signatures, and lists two names at a time.
 #[derive(Default)]
-struct Bucket {
+pub(super) struct Bucket {
     files: BTreeMap<String, Bytes>,
     /// The end of the names of files that it refuses.
     refused: Option<&'static str>,
@@ -123,7 +123,7 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
 }
 
 /// Serves a bucket, and credentials as a container gets them. Returns it with its URL.
-async fn start_bucket() -> (Shared, String) {
+pub(super) async fn start_bucket() -> (Shared, String) {
     let bucket = Shared::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a port is free");

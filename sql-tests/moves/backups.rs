@@ -47,7 +47,29 @@ pub(crate) async fn backups() -> Vec<String> {
             let used = answer(&moved.bed.client(name).await, USE).await;
             assert_eq!(used, "t 4 items log 0", "{name}");
         }
-        refused(restore(&["shop", "--replace"]), "has a source");
+        let refusal = match copy {
+            "followed" => "is following",
+            _ => "needs a backup before it is overwritten",
+        };
+        refused(restore(&["shop", "--replace"]), refusal);
     }
+
+    // The embedded replica goes back with the source.
+    let client = moved.client().await;
+    run(&client, "DELETE FROM items; DROP TABLE log").await;
+    let before = format!("{store}_before");
+    restore(&[
+        "shop",
+        "--replace",
+        "--accept",
+        "overwrite",
+        "--backup-to",
+        &before,
+    ])
+    .expect("it is restored");
+    let counts = "SELECT count(*) FROM items; SELECT count(*) FROM log";
+    assert_eq!(moved.direct().await.run(counts).await, "6 3");
+    assert_eq!(answer(&client, USE).await, "t 4 items log 1");
+    run(&client, "CALL pyql.verify()").await;
     Vec::new()
 }

@@ -34,7 +34,7 @@ const PORTABLE: &str = "maria maria+pg mysql mysql+pg lite lite+pg";
 
 /// The engine of a source or a mirror.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Engine {
+pub(crate) enum Engine {
     Postgres,
     MariaDb,
     Mysql,

@@ -13,7 +13,7 @@ use crate::moves::direct::Direct;
 
 /// Each server starts when it is first needed.
 #[derive(Default)]
-pub(super) struct Servers {
+pub(crate) struct Servers {
     postgres: OnceLock<Postgres>,
     mariadb: OnceLock<Mysql>,
     mysql: OnceLock<Mysql>,
@@ -23,7 +23,7 @@ pub(super) struct Servers {
 
 impl Servers {
     /// Creates an empty database for a case with this source, and returns its URL.
-    pub(super) async fn create(&self, engine: Engine, source: Engine) -> String {
+    pub(crate) async fn create(&self, engine: Engine, source: Engine) -> String {
         let name = format!("case{}", self.created.fetch_add(1, Ordering::Relaxed));
         let server = match engine {
             Engine::Postgres => {

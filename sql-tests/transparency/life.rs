@@ -1,19 +1,25 @@
-//! Takes random steps from the life of a database: it joins, is written and migrated, loses its
-//! proxy, is released, and joins again.
+//! Takes random steps from the life of a database: it joins, is written and migrated, is backed
+//! up and restored, loses its proxy, is released, and joins again.
 //!
 //! After each step, every database must have the rows of a model, no sequence may hand out a used id,
 //! and direct writes must fail exactly while the database is joined. The steps depend only on
 //! `PYQL_TEST_SEED` and are printed, so a failure can be repeated.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{Rng, SeedableRng};
+use tempfile::TempDir;
 
 use super::case_file::Engine;
 use super::case_servers::Servers;
+use crate::backup::Tool;
+use crate::backup::archive::{self, ARCHIVE};
+use crate::backup::own_dump::{assert_dump, own_dump};
+use crate::backup::proxy::{qualified_name, restorable_moment, url_of};
 use crate::harness::proxied::Proxied;
 use crate::harness::sampling::rotate;
 use crate::harness::{seed, tests};
@@ -34,6 +40,12 @@ enum Step {
     Restart,
     /// Kills the proxy while a client writes, and starts it with the same flags.
     Crash,
+    /// Remembers the present, which the archive and a backup can restore.
+    BackUp,
+    /// Restores a remembered time under another name.
+    RestoreCopy,
+    /// Sets the source and the mirror back to a remembered time, and at once to another.
+    RestoreTwice,
     LoseDirectory,
     Release,
     /// Starts a proxy that has nothing to serve any more. It must end, and change nothing.
@@ -51,7 +63,7 @@ enum Phase {
 }
 
 /// What a table must have. Its columns are `id`, `n` and the `added` ones.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Table {
     name: String,
     /// The value of `n` for each id. No value is used twice.
@@ -62,6 +74,19 @@ struct Table {
     last_id: u64,
 }
 
+/// A state that the present proxy can restore.
+#[derive(Clone)]
+struct Moment {
+    /// The flag `--at` for the archive.
+    at: String,
+    /// The store with a backup of that state.
+    store: String,
+    /// What the source's own tools have shown.
+    dump: Vec<String>,
+    tables: Vec<Table>,
+    large_objects: BTreeMap<u64, u64>,
+}
+
 struct Life {
     engine: Engine,
     servers: Servers,
@@ -70,6 +95,9 @@ struct Life {
     mirror: Option<String>,
     /// The present or the last proxy.
     proxy: Option<Proxied>,
+    /// The directory with that proxy's archive and backups.
+    backups: Arc<TempDir>,
+    moments: Vec<Moment>,
     phase: Phase,
     tables: Vec<Table>,
     /// The contents of PostgreSQL's large objects, by their oids.
@@ -127,6 +155,8 @@ impl Life {
             servers,
             mirror: None,
             proxy: None,
+            backups: archive::directory(),
+            moments: Vec::new(),
             phase: Phase::Free,
             tables: Vec::new(),
             large_objects: BTreeMap::new(),
@@ -157,6 +187,7 @@ impl Life {
 
     fn choose_step(&mut self) -> Step {
         let was_joined = u32::from(self.proxy.is_some());
+        let has_moment = u32::from(!self.moments.is_empty());
         let weighted: &[(Step, u32)] = match self.phase {
             Phase::Free => &[
                 (Step::Join, 4),
@@ -169,6 +200,9 @@ impl Life {
                 (Step::Migrate, 4),
                 (Step::Restart, 1),
                 (Step::Crash, 2),
+                (Step::BackUp, 4 - 2 * has_moment),
+                (Step::RestoreCopy, has_moment),
+                (Step::RestoreTwice, 3 * has_moment),
                 (Step::LoseDirectory, 1),
                 (Step::Release, 2),
             ],
@@ -188,6 +222,12 @@ impl Life {
                 self.proxy().restart().await;
             }
             Step::Crash => self.crash().await,
+            Step::BackUp => self.back_up().await,
+            Step::RestoreCopy => self.restore_copy().await,
+            Step::RestoreTwice => {
+                self.restore_in_place().await;
+                self.restore_in_place().await;
+            }
             Step::LoseDirectory => {
                 self.proxy().kill();
                 std::fs::remove_dir_all(self.proxy().data()).expect("it can be removed");
@@ -207,7 +247,9 @@ impl Life {
     /// Starts a new proxy: without a mirror, with the last proxy's mirror, or with a new one.
     async fn join(&mut self) {
         let engine = self.engine;
-        let mut flags = Vec::new();
+        (self.backups, self.moments) = (archive::directory(), Vec::new());
+        let archiving = archive::flags(self.backups.path(), &[]);
+        let mut flags: Vec<_> = archiving.iter().map(String::as_str).collect();
         match self.random.random_range(0..4) {
             0 => self.mirror = None,
             1 if self.mirror.is_some() => flags.push("--replace"),
@@ -222,6 +264,74 @@ impl Life {
         let started = Proxied::try_start(&self.source, &mirrors, &flags).await;
         self.proxy = Some(started.unwrap_or_else(|said| panic!("the proxy has ended: {said}")));
         self.phase = Phase::Served;
+    }
+
+    /// The admin's tool, and the name of the database.
+    async fn tool(&mut self) -> (Tool, String) {
+        let backups = self.backups.clone();
+        let proxy = self.proxy();
+        (Tool::of_proxy(&backups, proxy), qualified_name(proxy).await)
+    }
+
+    async fn back_up(&mut self) {
+        let (tool, name) = self.tool().await;
+        let database = name.split_once('/').expect("it has an owner").1;
+        let share = format!("GRANT SHARE ON DATABASE {database} TO admin");
+        run(&mut self.application().await, &share).await;
+        let store = format!("backup{}", self.next_number());
+        tool.says(
+            &format!("backup --cluster {name} --to {store}"),
+            "backed up",
+        );
+        let moment = Moment {
+            at: restorable_moment(self.proxy(), &tool, ARCHIVE).await,
+            store,
+            dump: own_dump(&self.source).await,
+            tables: self.tables.clone(),
+            large_objects: self.large_objects.clone(),
+        };
+        self.moments.push(moment);
+    }
+
+    fn choose_moment(&mut self) -> Moment {
+        let chosen = self.moments.choose(&mut self.random);
+        chosen.expect("a backup was taken").clone()
+    }
+
+    async fn restore_copy(&mut self) {
+        let moment = self.choose_moment();
+        let (tool, name) = self.tool().await;
+        let command = format!(
+            "archive restore {ARCHIVE} --cluster {name} --as copy {}",
+            moment.at
+        );
+        println!("    pyql {command}");
+        tool.says(&command, "has the state");
+        let mut copy = open(&url_of(self.proxy(), "copy")).await;
+        for table in &moment.tables {
+            table.check_rows(&mut copy, "the copy").await;
+            table.insert(&mut copy, 0).await;
+        }
+        run(
+            &mut self.application().await,
+            "DROP DATABASE copy WITH (FORCE)",
+        )
+        .await;
+    }
+
+    async fn restore_in_place(&mut self) {
+        let moment = self.choose_moment();
+        let (tool, name) = self.tool().await;
+        let from = if self.random.random_ratio(1, 3) {
+            format!("restore --from {} --backup-to before", moment.store)
+        } else {
+            format!("archive restore {ARCHIVE} {}", moment.at)
+        };
+        let command = format!("{from} --cluster {name} --replace --accept overwrite,drop,recreate");
+        println!("    pyql {command}");
+        tool.says(&command, "has the state");
+        assert_dump(&self.source, &moment.dump).await;
+        (self.tables, self.large_objects) = (moment.tables, moment.large_objects);
     }
 
     async fn release(&mut self) {

@@ -1,7 +1,7 @@
 //! A database behind `pyql proxy` behaves like an equal database that is used directly.
 
-mod case_file;
-mod case_servers;
+pub(crate) mod case_file;
+pub(crate) mod case_servers;
 mod cases;
 mod expected;
 mod life;

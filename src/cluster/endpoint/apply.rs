@@ -174,10 +174,10 @@ pub struct ApplyResult {
 
 impl Delivery {
     /// Whether the entry accepts direct changes of the source, which no other replica can replay.
-    pub fn is_reimport(&self) -> bool {
+    pub fn accepts_direct_writes(&self) -> bool {
         match &self.content {
             DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
-                pyql_engine::source::message::is_reimport(&change.changes)
+                pyql_engine::source::message::accepts_direct_writes(&change.changes)
             }
             DeliveryContent::Batch(_) | DeliveryContent::Chunked(..) => false,
         }

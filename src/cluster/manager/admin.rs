@@ -457,6 +457,7 @@ impl CatalogAdmin {
     /// with this name.
     pub async fn rename_cluster(&self, id: ClusterId, name: &str) -> Result<()> {
         check_cluster_name(name)?;
+        self.group.parts.check_not_proxied(name, Some(id))?;
         let name = name.to_owned();
         self.change(CatalogCommand::RenameCluster { id, name })
             .await

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ pub struct NodeParts {
     pub is_proxy: bool,
     /// Whether the node runs in a proxy whose database does not have the source's tables yet.
     pub is_taking_over: AtomicBool,
+    /// In a proxy, the id of the source's data cluster, and the name by which applications find it.
+    pub proxied: OnceLock<(ClusterId, String)>,
     /// The counters of the whole node, which `/metrics` shows.
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
@@ -95,7 +98,40 @@ pub struct ArchiveStatus {
     pub failure: Option<String>,
 }
 
+/// The error for a database without a source that would get the name of a proxy's database.
+pub fn proxied_name_error(name: &str) -> Error {
+    let message = format!(
+        "no other database can be named \"{name}\" in this proxy: applications would write to it, and their rows would not reach your server"
+    );
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(
+        "To set your server's database back, restore with --replace. If you have dropped it in pyql, first start the proxy with a new --data directory. For a copy, choose another name.",
+    )
+}
+
 impl NodeParts {
+    /// Fails with 55000 if a database would take the place of the one that a proxy serves. `id` is
+    /// `None` for a new database.
+    pub fn check_not_proxied(&self, name: &str, id: Option<ClusterId>) -> Result<()> {
+        match self.proxied.get() {
+            Some((own, proxied)) if proxied == name && Some(*own) != id => {
+                Err(proxied_name_error(name))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The databases of a proxy that neither another node nor a database server has.
+    pub fn only_in_directory(&self) -> Vec<String> {
+        let catalog = self.logs.node.catalog();
+        let (Some((own, _)), 1) = (self.proxied.get(), catalog.nodes.len()) else {
+            return Vec::new();
+        };
+        let all = catalog.clusters.values();
+        all.filter(|cluster| cluster.joined.is_empty() && cluster.id != *own)
+            .map(|cluster| catalog.qualified_name(cluster))
+            .collect()
+    }
+
     /// Fails with 0A000 if a new database would exist only in the directory of a proxy, whose owner
     /// expects all data to be in the source.
     pub fn check_stores_databases(&self, name: &str) -> Result<()> {

@@ -61,7 +61,7 @@ pub use balancer::{REPLACE_AFTER, ScalingConfig};
 pub use cluster::ClusterManager;
 pub use compact::Compactor;
 pub use endpoints::{ask_agent, check_agent_key};
-pub use group::{GroupHandle, LeadershipPin, NodeParts};
+pub use group::{GroupHandle, LeadershipPin, NodeParts, proxied_name_error};
 pub use hibernation::CLOSE_AFTER;
 pub use members::Groups;
 pub use members::leaders::{Leader, LeaderFinder, Leaders};

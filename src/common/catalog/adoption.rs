@@ -232,6 +232,7 @@ impl Schema {
         part.views.retain(|id, _| keeps(id.0));
         part.partitioning.retain(|id, _| keeps(id.0));
         part.triggers.retain(|id, _| keeps(id.0));
+        part.originals.retain(|id, _| keeps(id.0));
         part
     }
 

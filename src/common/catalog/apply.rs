@@ -43,6 +43,7 @@ impl Schema {
     /// Applies one change to a working copy, whose version and comments stay as
     /// they are.
     pub fn apply_one(&mut self, change: &SchemaChange) -> Result<()> {
+        self.outdate_originals(change);
         match change {
             SchemaChange::CreateTable(table) => self.create_table(table),
             SchemaChange::DropTable(id) => {
@@ -195,6 +196,14 @@ impl Schema {
                 self.properties.remove(&on);
             }
             Remark::Properties(properties) => self.properties.insert(on, properties.clone()),
+            Remark::Original(original) => {
+                if let CommentTarget::Relation(id) = on
+                    && self.tables.contains_key(&TableId(id.0))
+                {
+                    let original = Arc::new(original.clone());
+                    self.originals.insert(TableId(id.0), original);
+                }
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use super::collation::Collation;
 use super::extension::Extension;
 use super::named::ObjectChange;
 use super::object_privileges::PrivilegeChange;
+use super::original::Original;
 use super::partition::Partitioning;
 use super::properties::Properties;
 use super::routine::Routine;
@@ -309,6 +310,8 @@ pub enum Remark {
     Text(Option<String>),
     /// Replaces all properties of the object.
     Properties(Properties),
+    /// Records the definition that a table has in its source. Version 0.5.0 does not know it.
+    Original(Original),
 }
 
 impl SchemaChange {

@@ -37,6 +37,7 @@ mod namespace;
 mod naming;
 pub mod native;
 pub mod object_privileges;
+pub mod original;
 mod orphans;
 pub mod partition;
 pub mod placement;

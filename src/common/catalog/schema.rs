@@ -19,6 +19,7 @@ use super::indexed::Indexed;
 use super::named::NamedObject;
 use super::native::NativeMode;
 use super::object_privileges::{DefaultGrants, ObjectPrivileges};
+use super::original::Original;
 use super::partition::Partitioning;
 use super::properties::Properties;
 use super::routine::Routine;
@@ -104,6 +105,10 @@ pub struct Schema {
     /// The authors by oid, for the objects that contain or have contained stored code.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub authors: SharedMap<u32, Authors>,
+    /// The definitions that tables have in a MySQL or SQLite source. A table loses its entry with
+    /// each change.
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub originals: SharedMap<TableId, Arc<Original>>,
 }
 
 /// The object that a comment or [`Properties`] describe.

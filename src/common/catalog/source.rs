@@ -44,6 +44,10 @@ pub struct Source {
     /// The source's part of the objects.
     #[serde(default, skip_serializing_if = "Share::is_whole")]
     pub share: Share,
+    /// Whether the following changes are those of a restore in place, which creates tables from their
+    /// [originals](crate::original). It is only set within a log entry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restoring: bool,
 }
 
 /// The hash that each item had in the source when it was last carried. An import skips the items that

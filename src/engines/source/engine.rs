@@ -9,6 +9,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::{assigning_routine, is_generated};
+use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::{Result, Schemas};
@@ -270,6 +271,11 @@ pub trait Catalog: Send {
     /// Returns the statements that would create a schema's objects again. An engine that reads them
     /// from the database leaves out what that lacks.
     async fn creation(&mut self, schema: &Schema) -> Result<Creation>;
+
+    /// Reads the definitions of a schema's tables, if the data cluster has only their translations.
+    async fn originals(&mut self, _schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
+        Ok(BTreeMap::new())
+    }
 
     /// The same session, if its engine can [mirror](crate::mirror) definitions.
     fn mirror(&mut self) -> Option<&mut dyn Mirror> {
@@ -543,6 +549,9 @@ impl<'a> SchemaStep<'a> {
         {
             return true;
         }
+        if self.before.is_restoring() && self.restores_nothing_in_source() {
+            return true;
+        }
         let is_gone = |table| self.last.table(table).is_none();
         match self.change {
             SchemaChange::DropConstraint { table, constraint } => {
@@ -551,7 +560,13 @@ impl<'a> SchemaStep<'a> {
             SchemaChange::PutRoutine(routine) => self.before.tables.keys().any(|table| {
                 assigning_routine(self.before, *table).is_some_and(|own| own.id == routine.id)
             }),
-            SchemaChange::PutTriggers { table, .. } => is_gone(*table),
+            SchemaChange::PutTriggers { table, triggers } => {
+                // A dump of a restored copy has the trigger that its import has added.
+                let mut added = triggers.iter();
+                is_gone(*table)
+                    || self.before.triggers_of(*table).is_empty()
+                        && added.all(|trigger| is_generated(&trigger.name))
+            }
             SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => self
                 .last
                 .sequences
@@ -570,6 +585,23 @@ impl<'a> SchemaStep<'a> {
                     .iter()
                     .any(|schema| schema.is_progress_table(id.0))
             }),
+        }
+    }
+
+    /// The definition in the source's dialect from which a restore creates the changed table.
+    pub fn original(&self) -> Option<&'a Original> {
+        let original = self.last.originals.get(&self.change.table()?)?;
+        self.before.is_restoring().then_some(&**original)
+    }
+
+    /// Whether a change of a restore concerns only a translation, or a part of an original.
+    fn restores_nothing_in_source(&self) -> bool {
+        match self.change {
+            SchemaChange::AddForeignKey { .. } | SchemaChange::AddCheck { .. } => {
+                self.original().is_some()
+            }
+            SchemaChange::PutTriggers { .. } => true,
+            change => change.table().is_none(),
         }
     }
 

@@ -10,6 +10,7 @@ use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName};
+use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
@@ -291,6 +292,7 @@ impl SourceService {
             }
             SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
             SourceRequest::Published => SourceAnswer::Published(connection.published().await?),
+            SourceRequest::Originals(schema) => originals(connection, &schema).await?,
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {
                 SourceAnswer::Counters(connection.counters(&counters).await?)
@@ -459,6 +461,20 @@ impl SourceService {
             pool.push((connection, self.runtime.now()));
         }
     }
+}
+
+/// Reads the definitions of a schema's tables. After a restart, the source may still lack that schema.
+async fn originals(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<SourceAnswer, SourceError> {
+    let position = state::get::<LogPosition>(connection, state::entry::POSITION).await?;
+    if position.is_none_or(|(_, position)| position.schema != schema.version) {
+        return Err(SourceError::Busy(
+            "the source has another version of the schema".to_owned(),
+        ));
+    }
+    Ok(SourceAnswer::Originals(connection.originals(schema).await?))
 }
 
 async fn expect_claim(

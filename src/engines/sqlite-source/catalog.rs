@@ -1,10 +1,12 @@
 //! Reads and changes the definitions of a source file.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::generated::RANGE_LIMIT;
+use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -23,6 +25,7 @@ use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layouts, StoredColumn};
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_sqlite::existing::{column_type, programs, read_typed};
+use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use rusqlite::Connection;
 use xxhash_rust::xxh3::xxh3_64;
@@ -295,6 +298,12 @@ impl Catalog for FileConnection {
             (!statements.is_empty()).then_some((*id, statements))
         });
         Ok(each.collect())
+    }
+
+    async fn originals(&mut self, schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
+        let tables: Vec<_> = schema.tables.values().cloned().collect();
+        self.with(move |connection| alter::original::read(connection, &tables))
+            .await
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

@@ -34,6 +34,7 @@ mod testing;
 pub mod transfer;
 pub mod untrusted;
 pub mod user_file;
+pub mod violations;
 mod wal_pages;
 mod watch;
 pub mod writer;

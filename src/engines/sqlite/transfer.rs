@@ -26,7 +26,7 @@ use super::apply::{ApplyConnection, DatabaseKind, StoredEntries, fill_side_table
 use super::format::{FileFormat, PAGE_BYTES};
 use super::hash::select;
 use super::position;
-use super::{file, stored_schema};
+use super::{file, stored_schema, violations};
 
 /// The number of values that one statement inserts, unless a single row has more.
 const INSERT_VALUES: usize = 128;
@@ -170,7 +170,12 @@ impl CopyWriter for CopyBuilder {
             let sql = format!("INSERT OR FAIL INTO {name} ({names}) VALUES {marks}");
             let mut insert = self.database.prepare(&sql)?;
             for rows in rows.chunks(count) {
-                insert.execute(params_from_iter(rows.iter().flatten().map(values::encode)))?;
+                let values = params_from_iter(rows.iter().flatten().map(values::encode));
+                insert.execute(values).map_err(|error| {
+                    // The rows before the refused one have stayed.
+                    let stored = self.database.connection().changes() as usize;
+                    violations::refusal(error, table, rows.get(stored))
+                })?;
             }
         }
         Ok(())
@@ -186,12 +191,17 @@ impl CopyWriter for CopyBuilder {
         for table in self.schema.tables.values() {
             for index in &table.indexes {
                 if let Some(sql) = create_index(table, index) {
-                    self.database.run(&sql)?;
+                    self.database.run(&sql).map_err(|error| {
+                        let row =
+                            violations::repeated_row(self.database.connection(), table, index);
+                        violations::refusal(error, table, row.as_ref())
+                    })?;
                 }
+                // Only a replica must satisfy such an index; see `violations::expect_unique`.
                 if has_side_table(index) {
                     self.database.run(&create_side_table(index.id))?;
                     let limits = self.limits.as_ref();
-                    fill_side_table(&self.database, table, &self.schema, index, limits)?;
+                    fill_side_table(&self.database, table, &self.schema, index, limits, true)?;
                 }
             }
             for entries in StoredEntries::all(table, &self.schema).map_err(StorageError::of)? {
@@ -299,6 +309,18 @@ impl TransferSource {
         Ok(read)
     }
 
+    /// The row with this primary key.
+    pub fn row_with(&self, table: &Table, key: &Row) -> Result<Option<Row>, StorageError> {
+        let sql = format!(
+            "SELECT {} FROM {} WHERE ({}) = ({}) LIMIT ?",
+            all_names(table),
+            pyql_types::name::quote(&table.storage_name()),
+            names(table, &key_columns(table)),
+            vec!["?"; key.len()].join(", ")
+        );
+        Ok(self.page(table, &sql, Some(key))?.pop())
+    }
+
     /// The number of rows in the tables of a schema.
     pub fn count(&self, schema: &Schema) -> Result<u64, StorageError> {
         super::copy::count_rows(&self.connection, schema)
@@ -316,13 +338,6 @@ impl TransferSource {
     pub fn bytes(&self) -> Result<u64, StorageError> {
         let file = FileSize::of(&self.connection)?;
         Ok(file.bytes.saturating_sub(file.free_bytes))
-    }
-
-    /// The name of a table with a row that violates a foreign key, if there is one.
-    pub fn table_with_orphan(&self) -> Result<Option<String>, StorageError> {
-        let mut statement = self.connection.prepare("PRAGMA foreign_key_check")?;
-        let mut tables = statement.query_map([], |row| row.get(0))?;
-        Ok(tables.next().transpose()?)
     }
 }
 

@@ -99,7 +99,7 @@ impl Restoring<'_> {
     async fn follow(&mut self, chain: &SegmentChain, progress: Progress<'_>) -> Result<()> {
         let runtime = self.archive.runtime();
         let path = self.file.path().to_owned();
-        let mut replay = runtime.blocking(move || Replay::open(&path)).await?;
+        let mut replay = runtime.blocking(move || Replay::open(&path, false)).await?;
         for (number, &(generation, after, upto)) in chain.segments.iter().enumerate() {
             progress(
                 "applying the log",

@@ -72,6 +72,9 @@ pub struct GroupDirectory {
     pub is_archived: bool,
     /// The roles that users with CREATEROLE have created.
     pub created_by_users: BTreeSet<UserId>,
+    /// The name that no new database can get, because the node is a proxy for a database of that name.
+    #[serde(default)]
+    pub proxied_name: Option<String>,
 }
 
 impl GroupDirectory {
@@ -86,8 +89,9 @@ impl GroupDirectory {
         let databases = catalog.clusters.values();
         GroupDirectory {
             databases: databases
-                .map(|cluster| ExistingDatabase::of(&catalog, cluster))
+                .map(|cluster| ExistingDatabase::of(services, &catalog, cluster))
                 .collect(),
+            proxied_name: services.group.parts.proxied.get().map(|own| own.1.clone()),
             is_archived: services.group.parts.log_retention.is_archived,
             time: Some(services.group.log.node.clock.now()),
             created_by_users: ids.filter(|id| catalog.creator_of(*id).is_some()).collect(),

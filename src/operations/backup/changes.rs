@@ -5,9 +5,11 @@ use std::sync::Arc;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::{ObjectChange, ObjectKind};
 use pyql_catalog::object_privileges::PrivilegeChange;
+use pyql_catalog::original::Original;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
-use pyql_catalog::schema::{Namespace, Schema, Table};
+use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
+use pyql_types::id::{ObjectId, TableId};
 
 /// Returns the changes that reduce a schema to that of a new data cluster.
 pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
@@ -101,6 +103,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         privileges: _,
         default_grants: _,
         authors: _,
+        originals: _,
         // These are no objects.
         version: _,
         next_object: _,
@@ -218,7 +221,16 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
             .map(|(on, remark)| SchemaChange::Comment { on, remark }),
     );
     changes.extend(privileges(schema).map(SchemaChange::Privileges));
+    let originals = schema.originals.iter();
+    changes.extend(originals.map(|(table, original)| put_original(*table, original)));
     changes
+}
+
+pub(super) fn put_original(table: TableId, original: &Original) -> SchemaChange {
+    SchemaChange::Comment {
+        on: CommentTarget::Relation(ObjectId(table.0)),
+        remark: Remark::Original(original.clone()),
+    }
 }
 
 fn privileges(schema: &Schema) -> impl Iterator<Item = PrivilegeChange> {

@@ -16,6 +16,7 @@ use super::job::{Job, user_dropped};
 use super::load::{StagedRestore, declared_locale, replace};
 use super::message::{JobRequest, JobStatus};
 use super::snapshot::{self, SnapshotRequest};
+use super::violations;
 
 /// For a while, the rows of a clone are in the log, in a replica's write-ahead log and in its file.
 const COPIES_ON_DISK: u64 = 3;
@@ -71,16 +72,18 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
     let catalog = services.catalog();
     let entry = template.entry()?;
     let opened = job.work(move || {
+        let is_checked = snapshot.0.schema.source.is_none() && snapshot.1.is_some();
         let export = Export::of(id, snapshot, &catalog, &entry)?;
         let mut schema = Schema::clone(&export.definitions.schema);
         if owner != entry.owner {
             check_has_no_routines(&schema)?;
             add_author(&mut schema, entry.owner);
         }
-        Ok((
-            StagedRestore::new(export.source, export.definitions)?,
-            schema,
-        ))
+        let staged = StagedRestore::new(export.source, export.definitions, is_checked)?;
+        for note in violations::relax(&mut schema, &staged.violations) {
+            tracing::warn!(database = entry.name, "in a clone, {note}");
+        }
+        Ok((staged, schema))
     });
     let (staged, schema) = opened.await?;
     check_disk_space(services, staged.bytes)?;

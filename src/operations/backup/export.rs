@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::check::checked;
 use super::format::{Definitions, Head, Header, PartKind, encode};
+use super::history::check_not_hidden;
 use super::job::{Calls, Job, JobCall, wrong_call};
 use super::privileges::check_reader;
 use super::row_source::RowSource;
@@ -55,7 +56,7 @@ pub(super) async fn run(
         begin: &|_| job.begin("copying", "rows"),
     };
     let entry = cluster.entry()?;
-    let snapshot = snapshot::take_or_pin(&request, true).await?;
+    let snapshot = snapshot::for_backup(&request, true).await?;
     let id = job.id;
     let catalog = job.services.catalog();
     let export = job
@@ -186,6 +187,7 @@ impl Export {
             schema,
             sequence_values,
         } = snapshot;
+        check_not_hidden(&schema)?;
         let mut schema = schema.without_imports();
         // The mode belongs to the replicas, which a backup does not have.
         schema.native = Default::default();

@@ -108,6 +108,9 @@ pub struct Head {
     /// Whether the backup leaves out tables that were being imported, to which the log refers.
     #[serde(rename = "lacks_arrivals")]
     pub lacks_imports: bool,
+    /// What the source has and the backup [does not](crate::lacks), such as a procedure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
 }
 
 /// Everything in a backup but the rows.

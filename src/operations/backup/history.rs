@@ -6,9 +6,10 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
 use pyql_endpoint::Delivery;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, delivery};
-use pyql_engine::source::message::is_reimport;
+use pyql_engine::source::message::accepts_direct_writes;
 use pyql_raft::command::{Command, SchemaEntry};
 use pyql_raft::{Log, LogEntry, Logs};
 use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
@@ -175,7 +176,17 @@ pub fn has_unlogged_rows(entry: &SchemaEntry) -> bool {
         _ => false,
     };
     let later = entry.then.iter().flat_map(|step| &step.changes);
-    is_reimport(&entry.changes) || entry.changes.iter().chain(later).any(imports_in_place)
+    accepts_direct_writes(&entry.changes) || entry.changes.iter().chain(later).any(imports_in_place)
+}
+
+/// Fails with 55000 if a replay has ended while an import hides the tables. The result would be empty,
+/// although the source had rows.
+pub(super) fn check_not_hidden(schema: &Schema) -> Result<()> {
+    if schema.is_hidden() {
+        let error = unreachable("the database was importing its source, and lacked its rows");
+        return Err(error.hint("Restore to a time after the import."));
+    }
+    Ok(())
 }
 
 /// Visits the entries after an index, up to `end`.

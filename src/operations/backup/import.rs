@@ -26,17 +26,24 @@ type SharedStage = Arc<Mutex<Stage>>;
 
 /// Answers the calls of a restore until it is done. If loading fails, it can be tried again.
 pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Result<()> {
-    RestoreTarget::find(&job.services.catalog(), &*job.user()?, restore)?;
+    let target = RestoreTarget::find(&job.services.catalog(), &*job.user()?, restore)?;
+    if let RestoreTarget::New { name, .. } = &target {
+        job.services.group.parts.check_not_proxied(name, None)?;
+    }
     let (stage, mut hold) = receive(job, restore, calls).await?;
     let mut staged = None;
     loop {
         let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
-        if !matches!(call, JobCall::Finish) {
+        let consent = match call {
+            JobCall::Finish(consent) => Some(consent),
+            JobCall::Check => None,
             // The last part may come twice.
-            let is_repeated = matches!(call, JobCall::Write(_));
-            let _ = reply.send(is_repeated.then(Vec::new).ok_or_else(wrong_call));
-            continue;
-        }
+            JobCall::Write(_) | JobCall::Read(_) => {
+                let is_repeated = matches!(call, JobCall::Write(_));
+                let _ = reply.send(is_repeated.then(Vec::new).ok_or_else(wrong_call));
+                continue;
+            }
+        };
         job.begin("checking", "");
         let _ = reply.send(Ok(Vec::new()));
         let ready = match staged.take() {
@@ -44,7 +51,8 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
             None => complete(job, restore, &stage).await?,
         };
         drop(hold.take());
-        match load(job, restore, staged.insert(ready)).await {
+        match load(job, restore, staged.insert(ready), consent.as_ref()).await {
+            Ok(()) if consent.is_none() => {}
             Ok(()) => return Ok(()),
             Err(error) => job.update(|progress| progress.failure = Some(JobFailure::from(&error))),
         }
@@ -159,6 +167,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
     let system = job.services.system().schema().clone();
     job.work(move || {
         let source = stage.lock().open()?;
+        history::check_not_hidden(&source.schema)?;
         let schema = if source.schema.version == definitions.schema.version {
             definitions.schema.clone()
         } else {
@@ -170,6 +179,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
                 schema,
                 ..definitions
             },
+            false,
         )
     })
     .await
@@ -185,6 +195,7 @@ async fn replay(
     let log = &history::source_log(&job.services.group.parts.logs, head).await?;
     wait_for_refusals(&job.services, log, head.cluster).await?;
     let history = History::find(log, head, at).await?;
+    let had_source = log.with_cluster(|cluster| cluster.schema.source.is_some()) == Some(true);
     let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?
         && let Some(last) = entries.last().map(|entry| entry.index)
@@ -198,7 +209,7 @@ async fn replay(
             .filter_map(|entry| history.delivery(log, entry));
         let deliveries: Vec<_> = deliveries.into_iter().collect();
         let stage = stage.clone();
-        job.work(move || stage.lock().apply(&deliveries, last))
+        job.work(move || stage.lock().apply(&deliveries, last, had_source))
             .await?;
         after = last;
         told.set(after.0 - head.index.0, history.end.0 - head.index.0);

@@ -10,7 +10,8 @@ use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
-use pyql_catalog::{Catalog, User};
+use pyql_catalog::User;
+use pyql_catalog::consent::Consent;
 use pyql_endpoint::CopyProgress;
 use pyql_manager::GroupServices;
 use pyql_types::id::UserId;
@@ -37,8 +38,10 @@ pub enum JobCall {
     Read(u32),
     /// Adds a part to a restore.
     Write(Vec<u8>),
-    /// Begins to load a restore that has all parts.
-    Finish,
+    /// Begins the checks of a restore that has all parts, which end with [`JobProgress::findings`].
+    Check,
+    /// Begins to load a restore that has all parts. A database with a source needs the consent.
+    Finish(Consent),
 }
 
 pub(super) type Reply = oneshot::Sender<Result<Vec<u8>>>;
@@ -88,7 +91,8 @@ impl Job {
             parts: 0,
             failure: None,
             notes: Vec::new(),
-            overwrites: overwritten(&services.catalog(), user, &request),
+            findings: Vec::new(),
+            overwrites: overwritten(services, user, &request),
         };
         let job = Job {
             id,
@@ -239,14 +243,21 @@ fn client_has_gone() -> Error {
 }
 
 /// The database whose contents a request replaces, if the user may do that.
-fn overwritten(catalog: &Catalog, user: &User, request: &JobRequest) -> Option<ExistingDatabase> {
+fn overwritten(
+    services: &GroupServices,
+    user: &User,
+    request: &JobRequest,
+) -> Option<ExistingDatabase> {
     let JobRequest::Restore(restore) = request else {
         return None;
     };
+    let catalog = &services.catalog();
     match RestoreTarget::find(catalog, user, restore).ok()? {
-        RestoreTarget::Existing { id, .. } => {
-            Some(ExistingDatabase::of(catalog, catalog.cluster(id)?))
-        }
+        RestoreTarget::Existing { id, .. } => Some(ExistingDatabase::of(
+            services,
+            catalog,
+            catalog.cluster(id)?,
+        )),
         RestoreTarget::New { .. } => None,
     }
 }

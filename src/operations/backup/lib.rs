@@ -7,7 +7,8 @@
 //! A restore (`import`) trusts nothing in the parts. It checks the definitions (`check`),
 //! parses the values, and collects the rows in a file (`stage`), to which it may apply the
 //! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
-//! (`load`). Replicas apply it like any other that creates and fills tables.
+//! (`load`). Replicas apply it like any other that creates and fills tables. A data cluster
+//! with a source keeps what is unchanged instead (`in_place`).
 //!
 //! A `clone` takes the snapshot of a backup, and loads it like a restore.
 //!
@@ -24,12 +25,15 @@
 pub mod catalog;
 mod changes;
 mod check;
+mod chunks;
 mod clone;
 pub mod export;
 pub mod format;
 pub mod history;
 mod import;
+mod in_place;
 pub mod job;
+pub mod lacks;
 mod load;
 pub mod message;
 pub mod point_in_time;
@@ -43,6 +47,9 @@ mod rows;
 mod salvage;
 pub mod snapshot;
 mod stage;
+mod transaction;
+pub mod verify;
+mod violations;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

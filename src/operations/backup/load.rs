@@ -4,32 +4,26 @@
 //! entry, which drops these and creates the new ones, makes writers wait.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result};
 use pyql_binder::constant_context;
-use pyql_catalog::change::SchemaStep;
 use pyql_catalog::collation::Definition;
+use pyql_catalog::consent::Consent;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
 use pyql_manager::budget;
 use pyql_manager::restoring::{drop_unfinished, restoring_name};
-use pyql_parser::command::Isolation;
-use pyql_raft::command::{CatalogCommand, ChunkList, SchemaEntry};
+use pyql_raft::command::CatalogCommand;
 use pyql_replication::cluster::DataCluster;
-use pyql_replication::transaction::{OpenTransaction, ReadState, WaitLimits};
-use pyql_transaction::chunks::{ENTRY_BYTES_MAX, abandon, log_restored_chunk};
-use pyql_transaction::commit::{CommitContent, CommitRequest};
-use pyql_transaction::lock::{Contended, LockKey, Mode};
+use pyql_sqlite::violations::Violation;
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, ObjectId};
-use pyql_types::value::estimated_bytes;
-use pyql_types::write::Write;
 
 use super::changes::{after_rows, before_rows, removal};
 use super::check::rules_of;
+use super::chunks::ChunkWriter;
 use super::format::Definitions;
 use super::job::{Job, no_job};
 use super::message::Restore;
@@ -37,23 +31,34 @@ use super::privileges::{RestoreTarget, access_notes, with_own_roles};
 use super::renumber::Renumbering;
 use super::row_source::RowSource;
 use super::rows::{failed, key_of};
-
-/// The timeout for waiting for a transaction that uses the old tables.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+use super::transaction::{Content, RestoreTransaction, changed_meanwhile};
+use super::{in_place, violations};
 
 /// The checked contents of a restore.
 pub(super) struct StagedRestore {
     /// `None` once the rows of a clone are logged.
-    source: Arc<Mutex<Option<RowSource>>>,
-    definitions: Definitions,
-    rows: u64,
+    pub(super) source: Arc<Mutex<Option<RowSource>>>,
+    pub(super) definitions: Definitions,
+    /// The constraints that the rows violate.
+    pub(super) violations: Vec<Violation>,
+    pub(super) rows: u64,
     /// The size of the file, with its indexes.
     pub(super) bytes: u64,
 }
 
 impl StagedRestore {
-    pub(super) fn new(source: RowSource, definitions: Definitions) -> Result<StagedRestore> {
+    /// Searches the rows for violations, unless `is_checked` says that pyql has written them all.
+    pub(super) fn new(
+        mut source: RowSource,
+        definitions: Definitions,
+        is_checked: bool,
+    ) -> Result<StagedRestore> {
         Ok(StagedRestore {
+            violations: if is_checked {
+                Vec::new()
+            } else {
+                violations::find(&mut source, &definitions.schema)?
+            },
             rows: source.reader.count(&definitions.schema).map_err(failed)?,
             bytes: source.reader.bytes().map_err(failed)?,
             source: Arc::new(Mutex::new(Some(source))),
@@ -63,30 +68,49 @@ impl StagedRestore {
 }
 
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
-pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -> Result<()> {
+/// Without a `consent` it only makes the checks of a restore [in place](in_place).
+pub(super) async fn load(
+    job: &Job,
+    restore: &Restore,
+    staged: &StagedRestore,
+    consent: Option<&Consent>,
+) -> Result<()> {
     let services = &job.services;
-    let admin = &services.admin().on_behalf_of(vec![job.user]);
     let catalog = services.catalog();
     let user = job.user()?;
     let target = RestoreTarget::find(&catalog, &user, restore)?;
-    let (schema, mut notes) = with_own_roles(
+    let (mut schema, mut notes) = with_own_roles(
         &staged.definitions,
         &catalog,
         (&user, target.owner()),
         restore,
     )?;
-    let replace = |cluster| {
-        Box::pin(replace(
-            job,
-            Some((restore, &target)),
-            cluster,
-            (staged, &schema),
-        ))
+    let existing = match &target {
+        RestoreTarget::Existing { id, .. } => services.group.parts.led(*id),
+        RestoreTarget::New { .. } => None,
     };
+    if let Some(cluster) = existing
+        && cluster.definition()?.schema.source.is_some()
+    {
+        let request = in_place::Request {
+            job,
+            restore: (restore, &target),
+            staged,
+            consent,
+        };
+        notes.extend(Box::pin(request.run(cluster, schema)).await?);
+        job.update(|progress| progress.notes = notes);
+        return Ok(());
+    }
+    if consent.is_none() {
+        return Ok(());
+    }
+    notes.extend(violations::relax(&mut schema, &staged.violations));
     match &target {
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
-            replace(cluster.clone()).await?;
+            let requested = Some((restore, &target));
+            Box::pin(replace(job, requested, cluster.clone(), (staged, &schema))).await?;
             notes.extend(
                 cluster
                     .definition()
@@ -94,27 +118,9 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
                     .flat_map(|definition| replica_notes(definition)),
             );
         }
-        RestoreTarget::New { name, owner } => {
-            let hidden = restoring_name(services.runtime().random_u64());
-            let filled = async {
-                let id = admin
-                    .create_unchecked(
-                        &hidden,
-                        *owner,
-                        Some(services.node()),
-                        declared_locale(&schema),
-                    )
-                    .await?;
-                let first = services.node_services.first_term(id).await?;
-                let _lead = first.group.pin_leadership();
-                replace(first.cluster.get()?).await?;
-                notes.extend(set_defaults(job, id, &staged.definitions).await?);
-                admin.rename_cluster(id, name).await
-            };
-            let filled = filled.await;
-            // If this fails too, its leader drops it.
-            let _ = drop_unfinished(&services.group, &hidden).await;
-            filled?;
+        RestoreTarget::New { name, .. } => {
+            let contents = (staged, &schema);
+            notes.extend(Box::pin(create(job, (restore, &target), name, contents)).await?);
             notes.extend(access_notes(&staged.definitions, name));
         }
     }
@@ -127,6 +133,39 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
     Ok(())
 }
 
+/// Fills a new data cluster, and then gives it its name. Returns the notes.
+async fn create(
+    job: &Job,
+    requested: (&Restore, &RestoreTarget),
+    name: &str,
+    (staged, schema): (&StagedRestore, &Schema),
+) -> Result<Vec<String>> {
+    let services = &job.services;
+    let admin = services.admin().on_behalf_of(vec![job.user]);
+    let hidden = restoring_name(services.runtime().random_u64());
+    let filled = async {
+        let node = Some(services.node());
+        let created =
+            admin.create_unchecked(&hidden, requested.1.owner(), node, declared_locale(schema));
+        let id = created.await?;
+        let first = services.node_services.first_term(id).await?;
+        let _lead = first.group.pin_leadership();
+        Box::pin(replace(
+            job,
+            Some(requested),
+            first.cluster.get()?,
+            (staged, schema),
+        ))
+        .await?;
+        let notes = set_defaults(job, id, &staged.definitions).await?;
+        admin.rename_cluster(id, name).await.map(|()| notes)
+    };
+    let filled = filled.await;
+    // If this fails too, its leader drops it.
+    let _ = drop_unfinished(&services.group, &hidden).await;
+    filled
+}
+
 /// Returns the notes for the owner of external replicas after a restore in place.
 fn replica_notes(cluster: &ClusterState) -> Vec<String> {
     let mut notes = Vec::new();
@@ -137,18 +176,23 @@ fn replica_notes(cluster: &ClusterState) -> Vec<String> {
     {
         notes.push("the tables in external replicas are new: privileges, indexes and views that you had added there must be created again".to_owned());
     }
+    notes.extend(lagging_notes(cluster));
+    notes
+}
+
+/// Returns a note for each replica that gets a restore later.
+pub(super) fn lagging_notes(cluster: &ClusterState) -> impl Iterator<Item = String> {
     let behind = cluster
         .replicas
         .values()
         .filter(|replica| replica.state != ReplicaState::InSync);
-    notes.extend(behind.map(|replica| {
+    behind.map(|replica| {
         format!(
             "replica {} ({}) is not in sync, and gets the rows when it is repaired",
             replica.id,
             replica.location.engine().name()
         )
-    }));
-    notes
+    })
 }
 
 /// Restores the default settings, and returns notes on those that are left out.
@@ -182,81 +226,49 @@ pub(super) async fn replace(
     cluster: Arc<DataCluster>,
     (staged, schema): (&StagedRestore, &Schema),
 ) -> Result<()> {
-    let transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
-    let limits = WaitLimits {
-        cancel: job.cancel.clone(),
-        lock_timeout: Some(LOCK_TIMEOUT),
-        session: cluster.locks.new_owner(),
-    };
-    let lock = |key| {
-        transaction.lock(
-            key,
-            Mode::Update,
-            ReadState::Fresh,
-            Contended::Wait,
-            &limits,
-        )
-    };
-    job.begin("waiting for other transactions", "");
-    lock(LockKey::schema()).await?;
-    let old = cluster.definition()?.schema.clone();
+    let transaction = RestoreTransaction::begin(job, &cluster).await?;
+    let old = transaction.old.clone();
+    if old.source.is_some() {
+        return Err(changed_meanwhile());
+    }
     let ids = Renumbering::new(schema, &old)?;
-    let mut entry = entry(&cluster, &old, &ids.schema(schema))?;
-    let changes = entry.all_changes();
+    // Only a source can use them.
+    let new = Schema {
+        originals: Default::default(),
+        ..ids.schema(schema)
+    };
+    let steps = [
+        [removal(&old), before_rows(&new)].concat(),
+        after_rows(&new),
+    ];
+    // Changes that do not apply are refused before any rows are loaded.
+    let changes = steps.concat();
+    old.apply(&changes)?;
     let names = cluster.replicas.names();
     names.check_names(&old, &[], &changes).await?;
     let growth = growth(job, &cluster, staged).await?;
-    let of = cluster.ids.next();
-    let prepared = async {
-        let chunks = Vec::new();
-        let chunks = log_rows(job, &cluster, staged, &ids, ChunkList { of, chunks }).await?;
-        // A restore can be tried again, but a clone must not keep its template's snapshot.
-        if requested.is_none() {
-            *staged.source.lock() = None;
-        }
-        job.begin("waiting for other transactions", "");
-        for table in old.tables.keys() {
-            lock(LockKey::table(*table)).await?;
-        }
-        job.confirm_client().await?;
-        // Privileges and names may have changed in the meantime.
-        if let Some((restore, target)) = requested
-            && RestoreTarget::find(&job.services.catalog(), &*job.user()?, restore)? != *target
-        {
-            let message = "the data cluster was changed during the restore";
-            return Err(Error::unavailable(message));
-        }
-        Ok(chunks)
-    };
-    match prepared.await {
-        Ok(chunks) => entry.chunks = Some(chunks).filter(|list| !list.chunks.is_empty()),
-        Err(error) => {
-            abandon(&cluster.log, of).await;
-            return Err(error);
-        }
+    let mut chunks = transaction.begin_chunks();
+    let filled = log_rows(job, &cluster, staged, &ids, &mut chunks).await;
+    // A restore can be tried again, but a clone must not keep its template's snapshot.
+    if requested.is_none() {
+        *staged.source.lock() = None;
     }
-    job.begin("applying on the replicas", "");
-    // The log remembers ids only for a limited number of entries.
-    entry.id = cluster.ids.next();
-    let tables_in_chunks = schema.tables.keys().map(|id| ids.table(*id)).collect();
-    let order = CommitRequest {
-        id: entry.id,
-        content: CommitContent::Schema {
-            entry: Box::new(entry),
-            tables_in_chunks,
-        },
+    let content = Content {
+        chunks: transaction.end_chunks(chunks, filled, requested).await?,
+        steps,
+        tables: new.tables.keys().copied().collect(),
         growth,
-        user: None,
-        schema: old,
-        read: None,
         sequence_values: sequence_values(&staged.definitions, &ids),
-        idempotency_record: None,
     };
-    transaction.commit_order(order, &job.cancel).await
+    transaction.commit(content).await
 }
 
 /// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
-async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Result<u64> {
+pub(super) async fn growth(
+    job: &Job,
+    cluster: &DataCluster,
+    staged: &StagedRestore,
+) -> Result<u64> {
     // The last measurement may be a second old.
     budget::measure_storage(&job.services.group.parts).await;
     let storage = &cluster.sequencer.storage;
@@ -267,34 +279,10 @@ async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Res
     storage.check(growth).map(|()| growth)
 }
 
-/// The entry that turns one schema into another, without its chunks.
-fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
-    if old.source.is_some() {
-        let message = "cannot restore in place while the data cluster has a source";
-        let hint = "Restore under another name, or remove the source with pyql.remove.";
-        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
-    }
-    let entry = SchemaEntry {
-        cluster: cluster.id,
-        id: cluster.ids.next(),
-        before: old.version,
-        changes: [removal(old), before_rows(new)].concat(),
-        writes: Vec::new(),
-        then: vec![SchemaStep {
-            changes: after_rows(new),
-            ..SchemaStep::default()
-        }],
-        chunks: None,
-        sequence_values: Vec::new(),
-        settled: None,
-        idempotency_records: Vec::new(),
-    };
-    // Changes that do not apply are refused before any rows are loaded.
-    old.apply(&entry.all_changes())?;
-    Ok(entry)
-}
-
-fn sequence_values(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectId, SequenceValue)> {
+pub(super) fn sequence_values(
+    definitions: &Definitions,
+    ids: &Renumbering,
+) -> Vec<(ObjectId, SequenceValue)> {
     let sequence_value = |id| definitions.sequence_values.get(id).copied();
     let sequences = definitions.schema.sequences.iter();
     sequences
@@ -307,14 +295,14 @@ fn sequence_values(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectI
         .collect()
 }
 
-/// Logs all rows as chunks, and adds these to a list.
+/// Logs all rows as chunks.
 async fn log_rows(
     job: &Job,
     cluster: &DataCluster,
     staged: &StagedRestore,
     ids: &Renumbering,
-    mut list: ChunkList,
-) -> Result<ChunkList> {
+    chunks: &mut ChunkWriter<'_>,
+) -> Result<()> {
     let told = job.begin("loading", "rows");
     let mut done = 0;
     let definition = cluster.definition()?;
@@ -322,12 +310,6 @@ async fn log_rows(
         .replicas
         .values()
         .any(|replica| replica.engine != EngineKind::Sqlite);
-    let of = list.of;
-    let log = |position: usize, writes: Vec<Write>| async move {
-        log_restored_chunk(&cluster.log, cluster.id, (of, position), &writes).await
-    };
-    let mut writes = Vec::new();
-    let mut bytes = 0;
     for table in staged.definitions.schema.tables.values() {
         let id = ids.table(table.id);
         let mut after = None;
@@ -336,35 +318,17 @@ async fn log_rows(
         {
             (after, done) = (Some(key_of(table, last)), done + rows.len() as u64);
             for row in rows {
-                let size = estimated_bytes(&row);
-                if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
-                    job.check_client()?;
-                    let chunk = log(list.chunks.len(), std::mem::take(&mut writes)).await?;
-                    list.chunks.push(chunk);
-                    bytes = 0;
-                }
-                bytes += size;
-                match writes.last_mut() {
-                    Some(Write::Insert { table, rows }) if *table == id => rows.push(row),
-                    _ => writes.push(Write::Insert {
-                        table: id,
-                        rows: vec![row],
-                    }),
-                }
+                chunks.insert(id, row).await?;
             }
             told.set(done, staged.rows);
         }
-    }
-    if !writes.is_empty() {
-        let chunk = log(list.chunks.len(), writes).await?;
-        list.chunks.push(chunk);
     }
     if done != staged.rows {
         return Err(Error::internal(
             "not all rows that were counted can be read",
         ));
     }
-    Ok(list)
+    Ok(())
 }
 
 /// Reads the rows after a key. Fails if a database of a replica could not index one.

@@ -1,12 +1,15 @@
 //! The JSON messages about backups and restores between clients and the leader.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::consent::Finding;
 use pyql_catalog::{Catalog, Cluster};
 use pyql_macros::Msgpack;
+use pyql_manager::GroupServices;
 use pyql_manager::clones::CloneOrder;
 use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
+use super::in_place::is_empty;
 use super::point_in_time::Occurrence;
 
 /// The SQLSTATE of the error for a job that the leader does not have, or no longer has.
@@ -70,6 +73,9 @@ pub struct JobProgress {
     pub failure: Option<JobFailure>,
     /// Warnings about a backup, or what a restore has left out.
     pub notes: Vec<String>,
+    /// What the owner must accept before a restore changes a source.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// The database that a restore overwrites.
     pub overwrites: Option<ExistingDatabase>,
 }
@@ -83,11 +89,28 @@ pub struct ExistingDatabase {
     pub name: String,
     /// The approximate size.
     pub bytes: u64,
+    /// Whether a restore changes a source. A node without the database's log says so of every database
+    /// with an external replica.
+    #[serde(default)]
+    pub has_source: bool,
+    /// Whether the database is known to have no tables, views, routines or sequences.
+    #[serde(default)]
+    pub is_empty: bool,
 }
 
 impl ExistingDatabase {
-    pub(super) fn of(catalog: &Catalog, cluster: &Cluster) -> ExistingDatabase {
+    pub(super) fn of(
+        services: &GroupServices,
+        catalog: &Catalog,
+        cluster: &Cluster,
+    ) -> ExistingDatabase {
+        let log = services.group.parts.logs.get(cluster.id);
+        let schema = log.and_then(|log| log.with_cluster(|state| state.schema.clone()));
         ExistingDatabase {
+            has_source: schema
+                .as_ref()
+                .map_or(!cluster.joined.is_empty(), |schema| schema.source.is_some()),
+            is_empty: schema.is_some_and(|schema| is_empty(&schema)),
             id: cluster.id,
             name: catalog.qualified_name(cluster),
             bytes: cluster.group.report.storage_bytes,

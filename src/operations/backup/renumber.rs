@@ -29,23 +29,27 @@ pub(super) struct Renumbering(BTreeMap<u32, u32>);
 impl Renumbering {
     /// Nothing changes if `target` has never had an id of these relations.
     pub(super) fn new(schema: &Schema, target: &Schema) -> Result<Renumbering> {
-        let parts = schema.tables.values().flat_map(|table| table.objects());
-        let relations = schema
-            .tables
-            .keys()
-            .chain(schema.views.keys())
-            .map(|id| id.0);
-        let others = parts.chain(schema.sequences.keys().copied()).map(|id| id.0);
-        let old: BTreeSet<u32> = relations.chain(others).collect();
-        if old.first().is_none_or(|first| *first >= target.next_object) {
+        let first = relation_ids(schema).into_iter().next();
+        if first.is_none_or(|first| first >= target.next_object) {
             return Ok(Renumbering(BTreeMap::new()));
         }
+        Renumbering::keeping(schema, target, &BTreeMap::new())
+    }
+
+    /// The relations in `kept` get the ids that they have in `target`.
+    pub(super) fn keeping(
+        schema: &Schema,
+        target: &Schema,
+        kept: &BTreeMap<u32, u32>,
+    ) -> Result<Renumbering> {
+        let old = relation_ids(schema);
         let first = schema.next_object.max(target.next_object);
         if first as usize + old.len() > IDS_END as usize {
             let message = "the data cluster has no ids left; restore under a new name";
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let mut ids = Renumbering(old.into_iter().zip(first..).collect());
+        let new = old.into_iter().filter(|id| !kept.contains_key(id));
+        let mut ids = Renumbering(new.zip(first..).chain(kept.clone()).collect());
         for table in schema.tables.values().chain(schema.view_headings()) {
             let new = ids.heading(table).row_type_oid();
             if let Some((old, new)) = table.row_type_oid().zip(new) {
@@ -119,6 +123,7 @@ impl Renumbering {
                 |privileges| Arc::new(self.privileges(privileges)),
             ),
             authors: map(&old.authors, |oid| self.oid(*oid), Clone::clone),
+            originals: map(&old.originals, table, Arc::clone),
             ..old
         }
     }
@@ -183,7 +188,7 @@ impl Renumbering {
 
     fn view(&self, old: &Arc<View>) -> View {
         let mut view = owned(old);
-        view.id = self.table(view.id);
+        (view.id, view.rule) = (self.table(view.id), self.object(view.rule));
         if let ViewKind::Plain(heading) = &mut view.kind {
             *heading = Arc::new(self.heading(heading));
         }
@@ -271,6 +276,20 @@ impl Renumbering {
         }
         privileges
     }
+}
+
+/// The ids that a restore replaces.
+pub(super) fn relation_ids(schema: &Schema) -> BTreeSet<u32> {
+    let parts = schema.tables.values().flat_map(|table| table.objects());
+    let relations = schema.tables.keys().chain(schema.views.keys());
+    let others = parts.chain(schema.sequences.keys().copied()).map(|id| id.0);
+    // A schema reserves only the id of a view's rule, which must therefore stay above the view's own.
+    let rules = schema.views.values().map(|view| view.rule.0);
+    relations
+        .map(|id| id.0)
+        .chain(others)
+        .chain(rules)
+        .collect()
 }
 
 fn map<'a, K: 'a, V: 'a, M: FromIterator<(K, V)>>(

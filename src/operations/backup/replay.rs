@@ -18,9 +18,11 @@ use super::rows::failed;
 pub struct Replay(Writer);
 
 impl Replay {
-    /// Opens the SQLite file at `path` for writing.
-    pub fn open(path: &Path) -> Result<Replay> {
-        Writer::open(path, Index(0)).map(Replay).map_err(failed)
+    /// Opens the SQLite file at `path` for writing. `had_source` says that its data cluster has a
+    /// source, which the schema of a backup does not say.
+    pub fn open(path: &Path, had_source: bool) -> Result<Replay> {
+        let opened = Writer::open_for_replay(path, had_source);
+        opened.map(Replay).map_err(failed)
     }
 
     /// Applies the next entries of the data cluster, which are all up to an index.

@@ -61,6 +61,7 @@ impl Export {
                 .map_or(0, |duration| duration.as_micros() as i64),
             rows,
             lacks_imports: false,
+            lacks: Vec::new(),
         };
         // A restore finds the roles by their ids.
         let definitions = Definitions {

@@ -13,13 +13,16 @@ use pyql_endpoint::{CopyProgress, CopySource, Fault};
 use pyql_manager::GroupServices;
 use pyql_manager::source::Order;
 use pyql_replication::cluster::DataCluster;
+use pyql_replication::originals;
+use pyql_sqlite::transfer::TransferSource;
 use pyql_transaction::error::dropped;
 use pyql_types::id::Index;
 use tokio_util::sync::CancellationToken;
 
 use super::format::Head;
-use super::history;
 use super::row_source::RowSource;
+use super::rows::failed;
+use super::{history, lacks};
 
 /// The timeout for the replicas in sync to apply an entry.
 const STABLE_MAX: Duration = Duration::from_secs(60);
@@ -29,6 +32,9 @@ const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The timeout for getting the counters of a source that is followed.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+
+/// The words in the errors for a replica from which no snapshot could be taken.
+pub const COPY_FAILED: &str = "cannot be copied";
 
 /// What is needed to take a [`Snapshot`].
 pub struct SnapshotRequest<'a> {
@@ -46,7 +52,7 @@ pub struct SnapshotRequest<'a> {
 pub struct Snapshot {
     /// A file like that of an embedded replica.
     pub file: CopyFile,
-    /// It has no count of the rows yet.
+    /// Only [`take`] counts the rows.
     pub head: Head,
     /// The schema of the file, with the hidden tables of a source.
     pub schema: Arc<Schema>,
@@ -54,9 +60,26 @@ pub struct Snapshot {
     pub sequence_values: SequenceValues,
 }
 
-/// Copies the data cluster with all writes that were acknowledged before.
+/// Copies the data cluster for a backup, with all writes that were acknowledged before.
 pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
-    Ok(take_or_pin(request, false).await?.0)
+    let (mut snapshot, _) = for_backup(request, false).await?;
+    let count = move || {
+        let reader = TransferSource::open(snapshot.file.path()).map_err(failed)?;
+        snapshot.head.rows = reader.count(&snapshot.schema).map_err(failed)?;
+        Ok(snapshot)
+    };
+    request.cluster.runtime.blocking(count).await
+}
+
+/// Like [`take_or_pin`], after the source was asked for its definitions and for what stays in it.
+pub(super) async fn for_backup(
+    request: &SnapshotRequest<'_>,
+    may_pin: bool,
+) -> Result<(Snapshot, Option<RowSource>)> {
+    originals::save(&request.services.cluster.get()?, originals::BACKUP_WAIT).await;
+    let (mut snapshot, pinned) = take_or_pin(request, may_pin).await?;
+    snapshot.head.lacks = Box::pin(lacks::list(request.cluster, &snapshot.schema)).await;
+    Ok((snapshot, pinned))
 }
 
 /// Like [`take`]. With `may_pin`, a replica of this node is not copied. The rows must then be read
@@ -120,6 +143,7 @@ pub(super) async fn take_or_pin(
         time,
         rows: 0,
         lacks_imports: copy.schema.without_imports().tables.len() != copy.schema.tables.len(),
+        lacks: Vec::new(),
     };
     let snapshot = Snapshot {
         file: copy.file,
@@ -173,11 +197,11 @@ async fn copy(
 ) -> Result<(CopySource, Option<RowSource>)> {
     let cluster = request.cluster;
     let unusable = |reason: &dyn std::fmt::Display| {
-        Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
+        Error::unavailable(format!("replica {} {COPY_FAILED}: {reason}", replica.id))
     };
-    let failed = |fault| {
-        let message = "a replica cannot be copied; the leader's log says why";
-        Error::of_engine(SqlState::CANNOT_CONNECT_NOW, message, fault)
+    let failed = |fault: Fault| {
+        tracing::warn!(%fault, "replica {} {COPY_FAILED}", replica.id);
+        unusable(&"the leader's log says why")
     };
     let handle = cluster.replicas.handle(replica.id);
     let handle = handle.ok_or_else(|| unusable(&"it is not served yet"))?;

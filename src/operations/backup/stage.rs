@@ -19,7 +19,7 @@ use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
 use pyql_types::Row;
 use pyql_types::id::Index;
 
-use super::format::{BackupPart, Definitions, PartKind, damaged};
+use super::format::{BackupPart, Definitions, PartKind};
 use super::job::wrong_call;
 use super::reader::BackupReader;
 use super::replay::Replay;
@@ -97,23 +97,25 @@ impl Stage {
         Ok(())
     }
 
-    /// Builds the indexes, and so checks the unique keys. Then checks the foreign keys.
+    /// Builds the indexes, and so checks the unique keys over plain columns.
     pub(super) fn complete(&mut self) -> Result<()> {
         let builder = self.builder.take().ok_or_else(wrong_call)?;
         builder.finish().map_err(refused)?;
         let length = self.directory.1.disk().length(&self.path());
-        self.size.resize(length.unwrap_or(0))?;
-        match self.open()?.table_with_orphan().map_err(refused)? {
-            Some(table) => Err(damaged(format!("a row of {table} violates a foreign key"))),
-            None => Ok(()),
-        }
+        self.size.resize(length.unwrap_or(0))
     }
 
-    /// Applies the next entries of the data cluster, which are all up to an index.
-    pub(super) fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
+    /// Applies the next entries of the data cluster, which are all up to an index. See
+    /// [`Replay::open`] for `had_source`.
+    pub(super) fn apply(
+        &mut self,
+        entries: &[Delivery],
+        upto: Index,
+        had_source: bool,
+    ) -> Result<()> {
         let replay = match self.replay.take() {
             Some(replay) => replay,
-            None => Replay::open(&self.path())?,
+            None => Replay::open(&self.path(), had_source)?,
         };
         self.replay.insert(replay).apply(entries, upto)
     }
@@ -127,9 +129,12 @@ impl Stage {
 
 /// Converts the file's refusal of a definition, or of rows that violate a key.
 fn refused(error: StorageError) -> Error {
-    Error::of_engine(
-        SqlState::DATA_EXCEPTION,
-        "the contents of the backup cannot be stored",
-        error,
-    )
+    let message = "the contents of the backup cannot be stored";
+    match error.failure() {
+        Some(failure) => Error::new(
+            SqlState::DATA_EXCEPTION,
+            format!("{message}: {}", failure.message),
+        ),
+        None => Error::of_engine(SqlState::DATA_EXCEPTION, message, error),
+    }
 }

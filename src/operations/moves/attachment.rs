@@ -73,6 +73,7 @@ pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
         imported: BTreeMap::new(),
         progress_table: None,
         verification: None,
+        is_restoring: false,
         carried: Carried::default(),
         share: Share::default(),
     }
@@ -156,6 +157,7 @@ impl Migration {
             imported: BTreeMap::new(),
             progress_table: None,
             verification: None,
+            is_restoring: false,
             carried: Carried {
                 admin,
                 ..Carried::default()

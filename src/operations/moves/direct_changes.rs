@@ -3,7 +3,7 @@
 //!
 //! The source is suspended, examined and resumed. One log entry then replaces the definitions of the
 //! altered tables, without touching a row; see [`is_reimport`]. If that entry is not possible, the
-//! other tables are served all the same.
+//! other tables are served all the same, after a [mark](direct_writes_mark) for the archive.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::{Phase, Source};
 use pyql_engine::source::message::{
-    SourceError, SourceRequest, Suspension, SwitchStep, is_reimport,
+    SourceError, SourceRequest, Suspension, SwitchStep, direct_writes_mark, is_reimport,
 };
 use pyql_introspection::definitions::{Definitions, Importance};
 use pyql_replication::replica::RowCheck;
@@ -27,7 +27,7 @@ use pyql_types::id::{Index, TableId};
 use crate::arrival::keep_order;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
-use crate::work::ImportTransaction;
+use crate::work::{ImportTransaction, Statements};
 use crate::{carry, counters, define};
 
 /// How often, and at which interval, the entry is tried while the resumed replica opens.
@@ -59,19 +59,47 @@ impl Migration {
 
     /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
     pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
-        let cluster = self.site.cluster.clone();
-        let Some(reimport) = self.examine_suspended(named).await? else {
+        let Some((mut reimport, examined)) = self.examine_suspended(named).await? else {
             return Ok(());
         };
-        let mut failure = Failure::from(SourceError::Busy(
-            "the source does not serve yet".to_owned(),
-        ));
+        let logged = match examined {
+            Ok(definitions) => {
+                reimport.definitions = definitions;
+                self.log_once_open(&reimport).await
+            }
+            Err(failure) => Err(failure),
+        };
+        // The source goes on with its new rows, so no backup may be rolled forward past this point.
+        if logged.as_ref().is_err_and(Failure::is_lasting) {
+            Box::pin(self.log_direct_writes()).await?;
+        }
+        logged
+    }
+
+    async fn log_direct_writes(&self) -> Result<()> {
+        let cluster = &self.site.cluster;
+        for _ in 0..ATTEMPTS_MAX {
+            if !cluster.replicas.health.is_stalled() {
+                let mut statements = Statements::begin(&self.site)?;
+                let serving = statements.schema.source.clone();
+                let mark = direct_writes_mark(serving.ok_or_else(schema_has_changed)?);
+                statements.change(mark).await?;
+                return statements.commit().await;
+            }
+            cluster.runtime.sleep(ATTEMPT_PAUSE).await;
+        }
+        Err(not_open())
+    }
+
+    async fn log_once_open(&mut self, reimport: &Reimport<'_>) -> Result<()> {
+        let cluster = self.site.cluster.clone();
+        let mut failure = not_open();
         for _ in 0..ATTEMPTS_MAX {
             if self.site.schema()?.version != reimport.suspension.schema {
                 return Err(schema_has_changed());
             }
             if !cluster.replicas.health.is_stalled() {
-                failure = match Box::pin(self.log_reimport(&reimport)).await {
+                failure = match Box::pin(self.log_reimport(reimport)).await {
                     Err(failure) if !failure.is_lasting() => failure,
                     done => return done,
                 };
@@ -118,10 +146,11 @@ impl Migration {
         Ok(())
     }
 
+    /// Suspends and resumes the source. Also returns the definitions that it had in between.
     async fn examine_suspended<'a>(
         &self,
         named: Option<&'a [String]>,
-    ) -> Result<Option<Reimport<'a>>> {
+    ) -> Result<Option<(Reimport<'a>, Result<Option<Definitions>>)>> {
         let agent = self.agent()?;
         let number = self.site.source()?.number;
         let schema = self.site.adopted()?;
@@ -171,13 +200,13 @@ impl Migration {
         counters::pass_direct_writes(&self.site.cluster, &agent, &schema, suspension.next_key)
             .await?;
         agent.switch(number, SwitchStep::Resume).await?;
-        let definitions = definitions.transpose()?;
-        Ok(Some(Reimport {
+        let reimport = Reimport {
             suspension,
             named,
             stale,
-            definitions,
-        }))
+            definitions: None,
+        };
+        Ok(Some((reimport, definitions.transpose())))
     }
 
     async fn log_reimport(&mut self, reimport: &Reimport<'_>) -> Result<()> {
@@ -282,6 +311,10 @@ impl Migration {
         self.show_report(report);
         Ok(work)
     }
+}
+
+fn not_open() -> Failure {
+    SourceError::Busy("the source does not serve yet".to_owned()).into()
 }
 
 fn schema_has_changed() -> Failure {

@@ -466,6 +466,7 @@ fn parts(
         close_after: config.close_after,
         is_proxy: config.is_proxy,
         is_taking_over: config.is_proxy.into(),
+        proxied: Default::default(),
         led: Default::default(),
         join_turns: Default::default(),
         refused_copies: Default::default(),

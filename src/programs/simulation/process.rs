@@ -130,6 +130,7 @@ impl Process {
             measuring: Default::default(),
             is_proxy: false,
             is_taking_over: false.into(),
+            proxied: Default::default(),
             logs: logs.clone(),
             runtime,
         });

@@ -17,6 +17,7 @@ use pyql_parser::command::Isolation;
 use pyql_plan::Plan;
 use pyql_plan::statement::{Copy, CopyDirection, InsertSource, Statement};
 use pyql_replication::cluster::DataCluster;
+use pyql_replication::originals;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::{OpenTransaction, WaitLimits};
 use pyql_system_views::SessionObjects;
@@ -585,7 +586,13 @@ pub async fn commit(
     let unconfirmed = transaction
         .has_unconfirmed_reads()
         .then(|| transaction.cluster.replicas.clone());
+    let outdates_originals = !transaction.draft().changes().is_empty()
+        && (transaction.cluster.definition()).is_ok_and(|state| !state.schema.originals.is_empty());
+    let outdated = outdates_originals.then(|| transaction.cluster.clone());
     let index = transaction.commit(&wait_limits.cancel).await?;
+    if let Some(cluster) = outdated {
+        Box::pin(originals::save(&cluster, originals::BRIEF_WAIT)).await;
+    }
 
     // A transaction that logs nothing, such as `UPDATE 0`, has still told its client about rows.
     if let Some(replicas) = unconfirmed

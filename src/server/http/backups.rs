@@ -13,6 +13,7 @@ use pyql_backup::message::{JobRequest, NO_JOB};
 use pyql_base::error::Error;
 use pyql_base::limits::watchdog;
 use pyql_base::msgpack;
+use pyql_catalog::consent::Consent;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -33,6 +34,8 @@ pub(super) fn routes() -> Router {
         .route("/pyql/backups/{job}/parts/{number}", get(read_part))
         .route("/pyql/backups/{job}/parts", post(write_part))
         .route("/pyql/backups/{job}/finish", post(finish))
+        .route("/pyql/backups/{job}/check", post(check))
+        .route("/pyql/backups/{job}/confirm", post(confirm))
         .route(
             "/pyql/restore/catalog",
             get(directory).post(restore_catalog),
@@ -89,9 +92,31 @@ async fn write_part(
 }
 
 async fn finish(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) -> RouteResult {
+    begin_step(&http, &caller, id, JobCall::Finish(Consent::default())).await
+}
+
+async fn check(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) -> RouteResult {
+    begin_step(&http, &caller, id, JobCall::Check).await
+}
+
+/// Like [`finish`], with the names of the findings that the owner accepts.
+async fn confirm(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
+    let names = serde_json::from_slice(&body.0)
+        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    begin_step(
+        &http,
+        &caller,
+        id,
+        JobCall::Finish(Consent::new(names, false)),
+    )
+    .await
+}
+
+/// Passes a call to a restore, unless that still works on an earlier one.
+async fn begin_step(http: &Http, caller: &RestCaller, id: Uuid, call: JobCall) -> RouteResult {
     let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     if job.progress().is_waiting() {
-        job.call(JobCall::Finish).await.map_err(failure)?;
+        job.call(call).await.map_err(failure)?;
     }
     Ok(ok(&json!(job.progress())))
 }

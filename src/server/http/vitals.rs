@@ -48,6 +48,9 @@ pub struct Vitals {
     pub archive: Option<ArchiveVitals>,
     /// Why the node does not write to the store that the cluster expects.
     pub archive_mismatch: Option<String>,
+    /// The databases of which a proxy's directory has the only copy.
+    #[serde(default)]
+    pub only_in_directory: Vec<String>,
     /// Another cluster whose archive was in the store first.
     pub archive_other_cluster: Option<uuid::Uuid>,
     /// Where the node listens for PostgreSQL clients.
@@ -104,6 +107,7 @@ pub(super) async fn vitals(http: &Http) -> Vitals {
         memory: resident_bytes().map(|resident| [resident, machine_bytes()]),
         archive: ArchiveVitals::of(services),
         archive_mismatch: services.group.parts.archive_mismatch(),
+        only_in_directory: services.group.parts.only_in_directory(),
         archive_other_cluster: services.catalog().archive.other_cluster,
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,

@@ -514,6 +514,7 @@ impl WriterThread {
         if log_position.applied != source.index || log_position.checksum != source.checksum {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
+        pyql_sqlite::violations::expect_unique(source.file.path()).map_err(failed)?;
         // A later leader that calls from here on waits, and then finds a new incarnation.
         self.gate.check_term(source.term)?;
         self.restore_user_tables();

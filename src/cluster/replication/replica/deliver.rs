@@ -318,7 +318,10 @@ impl Sender {
         }
 
         // A reimport has no rows in the log, so only a copy can bring the changes to this replica.
-        if request.entries.iter().any(|entry| entry.is_reimport())
+        if request
+            .entries
+            .iter()
+            .any(|entry| entry.accepts_direct_writes())
             && !replicas.is_source(replica.id)
         {
             return self.fail_permanently(OUTDATED.to_owned(), true).await;

@@ -7,7 +7,7 @@ use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, content};
 use pyql_endpoint::{CopySource, DeliveryContent, Fault};
-use pyql_engine::source::message::is_reimport;
+use pyql_engine::source::message::accepts_direct_writes;
 use pyql_types::Value;
 use pyql_types::difference::ChangedKeys;
 use pyql_types::encode::encode_key;
@@ -84,7 +84,7 @@ impl Repair<'_> {
                     }
                     // The rows that were changed directly in the source are those to save.
                     Some(DeliveryContent::Schema(schema_entry))
-                        if is_reimport(&schema_entry.changes) => {}
+                        if accepts_direct_writes(&schema_entry.changes) => {}
                     // A schema change or a transaction in chunks may have
                     // written any row.
                     Some(_) => written.everything = true,

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Sequence, Table};
-use pyql_catalog::source::Phase;
+use pyql_catalog::source::{Phase, Source};
 use pyql_introspection::definitions::Definitions;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
@@ -85,6 +86,9 @@ pub enum SourceRequest {
     Published,
     /// Asks a mirror for [`SourceAnswer::Losses`]. An agent of version 0.5.0 does not know it.
     RehearseRelease,
+    /// Answered by [`SourceAnswer::Originals`] for the tables of the schema. An agent of version 0.5.0
+    /// does not know it.
+    Originals(Arc<Schema>),
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -175,6 +179,25 @@ pub fn is_reimport(changes: &[SchemaChange]) -> bool {
         if first.phase == Phase::Importing && second.phase == Phase::Serving)
 }
 
+/// The changes that only say that other programs have written to the source, which is `serving`.
+/// Unlike after a [reimport](is_reimport), the source still has to be examined.
+pub fn direct_writes_mark(serving: Arc<Source>) -> Vec<SchemaChange> {
+    let standby = Arc::new(Source {
+        phase: Phase::Standby,
+        ..Source::clone(&serving)
+    });
+    let both = [standby, serving].into_iter();
+    both.map(|source| SchemaChange::Source(Some(source)))
+        .collect()
+}
+
+/// Whether the source has rows after these changes that other programs have written, and that the
+/// log therefore lacks.
+pub fn accepts_direct_writes(changes: &[SchemaChange]) -> bool {
+    matches!(changes, [SchemaChange::Source(Some(first)), SchemaChange::Source(Some(second)), ..]
+        if first.hides_all() && second.phase == Phase::Serving)
+}
+
 /// A request about an open snapshot of the source.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
 pub enum SnapshotStep {
@@ -250,6 +273,8 @@ pub enum SourceAnswer {
     Published(BTreeMap<String, bool>),
     /// What a mirror would lack after a release.
     Losses(Losses),
+    /// The definitions of the requested tables that the source has.
+    Originals(BTreeMap<TableId, Original>),
 }
 
 /// Why a request was not carried out.

@@ -1,8 +1,10 @@
 //! Reads and changes the definitions of a source.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
+use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -18,6 +20,7 @@ use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
 use pyql_source::migration::Migrator;
 use pyql_source::views::VIEW_TIME_MAX;
+use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
 
 use super::capture::LoggedNames;
@@ -287,6 +290,10 @@ impl Catalog for SourceConnection {
             creation.insert(id, create.chain(own).collect());
         }
         Ok(creation)
+    }
+
+    async fn originals(&mut self, schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
+        super::migration::original::read(self, schema).await
     }
 
     fn migrator(&mut self) -> Option<&mut dyn Migrator> {

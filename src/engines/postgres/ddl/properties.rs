@@ -26,6 +26,7 @@ pub(super) fn translate(
         Remark::Text(_) if is_kept && matches!(on, CommentTarget::Namespace(_)) => Vec::new(),
         Remark::Text(text) => comment_on_target(on, text.as_deref(), schema),
         Remark::Properties(new) => properties(on, &step.before.properties_of(on), new, schema)?,
+        Remark::Original(_) => Vec::new(),
     });
     Ok(())
 }

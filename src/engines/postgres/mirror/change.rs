@@ -364,6 +364,7 @@ impl Editor<'_> {
         let part = Part::Remark(on);
         let statements = match remark {
             Remark::Text(text) => Ok(properties::comment_on_target(on, text.as_deref(), after)),
+            Remark::Original(_) => return Ok(()),
             Remark::Properties(new) => {
                 if let CommentTarget::Relation(id) = on {
                     self.account.set_due(Part::Durability(id.0));

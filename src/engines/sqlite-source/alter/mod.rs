@@ -8,6 +8,7 @@ mod constraints;
 mod defaults;
 mod definitions;
 mod expression;
+pub(crate) mod original;
 mod rebuild;
 mod retype;
 
@@ -80,11 +81,14 @@ fn changed_table(step: SchemaStep<'_>) -> Translation<Option<&Arc<Table>>> {
         .stays_in_cluster(),
         _ => false,
     };
-    if is_only_in_pyql || step.stays_in_cluster() || retype::is_restated(step) {
+    let is_restated = retype::is_restated(step) || original::restates_key(step);
+    if is_only_in_pyql || step.stays_in_cluster() || is_restated {
         return Ok(None);
     }
     step.keeps_limits()?;
-    step.declares_no_collation()?;
+    if step.original().is_none() {
+        step.declares_no_collation()?;
+    }
     let table = step
         .change
         .table()
@@ -101,6 +105,7 @@ pub(super) fn check(step: SchemaStep<'_>) -> Translation<()> {
     };
     let new = Definitions::new(step.after, table);
     match step.change {
+        SchemaChange::CreateTable(_) if step.original().is_some() => Ok(()),
         SchemaChange::CreateTable(_) => new.create_table().map(drop),
         SchemaChange::AddColumn { column, .. } => new.column(column).map(drop),
         SchemaChange::SetDefault { column, .. } => new.default(new.find(*column)?).map(drop),
@@ -140,6 +145,9 @@ impl Migration {
             return Ok(());
         };
         let Some(old) = step.before.table(table.id) else {
+            if let Some(saved) = step.original() {
+                return original::create(connection, table, saved);
+            }
             let sql = Definitions::new(step.after, table).create_table()?;
             return Ok(connection.execute_batch(&sql)?);
         };

@@ -7,6 +7,7 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 
+use pyql_catalog::schema::Schema;
 use pyql_catalog::schema::Table;
 use pyql_executor::layout::Layout;
 use pyql_vfs::work;
@@ -20,6 +21,8 @@ use crate::row_log::RowLogs;
 pub(crate) struct ApplyConnection {
     connection: Connection,
     kind: DatabaseKind,
+    /// Set if the file is a backup to which the log is applied.
+    pub(crate) replay: Option<ReplayedFile>,
     pub(crate) format: FileFormat,
     row_logs: RefCell<RowLogs>,
     /// Whether the file may have [loose trees](crate::loose) that nothing uses, or tombstones.
@@ -38,6 +41,13 @@ pub(crate) enum DatabaseKind {
     Users,
     /// A copy of some or all rows, which has no writer.
     Copy,
+}
+
+/// A backup to which the log is applied.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplayedFile {
+    /// Whether the data cluster has a source, although the file's schema does not say so.
+    pub(crate) had_source: bool,
 }
 
 /// An injected failure for tests: after `after` statements, the next one fails with `code`.
@@ -72,12 +82,23 @@ impl ApplyConnection {
         ApplyConnection {
             connection,
             kind,
+            replay: None,
             format,
             row_logs: RefCell::default(),
             tombstone_bytes: Cell::new(0),
             has_garbage: Cell::new(kind == DatabaseKind::Embedded),
             #[cfg(test)]
             injection: RefCell::new(None),
+        }
+    }
+
+    /// Whether rows may share the entry of a side table. A source has no such tables, so the leader has
+    /// decided that its rows differ, perhaps by the source's own idea of `lower`.
+    pub(crate) fn accepts_shared_entries(&self, schema: &Schema) -> bool {
+        let has_source = schema.source.is_some();
+        match self.replay {
+            Some(file) => file.had_source || has_source || schema.native.is_on(),
+            None => self.kind == DatabaseKind::Copy && has_source,
         }
     }
 

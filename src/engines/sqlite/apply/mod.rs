@@ -47,7 +47,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::build::{Build, Builds};
 use super::schema;
 
-pub(super) use database::{ApplyConnection, DatabaseKind};
+pub(super) use database::{ApplyConnection, DatabaseKind, ReplayedFile};
 #[cfg(test)]
 pub(super) use database::{Injection, InjectionMode};
 pub(super) use entries::StoredEntries;

@@ -351,7 +351,7 @@ impl<'a> TransactionApplier<'a> {
         // The old entries leave the side tables first, or the row would conflict with itself.
         self.need(table, Some(&before), Some(after));
         if table.has_side_tables() {
-            side::leave(self.database, table, &before)?;
+            side::leave(self.database, self.tables.schema(), table, &before)?;
         }
 
         let own: Vec<Value> = table
@@ -410,7 +410,7 @@ impl<'a> TransactionApplier<'a> {
         self.need(table, Some(&before), None);
         self.log_row(table, [Some(&before), None])?;
         if table.has_side_tables() {
-            side::leave(self.database, table, &before)?;
+            side::leave(self.database, self.tables.schema(), table, &before)?;
         }
         let key = table
             .key
@@ -437,7 +437,7 @@ impl<'a> TransactionApplier<'a> {
         if !table.has_side_tables() {
             return Ok(());
         }
-        match side::enter(self.database, table, row)? {
+        match side::enter(self.database, self.tables.schema(), table, row)? {
             EntryInsertion::Yes => Ok(()),
             EntryInsertion::Taken => {
                 let own: Vec<Value> = table.key.iter().map(|p| row[*p].clone()).collect();

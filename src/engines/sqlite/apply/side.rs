@@ -33,6 +33,7 @@ pub(super) enum EntryInsertion {
 /// Adds the entries of a new row.
 pub(super) fn enter(
     database: &ApplyConnection,
+    schema: &Schema,
     table: &StoredTable,
     row: &[Value],
 ) -> StepResult<EntryInsertion> {
@@ -46,6 +47,7 @@ pub(super) fn enter(
         let sql = format!("INSERT INTO {} VALUES (?1, ?2)", quote(side));
         match database.execute(&sql, params![encode_key(&values), owner(table, row)]) {
             Ok(_) => {}
+            Err(error) if is_constraint(&error) && database.accepts_shared_entries(schema) => {}
             Err(error) if is_constraint(&error) => return Ok(EntryInsertion::Taken),
             Err(error) => return Err(error.into()),
         }
@@ -54,13 +56,15 @@ pub(super) fn enter(
 }
 
 /// Fills a side table with the entries of all existing rows. Rows that no node has seen before
-/// need `limits`, which then bound the work for each.
+/// need `limits`, which then bound the work for each. With `may_share`, an entry that several rows
+/// have goes to the first, and [`crate::violations`] finds the others.
 pub(crate) fn fill(
     database: &ApplyConnection,
     table: &Arc<Table>,
     schema: &Arc<Schema>,
     index: &Index,
     limits: Option<&Limits>,
+    may_share: bool,
 ) -> Result<(), StorageError> {
     let failed = StorageError::of;
     let entries = SideEntries::new(index, table, schema).map_err(failed)?;
@@ -78,7 +82,8 @@ pub(crate) fn fill(
         quote(&table.storage_name())
     );
     let insert = format!(
-        "INSERT INTO {} VALUES (?1, ?2)",
+        "INSERT {}INTO {} VALUES (?1, ?2)",
+        if may_share { "OR IGNORE " } else { "" },
         quote(&side_table_name(index.id))
     );
     let mut statement = database.connection().prepare(&select)?;
@@ -132,9 +137,11 @@ impl<'c> SideLookup<'c> {
 /// Removes the entries of a row.
 pub(super) fn leave(
     database: &ApplyConnection,
+    schema: &Schema,
     table: &StoredTable,
     row: &[Value],
 ) -> StepResult<()> {
+    let may_lack = database.replay.is_some() || database.accepts_shared_entries(schema);
     for unique in &table.uniques {
         let Some(side) = &unique.side_table else {
             continue;
@@ -143,7 +150,7 @@ pub(super) fn leave(
             continue;
         };
         let sql = format!("DELETE FROM {} WHERE entry = ?1", quote(side));
-        if database.execute(&sql, [encode_key(&values)])? != 1 {
+        if database.execute(&sql, [encode_key(&values)])? != 1 && !may_lack {
             return Err(WriteError::Storage(format!(
                 "{} lacks an entry",
                 unique.name

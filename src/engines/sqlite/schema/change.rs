@@ -438,7 +438,8 @@ impl FileSchemaChange<'_> {
     fn create_side_table(&self, table: &Arc<Table>, index: &Index) -> Result<(), StorageError> {
         if has_side_table(index) {
             self.sql(&create_side_table(index.id))?;
-            fill_side_table(self.database, table, self.after, index, None)?;
+            let may_share = self.database.accepts_shared_entries(self.after);
+            fill_side_table(self.database, table, self.after, index, None, may_share)?;
         }
         Ok(())
     }

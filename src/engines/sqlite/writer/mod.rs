@@ -37,6 +37,7 @@ use super::format::FileFormat;
 use super::position;
 use super::watch::FileWatch;
 use super::{copy, file, stored_schema, user_file};
+use crate::apply::ReplayedFile;
 
 /// The number of prepared statements that are cached: a few for each table of a
 /// typical schema.
@@ -103,6 +104,14 @@ impl Writer {
     pub fn open_as(path: &Path, born: Index, format: FileFormat) -> Result<Writer, StorageError> {
         copy::finish_replacement(path)?;
         Writer::start(path, connect(path, format)?, born, DatabaseKind::Embedded)
+    }
+
+    /// Opens a backup to which the log is applied. `had_source` says that its data cluster has a
+    /// source, which the file's schema may lack.
+    pub fn open_for_replay(path: &Path, had_source: bool) -> Result<Writer, StorageError> {
+        let mut writer = Writer::open(path, Index(0))?;
+        writer.database.replay = Some(ReplayedFile { had_source });
+        Ok(writer)
     }
 
     /// Opens the file of a user, and makes it a replica if it is none.

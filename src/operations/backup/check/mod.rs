@@ -94,7 +94,8 @@ fn with_resolved_names(schema: Schema) -> Result<Schema> {
     })
 }
 
-fn check_ids(schema: &Schema) -> Result<()> {
+/// The ids of all objects.
+pub(super) fn all_ids(schema: &Schema) -> Vec<u32> {
     let mut ids: Vec<u32> = schema
         .created_namespaces
         .iter()
@@ -144,9 +145,13 @@ fn check_ids(schema: &Schema) -> Result<()> {
             .map(|policy| policy.id.0),
     );
     ids.extend(schema.default_grants.keys().map(|id| id.0));
+    ids
+}
+
+fn check_ids(schema: &Schema) -> Result<()> {
     let mut seen = HashSet::new();
     let is_wrong = |id: &u32| !(FIRST_USER_OID..IDS_END).contains(id) || !seen.insert(*id);
-    let wrong = ids.into_iter().find(is_wrong);
+    let wrong = all_ids(schema).into_iter().find(is_wrong);
     wrong.map_or(Ok(()), |id| {
         Err(damaged(format!("an object cannot have the id {id}")))
     })

@@ -158,6 +158,7 @@ impl Migration {
             imported: BTreeMap::new(),
             progress_table: None,
             verification: None,
+            is_restoring: false,
             carried: Carried {
                 admin: attachment.admin,
                 ..Carried::default()

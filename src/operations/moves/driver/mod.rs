@@ -16,6 +16,8 @@ use pyql_catalog::{ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError};
 use pyql_manager::source::{Order, Reply};
 use pyql_manager::{GroupHandle, GroupServices};
+use pyql_replication::originals;
+use pyql_types::id::SchemaVersion;
 use tokio::sync::mpsc;
 
 use crate::define::row_tables;
@@ -69,6 +71,7 @@ pub(crate) fn start(services: &GroupServices) {
             acceptance: None,
             was_stalled: false,
             examined: None,
+            originals_saved: None,
         };
         services
             .group
@@ -95,6 +98,8 @@ struct Driver {
     was_stalled: bool,
     /// When the replicas were last examined for native mode, and how many there were.
     examined: Option<(Instant, usize)>,
+    /// The schema for which the source was last asked for the definitions of its tables.
+    originals_saved: Option<SchemaVersion>,
 }
 
 impl Driver {
@@ -249,9 +254,25 @@ impl Driver {
 
     async fn serve(&mut self, source: &Source) -> Result<()> {
         self.migration.settle().await?;
+        self.save_originals().await?;
         let changed = self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
         self.show_error(refusal.or(changed).as_ref());
+        Ok(())
+    }
+
+    /// Logs the source's own definitions that a backup or a schema change has failed to log.
+    async fn save_originals(&mut self) -> Result<()> {
+        let site = &self.migration.site;
+        let schema = site.schema()?;
+        let is_backed_up =
+            self.group.parts.log_retention.is_archived || !schema.originals.is_empty();
+        if is_backed_up
+            && self.originals_saved != Some(schema.version)
+            && originals::save(&site.cluster, originals::BRIEF_WAIT).await
+        {
+            self.originals_saved = Some(schema.version);
+        }
         Ok(())
     }
 

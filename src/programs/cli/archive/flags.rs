@@ -83,7 +83,7 @@ pub(super) struct SourceFlags {
     #[arg(long, value_name = "UUID")]
     group: Option<Uuid>,
     #[command(flatten)]
-    s3: S3Flags,
+    pub(super) s3: S3Flags,
 }
 
 impl SourceFlags {

@@ -3,19 +3,21 @@
 mod choose;
 mod flags;
 mod restore;
+mod verify;
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use pyql_archive::Coverage;
 use pyql_archive::{Archive, inspect};
-use pyql_backup::format::{DAMAGED, shown_time};
+use pyql_backup::format::shown_time;
 use pyql_backup::point_in_time::{Occurrence, PointInTime};
-use pyql_base::error::{Error, Result};
+use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
 use pyql_base::terminal::printable;
 
 use super::backup::meter::{print_columns, say};
 use super::quantities::moment;
-use super::run::print;
 
 pub(super) use flags::ArchiveFlags;
 use flags::SourceFlags;
@@ -43,11 +45,18 @@ enum Action {
         #[arg(long, value_name = "TIME", value_parser = moment)]
         at: Option<i64>,
     },
-    /// Checks that no file of an archive is damaged or missing.
+    /// Checks that no file of an archive is damaged or missing, and that a restore accepts the latest
+    /// state of each database.
     #[command(
         after_help = "Examples:\n  pyql archive verify --from archive --key-file archive.key"
     )]
-    Verify(SourceFlags),
+    Verify {
+        #[command(flatten)]
+        source: SourceFlags,
+        /// A directory with room for two copies of the largest database [default: the temporary directory]
+        #[arg(long, value_name = "DIRECTORY")]
+        scratch: Option<PathBuf>,
+    },
     /// Restores users and databases to a point in time, into a running cluster.
     Restore(Box<restore::Restore>),
 }
@@ -56,7 +65,10 @@ impl ArchiveCommand {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let ran = match self.action {
             Action::List { source, at } => list(&source.archives(&runtime).await?, at).await,
-            Action::Verify(source) => verify(&source.archives(&runtime).await?).await,
+            Action::Verify { source, scratch } => {
+                let scratch = scratch.unwrap_or_else(std::env::temp_dir);
+                verify::run(&source.archives(&runtime).await?, &scratch, &runtime).await
+            }
             Action::Restore(restore) => restore.run(&runtime).await,
         };
         ran.map_err(|error| error.map_texts(printable))
@@ -106,28 +118,5 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
     }
     lines[1..].sort();
     print_columns(&lines);
-    Ok(())
-}
-
-async fn verify(archives: &[Archive]) -> Result<()> {
-    let mut files = 0;
-    let mut faults = 0;
-    for archive in archives {
-        let mut report = |error: Error| {
-            say(error.message());
-            faults += 1;
-        };
-        let mut notes = Vec::new();
-        files += inspect::verify(archive, &mut report, &mut notes).await?;
-        for note in notes {
-            say(&note);
-        }
-    }
-    if faults > 0 {
-        let message =
-            format!("the archive is damaged or incomplete; faults: {faults}, files: {files}");
-        return Err(Error::new(DAMAGED, message));
-    }
-    print(&format!("intact, {files} files\n"));
     Ok(())
 }

@@ -17,20 +17,26 @@ use pyql_archive::{Archive, excerpt};
 use pyql_backup::catalog::{CatalogRestore, GroupDirectory, RestoreStep, interim_name};
 use pyql_backup::export::Export;
 use pyql_backup::format::shown_time;
+use pyql_backup::message::ExistingDatabase;
 use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_backup::{check_name, message};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::{Catalog, Cluster};
+use pyql_manager::proxied_name_error;
 use pyql_store::invalid_argument;
 
 use super::choose::{ambiguous, choose, describe, last_time_before_drop, named};
 use super::flags::SourceFlags;
+use crate::backup::in_place::{InPlaceFlags, Permission};
 use crate::backup::meter::{Meter, say};
 use crate::backup::node::{BackupClient, NodeFlags};
-use crate::backup::parts::PartSource;
-use crate::backup::restore::{DRY_RUN, Mode, overwritten, restore_persistently, say_restored};
+use crate::backup::parts::{PartSource, scratch_directory};
+use crate::backup::restore::{
+    DRY_RUN, Mode, Order, overwritten, restore_persistently, say_restored,
+};
 use crate::quantities::{moment, occurrence};
+use crate::s3::S3Flags;
 
 /// The time for which a restore waits for the running cluster to archive the wanted time, and the
 /// pause between two looks.
@@ -44,7 +50,11 @@ Examples:
 
   # Restore one database as it was before a mistake, under a new name
   pyql archive restore --from archive --key-file archive.key --user admin --password-file password \\
-      --cluster ann/shop --as shop_before --at 2026-03-01T14:29:58+01";
+      --cluster ann/shop --as shop_before --at 2026-03-01T14:29:58+01
+
+  # Set a database back, with its source and its mirrors
+  pyql archive restore --from archive --key-file archive.key --user admin --password-file password \\
+      --cluster ann/shop --replace --at 2026-03-01T14:29:58+01";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -84,11 +94,14 @@ struct Wanted {
     /// A directory with room for the largest database [default: the temporary directory]
     #[arg(long, value_name = "DIRECTORY")]
     scratch: Option<PathBuf>,
+    #[command(flatten)]
+    in_place: InPlaceFlags,
 }
 
 /// A restore whose source and target are known.
 struct Restoring<'a> {
     flags: &'a Wanted,
+    s3: &'a S3Flags,
     node: BackupClient,
     target: GroupDirectory,
     archive: Archive,
@@ -97,15 +110,22 @@ struct Restoring<'a> {
 
 impl Restore {
     pub(super) async fn run(self, runtime: &Runtime) -> Result<()> {
-        let archives = self.source.archives(runtime).await?;
+        let mut archives = self.source.archives(runtime).await?;
         let node = self.node.connect(runtime)?;
         let target = node.directory().await?;
         let name = self.wanted.cluster.as_deref();
         let at = self.wanted.point_in_time();
+        let rebuilds = self.wanted.rebuilds(&target);
+        if rebuilds && at.is_end() && archives.len() > 1 {
+            archives.retain(|archive| archive.group != target.group);
+        }
         let (archive, mut old) = match choose(&archives, target.group, name, at).await? {
             // After a disaster recovery, the lost cluster has databases with the same names.
             (archive, _)
-                if self.wanted.replace && archives.len() > 1 && archive.group != target.group =>
+                if self.wanted.replace
+                    && !rebuilds
+                    && archives.len() > 1
+                    && archive.group != target.group =>
             {
                 return Err(ambiguous(&archives, target.group).await);
             }
@@ -150,6 +170,7 @@ impl Restore {
         }
         Restoring {
             flags: &self.wanted,
+            s3: &self.source.s3,
             node,
             target,
             archive,
@@ -192,6 +213,13 @@ impl Wanted {
         }
     }
 
+    /// Whether the restore fills the empty source of a new proxy. Nothing can be lost then, and the
+    /// proxy's own archive has nothing to restore.
+    fn rebuilds(&self, target: &GroupDirectory) -> bool {
+        let is_blank = |database: &ExistingDatabase| database.has_source && database.is_empty;
+        self.replace && !target.databases.is_empty() && target.databases.iter().all(is_blank)
+    }
+
     fn point_in_time(&self) -> PointInTime {
         PointInTime::new(self.at, self.occurrence)
     }
@@ -220,6 +248,12 @@ impl Restoring<'_> {
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, format!("database {name} already exists"))
                 .hint("--replace replaces its contents, --as gives another name, and --resume continues a restore."));
         }
+        for cluster in clusters {
+            let is_new = self.existing(cluster).is_none();
+            if is_new && self.target.proxied_name.as_ref() == Some(&cluster.name) {
+                return Err(proxied_name_error(&cluster.name));
+            }
+        }
         let plans = self.plan_all(clusters).await?;
         // A disaster recovery brings back what it can, but a running cluster is not set back in part.
         let must_be_whole =
@@ -229,6 +263,12 @@ impl Restoring<'_> {
             return Err(error.clone());
         }
         if self.flags.dry_run {
+            for (cluster, plan) in plans {
+                if let Some(existing) = self.existing(cluster).filter(|own| own.has_source) {
+                    self.restore_contents(cluster, plan?, &existing.name)
+                        .await?;
+                }
+            }
             say(DRY_RUN);
             return Ok(());
         }
@@ -246,6 +286,15 @@ impl Restoring<'_> {
         restored.and(self.node.restore_catalog(&shared).await)
     }
 
+    /// The database of the target that has the name of an archived one.
+    fn existing(&self, cluster: &Cluster) -> Option<&ExistingDatabase> {
+        let name = self.old.catalog.qualified_name(cluster);
+        self.target
+            .databases
+            .iter()
+            .find(|database| database.name == name)
+    }
+
     /// Plans the restore of each database, and shows what it will do.
     async fn plan_all<'c>(&self, clusters: &'c [Arc<Cluster>]) -> Result<Vec<Planned<'c>>> {
         let mut coverage = Coverage::read(&self.archive).await?;
@@ -261,11 +310,7 @@ impl Restoring<'_> {
             }
             let action = if exists {
                 self.check_not_renamed(cluster, &name)?;
-                let existing = self
-                    .target
-                    .databases
-                    .iter()
-                    .find(|database| database.name == name);
+                let existing = self.existing(cluster);
                 let what =
                     existing.map_or(name.clone(), |database| overwritten(database, cluster.id));
                 format!("overwrite {what}")
@@ -415,8 +460,13 @@ impl Restoring<'_> {
 
     async fn restore_cluster(&self, cluster: &Arc<Cluster>, plan: RestorePlan) -> Result<()> {
         let name = self.old.catalog.qualified_name(cluster);
-        if self.target.clusters.contains(&name) {
-            say_restored(&name, self.restore_contents(cluster, plan, &name).await?);
+        if let Some(existing) = self.existing(cluster) {
+            let time = self.restore_contents(cluster, plan, &name).await?;
+            if self.flags.rebuilds(&self.target) && existing.id != cluster.id {
+                self.restore_catalog(excerpt::of_cluster(&self.old.catalog, cluster))
+                    .await?;
+            }
+            say_restored(&name, time);
             return Ok(());
         }
         let interim = self.old.catalog.qualified_name(&Cluster {
@@ -429,7 +479,7 @@ impl Restoring<'_> {
         say_restored(&name, time);
         if !cluster.joined.is_empty() {
             say(&format!(
-                "note: {name} had external replicas; empty them and let them join again"
+                "note: {name} had external replicas, which this restore has not changed. Mirrors must be emptied before they join again"
             ));
         }
         Ok(())
@@ -443,17 +493,8 @@ impl Restoring<'_> {
         name: &str,
     ) -> Result<i64> {
         let runtime = &self.node.runtime;
-        let scratch = self
-            .flags
-            .scratch
-            .clone()
-            .unwrap_or_else(std::env::temp_dir);
-        let directory = tempfile::tempdir_in(&scratch).map_err(|error| {
-            Error::new(
-                SqlState::IO_ERROR,
-                format!("{}: {error}", scratch.display()),
-            )
-        })?;
+        let scratch = self.flags.scratch.clone();
+        let directory = scratch_directory(&scratch.unwrap_or_else(std::env::temp_dir))?;
         let mut meter = Meter::new(runtime);
         let mut progress = |phase: &str, counts| meter.show(phase, counts, "files");
         let mut snapshot =
@@ -472,24 +513,73 @@ impl Restoring<'_> {
         // Access is restored with the catalog.
         let definitions = &mut export.definitions;
         (definitions.sharers, definitions.granted) = Default::default();
-        let roles = definitions.roles.keys().copied().chain([cluster.owner]);
-        self.restore_catalog(excerpt::of_roles(&self.old.with_later_roles, roles))
-            .await?;
+        let roles: Vec<_> = definitions.roles.keys().copied().collect();
+        let is_dry_run = self.flags.dry_run;
+        let mut names = definitions.roles.values();
+        let lacks_roles = names.any(|name| self.target.roles.values().all(|own| own != name));
+        if !is_dry_run {
+            let roles = roles.into_iter().chain([cluster.owner]);
+            self.restore_catalog(excerpt::of_roles(&self.old.with_later_roles, roles))
+                .await?;
+        }
         let request = message::Restore {
             cluster: name.to_owned(),
             replace: true,
-            no_owner: false,
+            // A dry run has not created the roles.
+            no_owner: is_dry_run && lacks_roles,
             at: None,
             occurrence: None,
             source: None,
         };
         let export = Arc::new(Mutex::new(export));
-        restore_persistently(
-            &self.node,
-            || PartSource::Snapshot(&export, runtime),
-            &request,
-            Mode::Planned,
-        )
-        .await
+        let with_source = self
+            .existing(cluster)
+            .filter(|own| own.has_source && !own.is_empty);
+        let archived = match with_source {
+            Some(existing) => self.archived_until(existing).await?,
+            None => None,
+        };
+        let order = Order {
+            request: &request,
+            mode: if is_dry_run {
+                Mode::PlannedDryRun
+            } else {
+                Mode::Planned
+            },
+            permission: Permission {
+                flags: &self.flags.in_place,
+                s3: self.s3,
+                is_archived: archived.is_some(),
+            },
+        };
+        let parts = || PartSource::Snapshot(&export, runtime);
+        let time = restore_persistently(&self.node, parts, order).await?;
+        if !is_dry_run && let Some(time) = archived.map(shown_time) {
+            say(&format!(
+                "note: for the state from before this command, restore again with --at '{time}'"
+            ));
+        }
+        Ok(time)
+    }
+
+    /// Waits until the archive has the state that a database had when the command began, and returns
+    /// that time. Returns `None` if the target does not archive the database here.
+    async fn archived_until(&self, existing: &ExistingDatabase) -> Result<Option<i64>> {
+        let is_own = self.archive.group == self.target.group && self.target.is_archived;
+        let (true, Some(now)) = (is_own, self.target.time) else {
+            return Ok(None);
+        };
+        let runtime = &self.node.runtime;
+        let deadline = runtime.now() + CATCH_UP_MAX;
+        let end = PointInTime::new(None, None);
+        while runtime.now() < deadline {
+            let coverage = Coverage::read(&self.archive).await?;
+            let plan = RestorePlan::new(&self.archive, &coverage, existing.id, end).await;
+            if plan.is_ok_and(|plan| plan.check_covers(now).is_ok()) {
+                return Ok(Some(now));
+            }
+            runtime.sleep(CATCH_UP_PAUSE).await;
+        }
+        Ok(None)
     }
 }

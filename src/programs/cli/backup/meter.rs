@@ -7,6 +7,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use pyql_backup::format::Head;
+use pyql_backup::lacks;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_base::terminal::printable;
 
@@ -111,6 +113,13 @@ pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
             "{}\n",
             printable(cells.into_iter().collect::<Vec<_>>().join("  ").trim_end())
         ));
+    }
+}
+
+/// Names the objects of a source that a backup does not have.
+pub(crate) fn say_lacks(head: &Head) {
+    for line in lacks::describe(&head.lacks) {
+        say(&line);
     }
 }
 

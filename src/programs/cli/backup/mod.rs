@@ -3,6 +3,7 @@
 //! They move the parts of a backup between a node ([`node`]) and a [store](pyql_store). Only
 //! they know that store and its credentials.
 
+pub(crate) mod in_place;
 pub(crate) mod meter;
 pub(crate) mod node;
 pub(crate) mod parts;
@@ -25,7 +26,7 @@ use super::run::print;
 use crate::s3::S3Flags;
 use meter::{print_columns, say};
 use node::NodeFlags;
-use parts::PartSource;
+use parts::{PartSource, is_unusable};
 use pyql_store::invalid_argument;
 pub(super) use restore::Restore;
 use shelf::{STANDARD, StoredBackup};
@@ -67,7 +68,8 @@ enum Action {
     /// Lists the backups in a directory or in S3.
     #[command(after_help = "Examples:\n  pyql backup list --from backups")]
     List(StoreFlags),
-    /// Reads backups completely, and checks their checksums, schemas and values.
+    /// Reads backups completely, and checks them as a restore does. Needs room for the largest
+    /// in the temporary directory.
     #[command(after_help = "Examples:\n  pyql backup verify --from backups")]
     Verify {
         #[command(flatten)]
@@ -101,8 +103,9 @@ impl Backup {
         }
         let cluster = self.cluster.unwrap_or_default();
         let to = self.to.unwrap_or_default();
+        let node = self.node.connect(&runtime)?;
         let taking = BackupRun {
-            node: self.node.connect(&runtime)?,
+            node: &node,
             cluster,
             keep: self.keep,
         };
@@ -165,7 +168,9 @@ fn line(stored: &StoredBackup) -> [String; 6] {
 /// Verifies the backups in a store. Unfinished ones are only checked if they are named.
 async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime) -> Result<()> {
     if store_flags.from == STANDARD {
-        let rows = PartSource::of_input().verify(runtime).await?;
+        let rows = PartSource::of_input()
+            .verify(&std::env::temp_dir(), runtime)
+            .await?;
         print(&format!("intact, {rows} rows\n"));
         return Ok(());
     }
@@ -184,12 +189,15 @@ async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime)
     }
     let mut damaged = 0;
     for stored in &all {
-        match PartSource::of(&store, &stored.folder).verify(runtime).await {
+        match PartSource::of(&store, &stored.folder)
+            .verify(&std::env::temp_dir(), runtime)
+            .await
+        {
             Ok(rows) => print(&format!(
                 "{}: intact, {rows} rows\n",
                 printable(stored.name())
             )),
-            Err(error) if error.state() == DAMAGED => {
+            Err(error) if is_unusable(&error) => {
                 say(&format!("{}: {}", stored.name(), error.message()));
                 damaged += 1;
             }

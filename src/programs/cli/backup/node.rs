@@ -140,6 +140,21 @@ impl BackupClient {
             .map(drop)
     }
 
+    /// Begins the checks of a restore into a source.
+    pub(crate) async fn check(&self, job: Uuid) -> Result<()> {
+        self.call(Method::POST, &format!("backups/{job}/check"), Bytes::new())
+            .await
+            .map(drop)
+    }
+
+    /// Like [`BackupClient::finish`], with the names of the findings that the owner has accepted.
+    pub(crate) async fn confirm(&self, job: Uuid, names: &[&str]) -> Result<()> {
+        let body = serde_json::to_vec(names).map_err(|error| Error::internal(error.to_string()))?;
+        self.call(Method::POST, &format!("backups/{job}/confirm"), body.into())
+            .await
+            .map(drop)
+    }
+
     /// Restores a part of a catalog, and shows the notes that are new. Only admins may.
     pub(crate) async fn restore_catalog(&self, restore: &CatalogRestore) -> Result<()> {
         let body = msgpack::encode(restore).map_err(|error| Error::internal(error.to_string()))?;

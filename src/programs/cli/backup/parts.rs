@@ -1,17 +1,19 @@
 //! Reads the parts of a backup from a store, from standard input or from a snapshot.
 
 use std::io::{ErrorKind, Read};
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_backup::export::Export;
-use pyql_backup::format::{BackupPart, HEADER_BYTES, Header, cut_off, damaged};
-use pyql_backup::reader::BackupReader;
+use pyql_backup::format::{BackupPart, DAMAGED, HEADER_BYTES, Header, cut_off, damaged};
+use pyql_backup::verify::Verification;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_system_views::System;
+use tempfile::TempDir;
 
-use super::meter::Meter;
+use super::meter::{Meter, say, say_lacks};
 use super::shelf::{END, numbered};
 use pyql_store::Store;
 
@@ -58,24 +60,50 @@ impl<'a> PartSource<'a> {
         }
     }
 
-    /// Reads all parts as a restore does, and returns the number of rows.
-    pub(super) async fn verify(mut self, runtime: &Runtime) -> Result<u64> {
+    /// Reads all parts as a restore does, shows the notes that it would have, and returns the number of
+    /// rows. They are collected in a file in `scratch`.
+    pub(crate) async fn verify(mut self, scratch: &Path, runtime: &Runtime) -> Result<u64> {
         let system = System::new().schema().clone();
         let mut meter = Meter::new(runtime);
-        let mut reader = BackupReader::new(&BackupPart::open(&self.read(0).await?.1)?, system)?;
-        while !reader.is_complete() {
-            let (_, bytes) = self.read(reader.last.number + 1).await?;
+        let directory = scratch_directory(scratch)?;
+        let (_, first) = self.read(0).await?;
+        let mut verification = Verification::new(
+            &BackupPart::open(&first)?,
+            system,
+            directory.path(),
+            runtime,
+        )?;
+        let head = verification.reader().head.clone();
+        while !verification.reader().is_complete() {
+            let (header, bytes) = self.read(verification.reader().last.number + 1).await?;
             // That thread has the stack that nested definitions need.
-            let read = move || {
-                reader
-                    .read(&BackupPart::open(&bytes)?, &mut |_, _| Ok(()))
-                    .map(|()| reader)
+            let add = move || {
+                verification
+                    .add(&BackupPart::open(&bytes)?)
+                    .map(|()| verification)
             };
-            reader = runtime.blocking(read).await?;
-            meter.show("verifying", (reader.last.rows, reader.head.rows), "rows");
+            verification = runtime.blocking(add).await?;
+            meter.show("verifying", (header.rows, head.rows), "rows");
         }
-        Ok(reader.head.rows)
+        let notes = runtime.blocking(move || verification.finish()).await?;
+        drop(meter);
+        say_lacks(&head);
+        for note in notes {
+            say(&format!("note: in {}/{}, {note}", head.owner, head.name));
+        }
+        Ok(head.rows)
     }
+}
+
+/// Whether an error of [`PartSource::verify`] says that no restore would accept the backup.
+pub(crate) fn is_unusable(error: &Error) -> bool {
+    [DAMAGED, SqlState::DATA_EXCEPTION].contains(&error.state())
+}
+
+/// Creates a directory in `parent`, which is removed when the result is dropped.
+pub(crate) fn scratch_directory(parent: &Path) -> Result<TempDir> {
+    tempfile::tempdir_in(parent)
+        .map_err(|error| Error::new(SqlState::IO_ERROR, format!("{}: {error}", parent.display())))
 }
 
 fn next_of_input() -> Result<Vec<u8>> {

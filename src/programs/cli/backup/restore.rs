@@ -6,7 +6,7 @@ use std::sync::Arc;
 use clap::Args;
 use parking_lot::Mutex;
 use pyql_backup::export::Export;
-use pyql_backup::format::{BackupPart, Head, PartKind, shown_time};
+use pyql_backup::format::{BackupPart, Head, Header, PartKind, shown_time};
 use pyql_backup::message;
 use pyql_backup::message::{ExistingDatabase, JobProgress, JobRequest, JobStatus, NO_JOB};
 use pyql_backup::point_in_time::Occurrence;
@@ -19,9 +19,10 @@ use pyql_types::id::ClusterId;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::meter::{Meter, say};
+use super::in_place::{InPlaceFlags, Permission};
+use super::meter::{Meter, say, say_lacks};
 use super::node::{ATTEMPTS_MAX, BackupClient, NodeFlags, is_unanswered};
-use super::parts::PartSource;
+use super::parts::{PartSource, scratch_directory};
 use super::shelf::{self, STANDARD};
 use crate::s3::S3Flags;
 
@@ -65,6 +66,8 @@ pub(crate) struct Restore {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    in_place: InPlaceFlags,
+    #[command(flatten)]
     node: NodeFlags,
     #[command(flatten)]
     s3: S3Flags,
@@ -78,6 +81,22 @@ pub(crate) enum Mode {
     Announced,
     /// Restores what the caller has shown already.
     Planned,
+    /// Checks what the caller has shown already, and stops.
+    PlannedDryRun,
+}
+
+/// A restore as the user has asked for it.
+#[derive(Clone, Copy)]
+pub(crate) struct Order<'a> {
+    pub(crate) request: &'a message::Restore,
+    pub(crate) mode: Mode,
+    pub(crate) permission: Permission<'a>,
+}
+
+impl Mode {
+    fn is_dry_run(self) -> bool {
+        matches!(self, Mode::DryRun | Mode::PlannedDryRun)
+    }
 }
 
 impl Restore {
@@ -96,23 +115,26 @@ impl Restore {
         } else {
             Mode::Announced
         };
+        let order = Order {
+            request: &request,
+            mode,
+            permission: Permission {
+                flags: &self.in_place,
+                s3: &self.s3,
+                is_archived: false,
+            },
+        };
         let restored = async {
             if self.from == STANDARD {
-                return restore(&node, PartSource::of_input(), &request, mode).await;
+                return restore(&node, PartSource::of_input(), order).await;
             }
             if Path::new(&self.from).is_file() && self.backup.is_none() && self.at.is_none() {
-                return restore_replica(&node, PathBuf::from(&self.from), &request, mode).await;
+                return restore_replica(&node, PathBuf::from(&self.from), order).await;
             }
             let store = shelf::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
             let chosen = shelf::choose(all, self.backup.as_deref(), &request)?;
-            restore_persistently(
-                &node,
-                || PartSource::of(&store, &chosen.folder),
-                &request,
-                mode,
-            )
-            .await
+            restore_persistently(&node, || PartSource::of(&store, &chosen.folder), order).await
         };
         let time = restored.await.map_err(|error| error.map_texts(printable))?;
         if self.dry_run {
@@ -125,23 +147,13 @@ impl Restore {
 }
 
 /// Restores the file of an embedded replica like a backup.
-async fn restore_replica(
-    node: &BackupClient,
-    file: PathBuf,
-    request: &message::Restore,
-    mode: Mode,
-) -> Result<i64> {
+async fn restore_replica(node: &BackupClient, file: PathBuf, order: Order<'_>) -> Result<i64> {
     // Otherwise an admin could unknowingly become the owner of a user's functions.
-    let Some((owner, name)) = request.cluster.split_once('/') else {
+    let Some((owner, name)) = order.request.cluster.split_once('/') else {
         return Err(invalid_argument("a file is taken for a replica, which does not name its owner".to_owned())
             .hint("Name the owner with --cluster OWNER/NAME. To restore a backup file, use --from - and standard input."));
     };
-    let scratch = tempfile::tempdir().map_err(|error| {
-        Error::new(
-            SqlState::IO_ERROR,
-            format!("no temporary directory: {error}"),
-        )
-    })?;
+    let scratch = scratch_directory(&std::env::temp_dir())?;
     let runtime = &node.runtime;
     let directory = scratch.path().to_owned();
     let id = runtime.random_uuid();
@@ -152,13 +164,7 @@ async fn restore_replica(
     say(
         "warning: sequences continue after the values in their integer columns, or else start again. Check them.",
     );
-    restore_persistently(
-        node,
-        || PartSource::Snapshot(&export, runtime),
-        request,
-        mode,
-    )
-    .await
+    restore_persistently(node, || PartSource::Snapshot(&export, runtime), order).await
 }
 
 pub(crate) fn say_restored(cluster: &str, time: i64) {
@@ -199,12 +205,11 @@ fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
 pub(crate) async fn restore_persistently<'a>(
     node: &BackupClient,
     parts: impl Fn() -> PartSource<'a>,
-    request: &message::Restore,
-    mode: Mode,
+    order: Order<'_>,
 ) -> Result<i64> {
     let mut attempts = 1;
     loop {
-        match restore(node, parts(), request, mode).await {
+        match restore(node, parts(), order).await {
             Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
                 say("the leader has changed; the restore begins again");
                 attempts += 1;
@@ -214,12 +219,12 @@ pub(crate) async fn restore_persistently<'a>(
     }
 }
 
-async fn restore(
-    node: &BackupClient,
-    mut parts: PartSource<'_>,
-    restore: &message::Restore,
-    mode: Mode,
-) -> Result<i64> {
+async fn restore(node: &BackupClient, mut parts: PartSource<'_>, order: Order<'_>) -> Result<i64> {
+    let Order {
+        request: restore,
+        mode,
+        ..
+    } = order;
     let (header, first) = parts.read(0).await?;
     let head = BackupPart::open(&first)?.head()?;
     let mut meter = Meter::new(&node.runtime);
@@ -229,11 +234,13 @@ async fn restore(
         head.name,
         shown_time(head.time)
     ));
-    let job = match mode {
+    say_lacks(&head);
+    let job = if mode.is_dry_run() {
         // It must not end a restore that waits to be resumed.
-        Mode::DryRun => node.runtime.random_uuid(),
+        node.runtime.random_uuid()
+    } else {
         // The same command finds the same job again.
-        Mode::Announced | Mode::Planned => job_id(header.backup, restore)?,
+        job_id(header.backup, restore)?
     };
     let request = message::Restore {
         source: restore.at.map(|_| head.cluster),
@@ -241,44 +248,93 @@ async fn restore(
     };
     node.begin(job, &JobRequest::Restore(request)).await?;
     let mut progress = node.follow(job, &mut meter).await.map_err(unless_unknown)?;
-    if progress.is_waiting() && mode != Mode::Planned {
+    if progress.is_waiting() && matches!(mode, Mode::DryRun | Mode::Announced) {
         announce(&progress, &head, restore);
     }
-    if mode == Mode::DryRun {
-        node.end(job).await;
-    } else if progress.is_waiting() {
+    let with_source = progress
+        .overwrites
+        .clone()
+        .filter(|existing| existing.has_source);
+    // Only the contents show what a restore would do to a source.
+    if progress.is_waiting() && (with_source.is_some() || !mode.is_dry_run()) {
         if progress.parts > 0 {
             say(&format!("resuming after part {}", progress.parts - 1));
         }
         // The last part is sent again, since it may be the end.
-        let mut next = match progress.parts.saturating_sub(1) {
+        let next = match progress.parts.saturating_sub(1) {
             0 => (header, first),
             last => parts.read(last).await?,
         };
-        loop {
-            let (header, part) = next;
-            if let Err(error) = node.write_part(job, part).await {
-                // A part that the node refuses ends the job.
-                if !is_unanswered(&error) {
-                    node.end(job).await;
-                }
-                return Err(error);
+        send(node, job, (&mut parts, next), (&head, &mut meter)).await?;
+        progress = match &with_source {
+            Some(existing) => finish_in_place(node, job, existing, order, &mut meter).await?,
+            None => {
+                let finished = async {
+                    node.finish(job).await?;
+                    node.follow(job, &mut meter).await
+                };
+                finished.await.map_err(unless_unknown)?
             }
-            meter.show("sending", (header.rows, head.rows), "rows");
-            if header.kind == PartKind::End {
-                break;
-            }
-            next = parts.read(header.number + 1).await?;
-        }
-        let finished = async {
-            node.finish(job).await?;
-            node.follow(job, &mut meter).await
         };
-        progress = finished.await.map_err(unless_unknown)?;
+    }
+    if mode.is_dry_run() {
+        node.end(job).await;
     }
     drop(meter);
     report(node, job, progress).await?;
     Ok(restore.at.unwrap_or(head.time))
+}
+
+/// Sends the part `next`, and all after it.
+async fn send(
+    node: &BackupClient,
+    job: Uuid,
+    (parts, mut next): (&mut PartSource<'_>, (Header, Vec<u8>)),
+    (head, meter): (&Head, &mut Meter),
+) -> Result<()> {
+    loop {
+        let (header, part) = next;
+        if let Err(error) = node.write_part(job, part).await {
+            // A part that the node refuses ends the job.
+            if !is_unanswered(&error) {
+                node.end(job).await;
+            }
+            return Err(error);
+        }
+        meter.show("sending", (header.rows, head.rows), "rows");
+        if header.kind == PartKind::End {
+            return Ok(());
+        }
+        next = parts.read(header.number + 1).await?;
+    }
+}
+
+/// Checks a restore into a source, and carries it out if the owner agrees.
+async fn finish_in_place(
+    node: &BackupClient,
+    job: Uuid,
+    existing: &ExistingDatabase,
+    order: Order<'_>,
+    meter: &mut Meter,
+) -> Result<JobProgress> {
+    let permission = order.permission;
+    let finished = async {
+        let checked = permission.check(node, job, existing, meter).await?;
+        if order.mode.is_dry_run() {
+            permission.say_missing(&checked.findings);
+            return Ok(checked);
+        }
+        let accepted = permission.obtain(node, existing, &checked.findings).await?;
+        let confirmed = async {
+            node.confirm(job, &accepted).await?;
+            node.follow(job, meter).await
+        };
+        confirmed.await.map_err(unless_unknown)
+    };
+    let finished = finished.await;
+    // The next attempt must be checked against the database as it is then.
+    node.end(job).await;
+    finished
 }
 
 /// The id of the job that restores a backup in a certain way.

@@ -10,7 +10,7 @@ use pyql_backup::message::{JobProgress, JobRequest, NO_JOB};
 use pyql_base::error::{Error, Result, SqlState};
 use uuid::Uuid;
 
-use super::meter::{Meter, say};
+use super::meter::{Meter, say, say_lacks};
 use super::node::{ATTEMPTS_MAX, BackupClient};
 use super::shelf::{self, END, file_of, first_missing, folder_of};
 use crate::run::{print, wait_for_signal};
@@ -20,8 +20,8 @@ use pyql_store::invalid_argument;
 /// The pause after a scheduled backup that has failed, unless the interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
 
-pub(super) struct BackupRun {
-    pub(super) node: BackupClient,
+pub(super) struct BackupRun<'a> {
+    pub(super) node: &'a BackupClient,
     pub(super) cluster: String,
     pub(super) keep: Option<NonZeroUsize>,
 }
@@ -48,7 +48,7 @@ impl StartedBackup {
     }
 }
 
-impl BackupRun {
+impl BackupRun<'_> {
     /// Writes a backup to standard output.
     pub(super) async fn write_output(&self) -> Result<()> {
         if std::io::stdout().is_terminal() {
@@ -69,7 +69,7 @@ impl BackupRun {
         let written = self.transfer((id, &head), 0, write).await;
         self.node.end(id).await;
         written?;
-        say(&summary(&head));
+        summarize(&head);
         expect_restorable(is_restorable)
     }
 
@@ -91,7 +91,7 @@ impl BackupRun {
                 written => break written?,
             }
         };
-        say(&summary(&head));
+        summarize(&head);
         print(&format!("{folder}\n"));
         if is_restorable && let Some(keep) = self.keep {
             shelf::prune(store, &head, keep).await?;
@@ -223,7 +223,7 @@ impl BackupRun {
 
     /// Lets the leader copy the data cluster.
     async fn begin(&self) -> Result<StartedBackup> {
-        let node = &self.node;
+        let node = self.node;
         let id = self.node.runtime.random_uuid();
         node.begin(id, &self.request()).await?;
         let progress = node.follow(id, &mut Meter::new(&node.runtime)).await?;
@@ -269,12 +269,13 @@ fn expect_restorable(is_restorable: bool) -> Result<()> {
     Ok(())
 }
 
-fn summary(head: &Head) -> String {
+fn summarize(head: &Head) {
     let rows = head.rows;
     let index = head.index;
     let time = shown_time(head.time);
-    format!(
+    say(&format!(
         "backed up {}: {rows} rows as of {time}, log index {index}",
         head.name
-    )
+    ));
+    say_lacks(head);
 }

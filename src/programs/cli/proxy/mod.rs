@@ -28,7 +28,7 @@ use super::secret::secret;
 use super::tls::Hangups;
 use database::Database;
 pub(crate) use release::OfflineRelease;
-use setup::Setup;
+use setup::{OTHER_DIRECTORY, Setup};
 
 /// How long the node waits for the agents before it starts. It takes the replicas of later agents
 /// out of sync.
@@ -184,8 +184,18 @@ impl Proxy {
             accepted: self.accepted.consent(),
             runtime: &runtime,
         };
-        checks::before_start(&mut setup).await?;
-        serve(&setup, &all, peer.ip(), hangups, admin_password).await
+        let served = match checks::before_start(&mut setup).await {
+            Ok(()) => serve(&setup, &all, peer.ip(), hangups, admin_password).await,
+            refused => refused,
+        };
+        let hint = served
+            .as_ref()
+            .err()
+            .and_then(|error| error.report().hint.as_ref());
+        if hint.is_some_and(|hint| hint.starts_with(OTHER_DIRECTORY)) {
+            release::print_abandoned(&config.data, &runtime).await;
+        }
+        served
     }
 }
 

@@ -476,6 +476,13 @@ fn print_only_in_pyql(
     Ok(())
 }
 
+/// Names the databases that an owner would abandon by following the advice to use a new directory.
+pub(super) async fn print_abandoned(data: &Path, runtime: &Runtime) {
+    let own = Progress::read(data).unwrap_or_default().cluster;
+    let log = stopped_state(data, own, runtime).await.ok().flatten();
+    print_other_databases(Some(data).zip(log.as_ref()), own);
+}
+
 /// Names the other databases in the proxy's directory, which may be their only copy.
 fn print_other_databases(directory: Option<(&Path, &StoppedState)>, released: Option<ClusterId>) {
     let Some((data, log)) = directory else {

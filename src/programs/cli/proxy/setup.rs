@@ -121,6 +121,8 @@ impl Setup<'_> {
             Some(id) => id,
             None => self.create(node, admin_password).await?,
         };
+        let name = self.source.location.login()?.database;
+        node.groups.parts().proxied.get_or_init(|| (id, name));
         if !progress.has_served {
             self.store_progress(id, false)?;
             // The owner has confirmed this with the report.

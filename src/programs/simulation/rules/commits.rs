@@ -151,6 +151,7 @@ async fn name_a_source(world: &World) -> Verdict {
         imported: Default::default(),
         progress_table: None,
         verification: None,
+        is_restoring: false,
         carried: Default::default(),
         share: Default::default(),
     };

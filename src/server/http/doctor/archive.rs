@@ -1,4 +1,6 @@
-//! The check of the archive.
+//! The checks of the archive, and of the databases that have only one copy.
+
+use pyql_backup::snapshot::COPY_FAILED;
 
 use super::findings::{Finding, or_ok};
 use super::machines::reporting_nodes;
@@ -13,8 +15,26 @@ const IMPACT: &str = "Recent writes may be missing if you have to restore from t
 const MISMATCH_ADVICE: &str = "Give all nodes the same --archive and key. If you have moved to a new store, \
     CALL pyql.accept_archive(). If you want no more backups, CALL pyql.end_archiving().";
 
-const OTHER_CLUSTER_ADVICE: &str = "If that cluster still runs, stop this node, empty its data directory and \
-    start it with --join. If it is lost, run pyql archive restore. To keep both, CALL pyql.accept_archive().";
+const OTHER_CLUSTER_ADVICE: &str = "If that cluster still runs, stop this node, keep its data directory, and \
+    start it with a new directory and --join. If it is lost, run pyql archive restore. To keep both, CALL pyql.accept_archive().";
+
+const STORE_ADVICE: &str = "Check the store, its credentials and the key. The node keeps trying. See docs/guides/archive.md.";
+
+const COPY_ADVICE: &str = "The store is not the cause. Check the database's replicas, and the free disk space of the node. \
+    The node keeps trying.";
+
+/// Reports the databases that are lost with a proxy's directory.
+pub(super) fn only_in_directory(checkup: &Checkup) -> Vec<Finding> {
+    let names = reporting_nodes(checkup).flat_map(|(_, vitals)| &vitals.only_in_directory);
+    let finding = |name| {
+        Finding::warning(
+            format!("database {name} exists only in the proxy's directory"),
+            "Its rows are not on your server, and pyql release does not give them back.",
+            "Copy out what you need with pg_dump, and drop the database. Until then, keep the directory.",
+        )
+    };
+    names.map(finding).collect()
+}
 
 pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
     const SLOW: &str = "Check the network to the store. pyql.jobs shows the progress.";
@@ -26,17 +46,33 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
         }
         let Some(archive) = &vitals.archive else {
             let text = format!("node {id} archives nothing, unlike the other nodes");
-            return is_archived.then(|| Finding::problem(text, IMPACT, "Give all nodes the same --archive."));
+            return is_archived
+                .then(|| Finding::problem(text, IMPACT, "Give all nodes the same --archive."));
         };
         let lag = archive.lag_seconds;
         let overdue = archive.backup_overdue_seconds;
         if let Some(failure) = &archive.failure {
-            let advice = "Check the store, its credentials and the key. The node keeps trying. See docs/guides/archive.md.";
-            Some(Finding::problem(format!("node {id} cannot archive: {failure}"), IMPACT, advice))
+            let advice = if failure.contains(COPY_FAILED) {
+                COPY_ADVICE
+            } else {
+                STORE_ADVICE
+            };
+            Some(Finding::problem(
+                format!("node {id} cannot archive: {failure}"),
+                IMPACT,
+                advice,
+            ))
         } else if lag > LAG_SECONDS_MAX {
-            Some(Finding::warning(format!("the archive of node {id} is {lag:.0} s behind"), IMPACT, SLOW))
+            Some(Finding::warning(
+                format!("the archive of node {id} is {lag:.0} s behind"),
+                IMPACT,
+                SLOW,
+            ))
         } else {
-            let text = format!("a backup on node {id} has been due for {:.0} h", overdue / 3600.0);
+            let text = format!(
+                "a backup on node {id} has been due for {:.0} h",
+                overdue / 3600.0
+            );
             (overdue > OVERDUE_SECONDS_MAX).then(|| Finding::warning(text, IMPACT, SLOW))
         }
     });

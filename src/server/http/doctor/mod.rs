@@ -119,6 +119,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
         ("versions", machines::versions(checkup)),
         ("certificates", machines::certificates(checkup)),
         ("archive", archive::archive(checkup)),
+        ("directory", archive::only_in_directory(checkup)),
         ("placement", replicas::placement(checkup)),
     ];
     let mut all: Vec<_> = checks

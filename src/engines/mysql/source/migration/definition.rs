@@ -405,12 +405,12 @@ pub(super) fn renamed(sql: &str, renames: &Renames) -> String {
     result
 }
 
-fn offset(sql: &str, token: &str) -> usize {
+pub(super) fn offset(sql: &str, token: &str) -> usize {
     token.as_ptr().addr() - sql.as_ptr().addr()
 }
 
 /// The tokens outside of parentheses, and each pair of parentheses with its content as one word.
-fn grouped(sql: &str) -> Vec<&str> {
+pub(super) fn grouped(sql: &str) -> Vec<&str> {
     let mut words = Vec::new();
     let mut open = Vec::new();
     for token in tokens(sql) {

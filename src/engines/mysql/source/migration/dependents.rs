@@ -38,7 +38,7 @@ pub(super) async fn broken(
             .collect();
         if changed
             .iter()
-            .any(|table| needs(&words, is_qualified, table))
+            .any(|table| !table.is_replaced && needs(&words, is_qualified, table))
         {
             return Ok(Some(object));
         }

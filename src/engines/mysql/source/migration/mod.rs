@@ -14,6 +14,7 @@ mod conversion;
 mod definition;
 mod dependents;
 mod journal;
+pub(super) mod original;
 mod parts;
 mod plan;
 mod references;
@@ -200,13 +201,12 @@ async fn record(
     let mut creations = Vec::new();
     for table in tables {
         let first = &table.states[0];
-        if table.is_new {
+        if let Some(options) = &table.options {
             let fields = first.fields.iter().map(ToString::to_string);
             let items = joined(fields.chain(first.parts.iter().map(ToString::to_string)));
             creations.push(format!(
-                "CREATE TABLE {} ({items}) ENGINE = InnoDB {}",
-                quote(&first.name),
-                first.collation
+                "CREATE TABLE {} ({items}) {options}",
+                quote(&first.name)
             ));
             for event in fence::EVENTS {
                 let (trigger, statement) = fence::new_trigger(connection, &first.name, event);

@@ -14,6 +14,7 @@ use pyql_types::name::quote;
 
 use super::definition::{Attribute, Definition, Renames, is_garbled};
 use super::journal::Journal;
+use super::original::Saved;
 use super::transition::Transition;
 use super::{DROPPED_COLUMN, NEW_COLUMN, references};
 use crate::names::{OWN, is_table_name};
@@ -31,6 +32,10 @@ pub(super) struct TablePlan {
     pub(super) successors: Vec<(usize, String)>,
     /// The folded names of the columns that are dropped or renamed.
     pub(super) lost_names: Vec<String>,
+    /// For a new table, what follows the list of its columns in CREATE TABLE.
+    pub(super) options: Option<String>,
+    /// Whether a restore replaces the dropped table by one of the same name.
+    pub(super) is_replaced: bool,
     pub(super) is_new: bool,
     pub(super) is_dropped: bool,
 }
@@ -66,6 +71,8 @@ pub(super) struct Draft<'a> {
     /// A dropped table stays as it is here.
     pub(super) new: &'a Arc<Table>,
     pub(super) is_dropped: bool,
+    /// Set if a restore creates the table from its original, which needs no edits.
+    pub(super) saved: Option<Saved>,
     pub(super) before: Definition,
     pub(super) after: Definition,
     /// The columns that the data cluster renames, and the hidden names of those that it drops.
@@ -91,9 +98,21 @@ pub(super) async fn plan(
     for id in references::with_relatives(migration, changed) {
         let [old, new] = [&migration.before, &migration.after].map(|own| stored_table(own, id));
         let Some(table) = new.or(old) else { continue };
-        let mut before = match old {
-            Some(old) => Definition::read(session, &old.name).await?,
-            None => Definition {
+        let original = match old {
+            Some(_) => None,
+            None => migration.steps_of(id).find_map(|step| step.original()),
+        };
+        let saved = match original.map(|own| Saved::parse(table, own)).transpose() {
+            Ok(saved) => saved,
+            Err(unusable) => return Ok(Err(unusable)),
+        };
+        let mut before = match (old, &saved) {
+            (Some(old), _) => Definition::read(session, &old.name).await?,
+            (None, Some(saved)) => Definition {
+                name: format!("{prefix}new_{id}"),
+                ..saved.definition.clone()
+            },
+            (None, None) => Definition {
                 name: format!("{prefix}new_{id}"),
                 collation: format!("COLLATE {}", session.collation()),
                 ..Definition::default()
@@ -109,6 +128,7 @@ pub(super) async fn plan(
             old,
             new: table,
             is_dropped: new.is_none(),
+            saved,
             after: before.clone(),
             before,
             renames: Renames::new(),
@@ -178,10 +198,13 @@ fn changed_tables(migration: &Migration) -> Translation<BTreeSet<TableId>> {
 fn edit(drafts: &mut [Draft<'_>], folds_names: bool) -> Translation<()> {
     for draft in drafts.iter_mut() {
         draft.check_name(folds_names)?;
-        draft.edit_columns()?;
+        if draft.saved.is_none() {
+            draft.edit_columns()?;
+        }
     }
     references::edit(drafts)?;
-    drafts.iter_mut().try_for_each(Draft::edit_parts)?;
+    let mut edited = drafts.iter_mut().filter(|draft| draft.saved.is_none());
+    edited.try_for_each(Draft::edit_parts)?;
     drafts.iter().try_for_each(Draft::check_undo)
 }
 
@@ -271,8 +294,22 @@ impl Draft<'_> {
             }
             place += 1;
         }
+        let options = match self.saved {
+            Some(saved) => saved.options,
+            None => format!("ENGINE = InnoDB {}", self.before.collation),
+        };
+        let successor = self
+            .migration
+            .after
+            .table_named(Namespace::Public, &self.new.name);
+        let is_restored = self
+            .migration
+            .steps()
+            .any(|step| step.before.is_restoring());
         TablePlan {
             id: self.new.id,
+            options: self.old.is_none().then_some(options),
+            is_replaced: self.is_dropped && is_restored && successor.is_some(),
             states: [self.before, prepared, filled, self.after],
             name,
             successors,

@@ -88,6 +88,9 @@ fn references(child: &Draft<'_>, all: &[Draft<'_>]) -> Translation<Vec<Reference
     if child.is_dropped {
         return Ok(Vec::new());
     }
+    if let Some(saved) = &child.saved {
+        return Ok(saved.references(all));
+    }
     let old_keys = child.old.map_or(&[][..], |old| &old.foreign_keys);
     let counterpart = |keys: &'_ [ForeignKey], key: &ForeignKey| {
         keys.iter().find(|own| own.id == key.id).cloned()
