@@ -105,8 +105,9 @@ async fn from_mysql_to_postgresql() {
     moved.bed.is_in_sync("shop").await.expect("all are in sync");
     let more = "INSERT INTO users (email, name) VALUES ('Öl@x.org', 'Ann'); INSERT INTO log (line) VALUES ('b')";
     run(&client, more).await;
-    // The import has taken this flag for a boolean.
-    run(&client, "INSERT INTO words VALUES ('c')").await;
+    // The import has taken this flag for a boolean. The child finds a parent of its own transaction.
+    let both = "INSERT INTO words VALUES ('c'); INSERT INTO uses VALUES ('C')";
+    run(&client, both).await;
     let later = "UPDATE users SET born = '2040-01-01' WHERE name = 'Ann'";
     assert_eq!(answer(&client, later).await, "23514");
 

@@ -170,7 +170,11 @@ impl Reference {
         let values = equality_keys(values, &self.collators)?;
         let converted = self.unique_order.iter().map(|position| {
             let ty = &self.parent.columns[self.parent_positions[*position]].ty;
-            as_key_of(ty, &values[*position])
+            match self.collators.get(*position) {
+                // A collation's key is the same for all types of text.
+                Some(Some(_)) => values[*position].clone(),
+                _ => as_key_of(ty, &values[*position]),
+            }
         });
         Ok(converted.collect())
     }
