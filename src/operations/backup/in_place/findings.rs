@@ -11,18 +11,29 @@ use pyql_catalog::source::Source;
 use super::is_empty;
 use super::matching::{Matching, table_like};
 
+/// A backup has the values that pyql serves, and not how SQLite has stored them.
+const REWRITTEN_IN_SQLITE: &str = ". A restored row gets a new rowid unless it has an integer key, and a column with mixed values gets one storage class. \
+    Rebuild your full-text indexes afterwards";
+
 /// Returns what needs the owner's consent.
 pub(super) fn list(matching: &Matching, source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !is_empty(&matching.present) {
-        let text = format!(
+        let mut text = format!(
             "all later writes are undone in {} and in its mirrors",
             source.location
         );
+        if matching.engine == EngineKind::Sqlite {
+            text += REWRITTEN_IN_SQLITE;
+        }
         findings.push(Finding::new("overwrite", "", text));
     }
     for (kind, name) in &named_objects(&matching.present) - &named_objects(&matching.wanted) {
-        let text = format!("{kind} {name} is dropped, because the backup does not have it");
+        let mut text = format!("{kind} {name} is dropped, because the backup does not have it");
+        let mut tables = matching.present.tables.values();
+        if let Some(table) = tables.find(|table| table.flat_name() == name) {
+            text += &format!(". It loses {}", only_in_source(matching, table));
+        }
         findings.push(Finding::new("drop", &name, text));
     }
     let wanted = &matching.wanted;
@@ -45,10 +56,19 @@ pub(super) fn list(matching: &Matching, source: &Source) -> Vec<Finding> {
 }
 
 fn recreation(matching: &Matching, old: &Table) -> String {
-    let mut text = format!(
-        "table {} has another definition now, so it is dropped and created again. It loses what the backup lacks, such as the source's own grants",
-        old.flat_name()
-    );
+    format!(
+        "table {} has another definition now, so it is dropped and created again. It loses {}",
+        old.flat_name(),
+        only_in_source(matching, old)
+    )
+}
+
+/// Describes what goes with a table, and does not come back from a backup.
+fn only_in_source(matching: &Matching, old: &Table) -> String {
+    let mut text = "what the backup lacks, such as the source's own grants".to_owned();
+    if matching.engine == EngineKind::Postgres {
+        text += ", its place in publications, and the indexes and triggers that were not imported";
+    }
     // The triggers that MySQL has set aside come back for the table of that name.
     let original = matching.old.originals.get(&old.id);
     if let Some(original) = original.filter(|own| own.engine == EngineKind::Sqlite) {
