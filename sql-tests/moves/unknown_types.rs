@@ -198,8 +198,9 @@ async fn upgraded_proxy() {
     let source = server.create("shop").await;
     let mirror = server.create("copy").await;
     directly(&source, &format!("{SHAPES}; {PARTITION}")).await;
-    let started = Proxied::try_start_program(&previous_program(), &source, &[&mirror], &[]).await;
+    let started = Proxied::try_start_program(&previous_program(), &source, &[], &[]).await;
     let mut proxy = started.expect("the previous release starts");
+    proxy.databases.push(format!("--mirror={mirror}"));
     proxy.restart().await;
     proxy.await_sync().await;
     let client = proxy.client().await;
