@@ -17,7 +17,7 @@ use crate::source::fence;
 use crate::source::statement::tokens;
 
 /// The words with which a forged definition could do more than create an empty table.
-const FORBIDDEN: [&str; 5] = [";", "SELECT", "DIRECTORY", "CONNECTION", "UNION"];
+const FORBIDDEN: [&str; 5] = ["SELECT", "DIRECTORY", "CONNECTION", "UNION", "LOAD_FILE"];
 
 /// The definition from which a restore creates a table.
 pub(super) struct Saved {
@@ -58,13 +58,12 @@ impl Saved {
     pub(super) fn parse(table: &Table, original: &Original) -> Translation<Saved> {
         let unusable = || format!("the saved definition of table {}", table.name);
         let sql = original.statements.first().ok_or_else(unusable)?;
-        let is_forbidden = |word: &&str| FORBIDDEN.iter().any(|own| own.eq_ignore_ascii_case(word));
         let words = grouped(sql);
         let list = words
             .get(3)
             .filter(|list| list.len() > 1 && list.starts_with('('));
         let list = list.ok_or_else(unusable)?;
-        if tokens(sql).iter().any(is_forbidden) || sql.contains('\0') {
+        if !only_creates_a_table(sql) {
             return Err(unusable());
         }
         if is_garbled(sql) {
@@ -99,5 +98,86 @@ impl Saved {
             }
         }
         references
+    }
+}
+
+/// Whether a text is one statement, which fills the table from no query and names no file.
+fn only_creates_a_table(sql: &str) -> bool {
+    let Some(text) = unquoted(sql).map(|text| text.to_ascii_uppercase()) else {
+        return false;
+    };
+    let words = text.split(|own: char| !own.is_ascii_alphabetic() && own != '_');
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let is_forbidden = |position: usize| match words[position..] {
+        // The bounds of a partition.
+        ["VALUES", "LESS" | "IN", ..] => false,
+        ["VALUES", ..] => true,
+        ["TABLE", ..] => position != 1,
+        _ => FORBIDDEN.contains(&words[position]),
+    };
+    // The new statement is put together from tokens, so each must be complete.
+    !(0..words.len()).any(is_forbidden) && tokens(sql).iter().all(|own| unquoted(own).is_some())
+}
+
+/// Replaces each string and quoted name by a blank.
+///
+/// Returns `None` for a second statement, and for quotes or comments that SHOW CREATE TABLE does
+/// not print. Where those end depends on the server's version or on its `sql_mode`.
+fn unquoted(sql: &str) -> Option<String> {
+    let mut text = String::new();
+    let mut quote = None;
+    let mut is_escaped = false;
+    let mut is_comment = false;
+    for (start, character) in sql.char_indices() {
+        let rest = &sql[start..];
+        let opens = rest.starts_with("/*");
+        if (opens || rest.starts_with("*/")) && (quote.is_none() || is_comment) {
+            if quote.is_some() || opens == is_comment || rest.starts_with("/*/") {
+                return None;
+            }
+            is_comment = opens;
+        }
+        match (quote, character) {
+            (_, '\0') | (None, ';' | '"' | '#' | '\\') => return None,
+            (None, '-') if rest.starts_with("--") => return None,
+            (None, '\'' | '`') => {
+                quote = Some(character);
+                text.push(' ');
+            }
+            (None, _) => text.push(character),
+            (Some(_), _) if is_escaped => is_escaped = false,
+            (Some('\''), '\\') => is_escaped = true,
+            (Some(_), _) => quote = quote.filter(|open| *open != character),
+        }
+    }
+    (quote.is_none() && !is_comment).then_some(text)
+}
+
+#[test]
+fn forged_definitions_run_no_query_and_no_second_statement() {
+    let accepts = |rest: &str| only_creates_a_table(&format!("CREATE TABLE `t` (`a` int) {rest}"));
+    let printed = [
+        r#"ENGINE=InnoDB TABLE_CHECKSUM=1 COMMENT='it''s; "SELECT" \\ \' /* -- # */'"#,
+        "/* mariadb-5.3 */ COMMENT='*/'",
+        "/*!50100 PARTITION BY RANGE (`a`) (PARTITION p VALUES LESS THAN (-1) COMMENT = 'a;') */",
+        r"PARTITION BY LIST (`a`) (PARTITION `select;\` VALUES IN (1))",
+    ];
+    for rest in printed {
+        assert!(accepts(rest), "{rest}");
+    }
+    let forged = [
+        "; DROP TABLE x",
+        "AS TABLE other.secrets",
+        "VALUES ROW(1)",
+        "/*!50000SELECT 1 */",
+        r#"TABLESPACE "a\"; DROP TABLE x; ""#,
+        r"COMMENT '\' '; DROP TABLE x; '",
+        "/*!99999 ' */; DROP TABLE x; '",
+        "/*!99999 '/*' */ '*/; DROP TABLE x; '",
+        "/*/ ' */; DROP TABLE x; '",
+        "# '\n; DROP TABLE x; '",
+    ];
+    for rest in forged {
+        assert!(!accepts(rest), "{rest}");
     }
 }
