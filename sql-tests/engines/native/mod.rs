@@ -364,7 +364,9 @@ async fn extra_indexes() -> Result<Vec<String>, String> {
     )
     .await;
     run(&owner, &format!("CALL pyql.remove('{endpoint}')")).await;
-    mirror_agent.says("the released mirror lacks").await?;
+    mirror_agent
+        .says("index people_bio of table public.people is left out")
+        .await?;
     becomes(&mirror, "SELECT to_regclass('pyql.source')", "NULL").await;
     let own = "SELECT count(*) FROM pg_indexes WHERE indexname ~ '^_pyql'";
     check(&mirror, &[(own, "0")], &mut wrong).await;
