@@ -98,6 +98,17 @@ impl Schema {
         self.sources().find(|source| source.share.arrival.is_some())
     }
 
+    /// What a replica is to its data cluster: `embedded`, `source` or `mirror`.
+    pub fn role_of(&self, replica: &crate::Replica) -> &'static str {
+        if !replica.location.is_remote() {
+            "embedded"
+        } else if self.is_source(replica.endpoint) {
+            "source"
+        } else {
+            "mirror"
+        }
+    }
+
     /// Whether there is a source that has not adopted all objects.
     pub fn is_shared(&self) -> bool {
         self.source
@@ -120,6 +131,16 @@ impl Schema {
             return None;
         }
         self.adopter(self.subject_of(change)?)
+    }
+
+    /// The tables with rows that are unlogged in a PostgreSQL source, and that its crash empties.
+    pub fn unlogged_tables(&self, source: Uuid) -> BTreeSet<TableId> {
+        let is_unlogged = |id: &TableId| {
+            self.relation_properties(id.0).is_unlogged
+                && !self.is_partitioned(*id)
+                && !self.is_managed_in(source, *id)
+        };
+        self.tables.keys().copied().filter(is_unlogged).collect()
     }
 
     /// Whether a source stores a table without having adopted it.

@@ -44,7 +44,8 @@ impl Finding {
         Finding { name, text }
     }
 
-    fn kind(&self) -> &str {
+    /// The name without its object.
+    pub fn kind(&self) -> &str {
         self.name
             .split_once(':')
             .map_or(self.name.as_str(), |(kind, _)| kind)

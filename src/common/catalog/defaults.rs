@@ -1,6 +1,7 @@
 //! The settings with which sessions start, by ALTER DATABASE and ALTER ROLE.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_macros::Msgpack;
@@ -41,7 +42,22 @@ pub enum DefaultChange {
 /// The maximum number of default settings for one combination of user and data cluster.
 const SETTINGS_MAX: usize = 100;
 
+/// The setting of a database that limits by how much a mirror may keep delaying writes. Sessions
+/// cannot change it, and its stored value is a number of milliseconds.
+pub const MAX_MIRROR_DELAY: &str = "pyql.max_mirror_delay";
+
 impl Catalog {
+    /// The value of [`MAX_MIRROR_DELAY`] in a data cluster; `None` without a limit.
+    pub fn mirror_delay_max(&self, cluster: ClusterId) -> Option<Duration> {
+        let settings = self.defaults_of(DefaultScope {
+            cluster: Some(cluster),
+            user: None,
+        });
+        let (_, millis) = settings.iter().find(|(name, _)| name == MAX_MIRROR_DELAY)?;
+        let limit = Duration::from_millis(millis.parse().ok()?);
+        (!limit.is_zero()).then_some(limit)
+    }
+
     /// The names and values that are set for exactly this scope.
     pub fn defaults_of(&self, of: DefaultScope) -> &[(String, String)] {
         let found = self.defaults.iter().find(|defaults| defaults.of == of);

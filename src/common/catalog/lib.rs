@@ -74,7 +74,9 @@ use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
 use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
-pub use replica::{Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation, ReplicaState};
+pub use replica::{
+    Agent, DatabasePlace, EngineKind, Replica, ReplicaLocation, ReplicaState, Soundness,
+};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -321,12 +323,13 @@ pub struct ClusterState {
     /// The running checksum on which the in-sync replicas last agreed.
     pub settled: Option<Settled>,
     /// Transactions that every replica skips, by the index of their entry. Kept
-    /// while a replica may still have to apply that entry.
-    pub skips: BTreeMap<Index, Vec<TransactionId>>,
+    /// while a replica may still have to apply that entry. Shared, since each log entry copies
+    /// this state, and a refusing server can cause many skips.
+    pub skips: Arc<BTreeMap<Index, Vec<TransactionId>>>,
     /// For each skip command, the range from the skipped entry to the command's own entry, ordered
     /// by the latter. The ranges survive log truncation, since a replica may be offline for any
     /// time.
-    pub skip_spans: Vec<Range<Index>>,
+    pub skip_spans: Arc<Vec<Range<Index>>>,
     /// How to revert the last schema change if no replica is able to apply it.
     pub undo: Option<SchemaUndo>,
     /// Schema versions that were reverted. Writes planned against them have no
@@ -348,6 +351,9 @@ pub struct ClusterState {
     /// The mirror that the owner has promoted; see [`ClusterState::deciding_mirror`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promoted: Option<ReplicaId>,
+    /// The definitions of a source that several proxies share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_definitions: Option<Arc<original::SourceDefinitions>>,
 }
 
 /// The state before a schema change, from which it can be reverted.
@@ -476,6 +482,14 @@ impl Catalog {
         }
     }
 
+    /// Like [`Catalog::address_of`], with the [address that operators know](Agent::shown_address).
+    pub fn shown_address_of<'a>(&'a self, replica: &'a Replica) -> &'a str {
+        match &replica.location {
+            ReplicaLocation::Embedded(_) => self.address_of(replica),
+            ReplicaLocation::Remote(agent) => agent.shown_address(),
+        }
+    }
+
     /// Finds a data cluster in the directory.
     pub fn cluster(&self, id: ClusterId) -> Option<&Arc<Cluster>> {
         self.clusters.get(&id)
@@ -513,8 +527,8 @@ impl ClusterState {
             replicas: BTreeMap::new(),
             no_embedded: false,
             settled: None,
-            skips: BTreeMap::new(),
-            skip_spans: Vec::new(),
+            skips: Arc::default(),
+            skip_spans: Arc::default(),
             undo: None,
             skipped_versions: Vec::new(),
             created_at: index,
@@ -524,6 +538,7 @@ impl ClusterState {
             assignment: Assignment::default(),
             epoch: None,
             promoted: None,
+            source_definitions: None,
         }
     }
 

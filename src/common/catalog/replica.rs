@@ -30,6 +30,29 @@ pub struct Replica {
     /// if no other can take its place.
     #[serde(default = "Replica::default_weight")]
     pub weight: u32,
+    /// What is known about the rows of a replica; see [`Replica::is_sound`].
+    #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
+    pub soundness: Soundness,
+}
+
+/// What the log records about a replica's rows, so that a later leader knows it too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub enum Soundness {
+    /// Unless the replica is in sync, its rows must be compared before it serves.
+    #[default]
+    Unknown,
+    /// The replica was in sync. Since then it has not diverged, and has only replayed the log.
+    Sound,
+    /// The replica has entries after this index that the log has lost, because the nodes were
+    /// started from older copies of their directories.
+    Ahead(Index),
+}
+
+impl Soundness {
+    /// Whether this is the default, which is not encoded.
+    pub fn is_unknown(&self) -> bool {
+        *self == Soundness::Unknown
+    }
 }
 
 impl Replica {
@@ -41,12 +64,26 @@ impl Replica {
         self.reason.as_deref() == Some(Replica::UNCOMPARED)
     }
 
+    /// Whether the replica may serve without a comparison, once it has replayed the log.
+    pub fn is_sound(&self) -> bool {
+        match self.soundness {
+            Soundness::Unknown => self.state == ReplicaState::InSync,
+            Soundness::Sound => true,
+            Soundness::Ahead(_) => false,
+        }
+    }
+
     /// Where the database of an external replica is, if that is known.
     pub fn place(&self) -> Option<&DatabasePlace> {
         match &self.location {
             ReplicaLocation::Embedded(_) => None,
             ReplicaLocation::Remote(agent) => agent.place.as_ref(),
         }
+    }
+
+    /// See [`DatabasePlace::follows_leader`].
+    pub fn follows_leader(&self) -> bool {
+        self.place().is_some_and(|own| own.follows_leader)
     }
 
     /// The highest weight.
@@ -134,6 +171,30 @@ pub struct DatabasePlace {
     pub imports: bool,
     /// How often the replica has moved to another database.
     pub moves: u32,
+    /// Whether several proxies have the database's URL, of which the leader connects to it. No agent
+    /// then listens at [`Agent::address`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_leader: bool,
+    /// The address of the database's server, if its agent is a part of `pyql proxy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxied_server: Option<String>,
+}
+
+impl Agent {
+    /// See [`DatabasePlace::follows_leader`].
+    pub fn follows_leader(&self) -> bool {
+        self.place.as_ref().is_some_and(|own| own.follows_leader)
+    }
+
+    /// See [`DatabasePlace::proxied_server`].
+    pub fn proxied_server(&self) -> Option<&str> {
+        self.place.as_ref()?.proxied_server.as_deref()
+    }
+
+    /// The address that operators know. The agents of a proxy listen on internal ports.
+    pub fn shown_address(&self) -> &str {
+        self.proxied_server().unwrap_or(&self.address)
+    }
 }
 
 impl std::fmt::Debug for Agent {

@@ -48,7 +48,26 @@ pub fn without_limits(schema: Schema) -> Schema {
 
 /// Whether a check stands for a type of the source, and not for a check there.
 pub fn is_imported_limit(check: &Check) -> bool {
-    is_generated(&check.name) || check.name.starts_with(UNSIGNED)
+    is_generated(&check.name) || check.name.starts_with(UNSIGNED) && is_sign(check)
+}
+
+/// Whether a check only says that a column is not negative. Users give other checks such names too.
+fn is_sign(check: &Check) -> bool {
+    let [
+        Fragment::Text(open),
+        Fragment::Column(_),
+        Fragment::Text(rest),
+    ] = check.expression.fragments()
+    else {
+        return false;
+    };
+    let bound = rest.strip_prefix(" >= ").map(operand);
+    open == "(" && bound.is_some_and(is_zero)
+}
+
+fn is_zero(bound: &str) -> bool {
+    let number = bound.split("::").next().unwrap_or_default();
+    number.trim_matches(['(', ')', '\'']) == "0"
 }
 
 /// The column and the number of characters, if a check stands for the length of a `char` or `varchar`.
@@ -98,9 +117,8 @@ fn sign_of(check: &Check) -> Option<Check> {
             return None;
         };
         let bound = operand(text.strip_prefix(" >= ")?);
-        let number = bound.split("::").next()?.trim_matches(['(', ')', '\'']);
         let [open, rest] = ["(".to_owned(), format!(" >= {bound})")].map(Fragment::Text);
-        (number == "0").then(|| StoredSql::new([open, column.clone(), rest], Vec::new()))
+        is_zero(bound).then(|| StoredSql::new([open, column.clone(), rest], Vec::new()))
     })?;
     Some(Check {
         name: format!("{UNSIGNED}{name}"),

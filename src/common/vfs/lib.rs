@@ -22,6 +22,7 @@ use std::ffi::CStr;
 use std::sync::OnceLock;
 
 use checksum::Checked;
+pub use vfs::sync_database;
 
 /// The default VFS, which only adds checksums.
 const DEFAULT_NAME: &CStr = c"pyql-checked";

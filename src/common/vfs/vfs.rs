@@ -215,6 +215,26 @@ impl UnderlyingFile<'_> {
     }
 }
 
+/// Flushes the main file of a connection to the disk. Opening the file for that is no alternative,
+/// because closing any descriptor releases the locks that the process has on the file.
+pub fn sync_database(connection: &rusqlite::Connection) -> rusqlite::Result<()> {
+    let mut file: *mut sqlite3_file = std::ptr::null_mut();
+    // SAFETY: the connection is open, and this operation takes the address of a pointer to a file.
+    let found = result(unsafe {
+        ffi::sqlite3_file_control(
+            connection.handle(),
+            c"main".as_ptr(),
+            ffi::SQLITE_FCNTL_FILE_POINTER,
+            (&raw mut file).cast(),
+        )
+    });
+    // The file lives as long as the connection, which no other thread can use meanwhile.
+    let owner = PhantomData;
+    found
+        .and_then(|()| UnderlyingFile { file, owner }.sync(ffi::SQLITE_SYNC_NORMAL))
+        .map_err(|code| rusqlite::Error::SqliteFailure(ffi::Error::new(code), None))
+}
+
 fn result(code: c_int) -> Io {
     match code {
         ffi::SQLITE_OK => Ok(()),

@@ -83,6 +83,11 @@ pub fn start(process_bytes: usize) -> Result<()> {
     })
 }
 
+/// The memory that the process may use, in bytes; `None` if the watchdog has not been started.
+pub fn process_bytes() -> Option<usize> {
+    THRESHOLDS.get().map(|thresholds| thresholds.process_bytes)
+}
+
 /// Runs the future that serves a new client, and charges its allocations to that client.
 pub fn watch<F: Future>(serving: F) -> impl Future<Output = F::Output> {
     let client = WatchedClient::new();
