@@ -303,6 +303,7 @@ impl<'a> Binder<'a> {
             concerns_followers: self.concerns_followers,
             locking: self.locking,
             is_guarded: self.checked.is_guarded.get(),
+            has_system_rows: false,
             uses_cursor: self.uses_cursor,
             schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),

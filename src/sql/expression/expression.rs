@@ -346,6 +346,12 @@ impl Expression {
         matches!(&self.kind, ExpressionKind::Call { function, .. } if function.is_set())
     }
 
+    /// Whether the expression is `random()`.
+    pub fn is_random(&self) -> bool {
+        matches!(&self.kind, ExpressionKind::Call { function, arguments }
+            if function.name == "random" && arguments.is_empty() && !function.calls_routine())
+    }
+
     /// Whether the expression calls a routine that needs the session.
     pub fn is_session_call(&self) -> bool {
         matches!(&self.kind, ExpressionKind::Call { function, .. } if function.needs_session())

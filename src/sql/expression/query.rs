@@ -332,6 +332,16 @@ pub struct RowLock {
 }
 
 impl Query {
+    /// The expressions of `ORDER BY`. The result columns of a set operation or of `VALUES` have none.
+    pub fn sort_expressions(&self) -> impl Iterator<Item = &Expression> {
+        let keys = self.order_by.iter();
+        keys.filter_map(|key| match (&key.by, &self.body) {
+            (SortBy::Expression(by), _) => Some(by),
+            (SortBy::Column(at), Body::Select(select)) => select.projection.get(*at),
+            (SortBy::Column(_), _) => None,
+        })
+    }
+
     /// The query's select list, if it has no other clause.
     pub fn without_clauses(&self) -> Option<&[Expression]> {
         let Body::Select(select) = &self.body else {

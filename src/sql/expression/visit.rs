@@ -138,6 +138,19 @@ pub fn queries_beside<'a>(query: &'a Query, visit: &mut dyn FnMut(&'a Query)) {
     }
 }
 
+/// Calls `visit` with a query and with all queries in it, at any depth.
+pub fn each_query<'a>(query: &'a Query, visit: &mut dyn FnMut(&'a Query)) {
+    fn inside<'a>(part: &'a Expression, visit: &mut dyn FnMut(&'a Query)) {
+        if let Some(query) = subquery(part) {
+            each_query(query, visit);
+        }
+        children(part, &mut |child| inside(child, visit));
+    }
+    visit(query);
+    queries_beside(query, &mut |inner| each_query(inner, visit));
+    own_expressions(query, &mut |part| inside(part, visit));
+}
+
 fn queries_of_from<'a>(from: &'a From, visit: &mut dyn FnMut(&'a Query)) {
     match from {
         From::Subquery { query, .. } => visit(query),
@@ -197,7 +210,7 @@ pub fn each_item_mut(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
 
 /// Calls `visit` with the queries in WITH and FROM and the operands of a set
 /// operation.
-fn queries_beside_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
+pub fn queries_beside_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
     for common in &mut query.with {
         visit(&mut common.query);
     }

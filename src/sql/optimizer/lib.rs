@@ -40,6 +40,7 @@ use pyql_types::Value;
 pub use early::{is_plain_full_join, reads_first};
 pub use explain::explain;
 use plan::{Methods, Optimized, TableParts};
+pub use rewrite::outer_joins::reduce_outer_joins;
 pub use rewrite::pushed_terms::add_term;
 use statistics::Statistics;
 use values::KnownValues;

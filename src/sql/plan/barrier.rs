@@ -209,11 +209,16 @@ fn pass_into(item: &mut From, given: &[&Expression], own: &BTreeSet<RelationId>)
 fn terms(condition: &Expression) -> Vec<&Expression> {
     match &condition.kind {
         ExpressionKind::And(all) => all.iter().flat_map(terms).collect(),
-        _ => is_leakproof(condition, &|_| false)
+        _ => cannot_leak(condition)
             .then_some(condition)
             .into_iter()
             .collect(),
     }
+}
+
+/// Whether an expression is leakproof and has no subquery, so that it may see hidden rows.
+pub fn cannot_leak(expression: &Expression) -> bool {
+    is_leakproof(expression, &|_| false)
 }
 
 /// Removes the barriers around the given relations if the statement's query is leakproof. Nested

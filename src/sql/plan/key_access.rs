@@ -8,11 +8,11 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_expression::context::Context;
-use pyql_expression::evaluate::{RowScope, evaluate, evaluate_all, holds, is_evaluable};
+use pyql_expression::evaluate::{RowScope, evaluate, evaluate_all, holds, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, SortBy};
 use pyql_expression::visit;
-use pyql_types::{Row, Value, cast, compare};
+use pyql_types::{Row, Type, Value, cast, compare};
 
 use crate::point;
 use crate::pushdown::may_search;
@@ -36,11 +36,33 @@ pub struct OneRow {
     pub filter: Vec<Expression>,
     projection: Vec<Expression>,
     limit: Option<Expression>,
+    /// Set if the row is read by a subquery.
+    outer: Option<OuterSelect>,
 }
+
+/// A SELECT without FROM around one subquery, as for the condition `IF EXISTS (…)` of a trigger.
+#[derive(Clone, Debug)]
+struct OuterSelect {
+    /// The subquery's value is the only column of the relation [`SUBQUERY`].
+    projection: Vec<Expression>,
+    /// For EXISTS, its value if there is a row. `None` for a scalar subquery.
+    if_found: Option<bool>,
+}
+
+const SUBQUERY: RelationId = RelationId(u32::MAX);
 
 impl KeyAccess {
     /// Returns `None` for any other query, and if its calls could tell how it is run.
     pub fn of(query: &Query) -> Option<KeyAccess> {
+        let Some((outer, subquery)) = OuterSelect::of(query) else {
+            return KeyAccess::of_table(query);
+        };
+        let mut access = KeyAccess::of_table(&subquery)?;
+        access.one_row.as_mut()?.outer = Some(outer);
+        Some(access)
+    }
+
+    fn of_table(query: &Query) -> Option<KeyAccess> {
         let Body::Select(select) = &query.body else {
             return None;
         };
@@ -95,6 +117,7 @@ impl KeyAccess {
                 .cloned()
                 .collect(),
             limit: query.limit.clone(),
+            outer: None,
         });
         let is_restricted = parts.iter().any(|part| part.1.is_some());
         is_restricted.then(|| KeyAccess {
@@ -122,10 +145,68 @@ impl KeyAccess {
     }
 }
 
+impl OuterSelect {
+    fn of(query: &Query) -> Option<(OuterSelect, Query)> {
+        let Body::Select(select) = &query.body else {
+            return None;
+        };
+        let has_clauses = !select.from.is_empty()
+            || select.filter.is_some()
+            || select.grouped
+            || !query.with.is_empty()
+            || !query.order_by.is_empty()
+            || query.limit.is_some()
+            || query.offset.is_some();
+        if has_clauses {
+            return None;
+        }
+        let mut projection = select.projection.clone();
+        let mut found = Vec::new();
+        for item in &mut projection {
+            visit::each_part_mut(item, &mut |part| {
+                found.push(match &part.kind {
+                    ExpressionKind::Exists { query, negated } => {
+                        (Query::clone(query), Some(!negated))
+                    }
+                    ExpressionKind::Scalar(query) => (Query::clone(query), None),
+                    _ => return,
+                });
+                *part = Expression::column(SUBQUERY, 0, part.ty.clone());
+            });
+        }
+        let [(subquery, if_found)] = <[_; 1]>::try_from(found).ok()?;
+        let is_simple = |item| is_evaluable(item) && !visit::any(item, &mut needs_query);
+        (subquery.locks.is_empty() && projection.iter().all(is_simple)).then(|| {
+            let outer = OuterSelect {
+                projection: projection.clone(),
+                if_found,
+            };
+            (outer, subquery)
+        })
+    }
+
+    fn result(&self, found: Option<&Row>, parameters: &[Value], context: &Context) -> Result<Row> {
+        let value = match (self.if_found, found) {
+            (Some(if_found), _) => Value::Bool(if_found == found.is_some()),
+            (None, row) => row
+                .and_then(|row| row.first().cloned())
+                .unwrap_or(Value::Null),
+        };
+        let scope = RowScope {
+            relation: SUBQUERY,
+            row: &[value],
+            parameters,
+        };
+        evaluate_all(&self.projection, &scope, context)
+    }
+}
+
 impl OneRow {
-    /// Whether the query only returns columns of the row.
-    pub fn is_plain(&self) -> bool {
-        self.filter.is_empty() && self.projection.iter().all(is_column)
+    /// Whether the result depends on no collation or function that a server may define in its own way.
+    pub fn is_portable(&self) -> bool {
+        let outer = self.outer.iter().flat_map(|outer| &outer.projection);
+        let mut all = self.filter.iter().chain(&self.projection).chain(outer);
+        all.all(|expression| walk::all(expression, &mut is_portable))
     }
 
     /// Whether LIMIT is sure to let the row pass.
@@ -143,9 +224,15 @@ impl OneRow {
         parameters: &[Value],
         context: &Context,
     ) -> Result<Vec<Row>> {
-        let Some(row) = row else {
-            return Ok(Vec::new());
-        };
+        let found = row.map(|row| self.projected(row, parameters, context));
+        let found = found.transpose()?.flatten();
+        Ok(match &self.outer {
+            Some(outer) => vec![outer.result(found.as_ref(), parameters, context)?],
+            None => found.into_iter().collect(),
+        })
+    }
+
+    fn projected(&self, row: &Row, parameters: &[Value], context: &Context) -> Result<Option<Row>> {
         let scope = RowScope {
             relation: self.relation,
             row,
@@ -153,10 +240,10 @@ impl OneRow {
         };
         for term in &self.filter {
             if !holds(term, &scope, context)? {
-                return Ok(Vec::new());
+                return Ok(None);
             }
         }
-        Ok(vec![evaluate_all(&self.projection, &scope, context)?])
+        evaluate_all(&self.projection, &scope, context).map(Some)
     }
 }
 
@@ -169,6 +256,43 @@ fn conjuncts(condition: &Expression) -> Vec<&Expression> {
 
 fn is_column(part: &Expression) -> bool {
     matches!(part.kind, ExpressionKind::Column { .. })
+}
+
+/// Whether a part, without its operands, means the same in pyql and in every PostgreSQL server.
+fn is_portable(part: &Expression) -> bool {
+    use ExpressionKind as Kind;
+    let is_number = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
+    let is_text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_));
+    let is_ordered = |ty: &Type| {
+        is_number(ty)
+            || matches!(
+                ty,
+                Type::Bool | Type::Uuid | Type::Date | Type::Timestamp(_) | Type::Timestamptz(_)
+            )
+    };
+    match &part.kind {
+        Kind::Column { .. } | Kind::Constant(_) | Kind::Parameter(_) | Kind::Coalesce(_) => true,
+        Kind::And(_) | Kind::Or(_) | Kind::Not(_) | Kind::IsNull { .. } | Kind::IsTruth { .. } => {
+            true
+        }
+        Kind::Cast { operand, .. } => {
+            is_number(&operand.ty) && is_number(&part.ty)
+                || is_text(&operand.ty) && is_text(&part.ty)
+        }
+        Kind::Call {
+            function,
+            arguments,
+        } => {
+            let mut types = arguments.iter().map(|argument| &argument.ty);
+            match function.operator {
+                Some("+" | "-" | "*") => types.all(is_number),
+                Some("<" | "<=" | ">" | ">=") => types.all(is_ordered),
+                Some("=" | "<>") => types.all(|ty| is_ordered(ty) || is_text(ty)),
+                _ => false,
+            }
+        }
+        _ => false,
+    }
 }
 
 /// Whether a part may read other rows, or must not be evaluated twice.

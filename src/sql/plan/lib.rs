@@ -88,6 +88,7 @@ impl Plan {
             concerns_followers: false,
             locking: false,
             is_guarded: false,
+            has_system_rows: false,
             uses_cursor: false,
             needs_session: false,
             calls_writer: false,

@@ -7,7 +7,7 @@ use pyql_catalog::schema::{Index, Table};
 use pyql_expression::collated;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
-use pyql_expression::visit;
+use pyql_expression::visit::{self, each_query};
 use pyql_types::Value;
 use pyql_types::encode::row_hash;
 
@@ -153,18 +153,4 @@ fn each_item(items: &[From], visit: &mut dyn FnMut(&From)) {
             _ => visit(item),
         }
     }
-}
-
-/// Calls `visit` with a query and with all queries in it.
-fn each_query(query: &Query, visit: &mut dyn FnMut(&Query)) {
-    visit(query);
-    visit::queries_beside(query, &mut |inner| each_query(inner, visit));
-    visit::own_expressions(query, &mut |expression| {
-        visit::any(expression, &mut |part| {
-            if let Some(inner) = visit::subquery(part) {
-                each_query(inner, visit);
-            }
-            false
-        });
-    });
 }

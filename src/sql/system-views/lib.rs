@@ -367,8 +367,20 @@ pub struct ReplicaView {
     pub seconds_left: Option<f64>,
     /// Why the replica is not in sync.
     pub reason: Option<String>,
-    /// The host and port of the node or agent that serves it.
+    /// The host and port of the node or agent that serves it, or under a proxy, of its server.
     pub address: String,
+    /// `embedded`, `source` or `mirror`.
+    #[serde(default)]
+    pub role: Option<work::Word>,
+    /// The database of an external replica and its server, without the password.
+    #[serde(default)]
+    pub location: Option<String>,
+    /// Whether `pyql proxy` connects to its database.
+    #[serde(default)]
+    pub is_proxied: bool,
+    /// Whether it keeps taking much longer for writes than the other replicas.
+    #[serde(default)]
+    pub is_slow: bool,
     /// The remaining time of the replica's lease for strong reads.
     pub lease_seconds: Option<f64>,
     /// The replica's relative share of the reads.

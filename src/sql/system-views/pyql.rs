@@ -14,7 +14,7 @@ use super::value::{int, list, oid, optional};
 use super::{CatalogView, ClusterSummary, object};
 
 /// The columns of `pyql.replicas`.
-const REPLICAS: [(&str, Type); 21] = [
+const REPLICAS: [(&str, Type); 25] = [
     ("id", Type::Int8),
     ("endpoint", Type::Uuid),
     ("engine", Type::Text),
@@ -36,6 +36,10 @@ const REPLICAS: [(&str, Type); 21] = [
     ("reads", Type::Int8),
     ("whole_reads", Type::Int8),
     ("decides_first", Type::Bool),
+    ("role", Type::Text),
+    ("location", Type::Text),
+    ("is_proxied", Type::Bool),
+    ("is_slow", Type::Bool),
 ];
 
 /// The relations of schema `pyql`.
@@ -247,6 +251,10 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             int(replica.reads),
             int(replica.whole_reads),
             Value::Bool(replica.decides_first),
+            optional(replica.role.as_deref()),
+            optional(replica.location.as_deref()),
+            Value::Bool(replica.is_proxied),
+            Value::Bool(replica.is_slow),
         ]
     };
     view.live.replicas().iter().map(row).collect()

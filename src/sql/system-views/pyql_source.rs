@@ -25,6 +25,7 @@ pub(super) fn relations() -> [Relation; 4] {
         ("verified_at", Type::Timestamptz(None)),
         ("unequal_tables", Type::Int8),
         ("error", Type::Text),
+        ("is_shared", Type::Bool),
     ];
     let notes = [("kind", Type::Text), ("note", Type::Text)];
     let verification = [
@@ -100,6 +101,7 @@ fn source_rows(view: &CatalogView) -> SparseRows {
                 .verified
                 .map_or(Value::Null, |(_, unequal)| int(unequal)),
             optional(error),
+            Value::Bool(source.is_shared),
         ])
     });
     SparseRows::new(&[], rows.collect())

@@ -12,6 +12,8 @@ pub struct SourceView {
     pub phase: String,
     /// The address of the source, without a password.
     pub location: String,
+    /// Whether the data cluster has objects that are not from this source, so that it cannot be cut back.
+    pub is_shared: bool,
     /// What the leader is doing, if that takes long.
     pub activity: Option<String>,
     /// The age of the oldest state of the source that the data cluster is not known to have.

@@ -8,6 +8,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::query::{Body, Distinct, From, Query as Bound, RelationId, RowLock, Select};
 use pyql_expression::visit;
+use pyql_optimizer::reduce_outer_joins;
 use pyql_parser::keywords::{JoinKind, LockStrength};
 use pyql_parser::syntax::{Lock, Query};
 
@@ -122,6 +123,7 @@ impl Binder<'_> {
         }
         let mut relations = Vec::new();
         if let Body::Select(select) = &mut query.body {
+            reduce_outer_joins(&mut select.from, select.filter.as_ref());
             for item in &mut select.from {
                 self.lock_item(item, lock, false, &mut relations)?;
             }

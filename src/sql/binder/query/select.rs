@@ -6,10 +6,12 @@ use pyql_expression::query::{
     Body, CommonTable, Distinct, Query as Bound, Select as BoundSelect, SortBy, SortKey,
 };
 use pyql_expression::visit;
+use pyql_optimizer::reduce_outer_joins;
 use pyql_parser::syntax::{self, Expr, Location, Node, Query, Select, SelectItem, SortItem};
 use pyql_types::Type;
 
 use super::grouping_sets::Grouping;
+use super::repetition::repeats;
 use super::targets::Targets;
 use crate::Binder;
 use crate::call::set_returning::{sort_by_rows, yields_rows};
@@ -58,7 +60,12 @@ impl Binder<'_> {
         self.enter_clause(Clause::GroupBy);
         let mut grouping = self.grouping(&select.group_by, &mut targets)?;
         self.enter_clause(Clause::DistinctOn);
-        let distinct = self.distinct(&select.distinct, &mut targets, &order_by, &query.order_by)?;
+        let distinct = self.distinct(
+            &select.distinct,
+            &mut targets,
+            &mut order_by,
+            &query.order_by,
+        )?;
         if resolve_unknowns {
             self.resolve_targets(&mut targets)?;
         }
@@ -66,22 +73,12 @@ impl Binder<'_> {
         let grouped = !select.group_by.items.is_empty()
             || having.is_some()
             || self.scopes.last().is_some_and(|scope| scope.aggregates);
-        let summary = if distinct != Distinct::No {
-            Some("DISTINCT clause")
-        } else if !select.group_by.items.is_empty() {
-            Some("GROUP BY clause")
-        } else if having.is_some() {
-            Some("HAVING clause")
-        } else if grouped {
-            Some("aggregate functions")
-        } else {
-            targets
-                .expressions
-                .iter()
-                .any(visit::contains_window)
-                .then_some("window functions")
-        };
+        let summary = summarising_clause(select, grouped, &targets);
         self.check_set_calls(targets.expressions.iter().chain(&grouping.keys), &order_by)?;
+        if !query.locks.is_empty() {
+            // The nullable side of an outer join can be locked if a condition rejects its NULLs.
+            reduce_outer_joins(&mut from, filter.as_ref());
+        }
         let locks = self.locks(query, &mut from, summary)?;
         from.iter_mut().for_each(|item| self.mark_rows(item));
         let mut body = BoundSelect {
@@ -420,9 +417,18 @@ impl Binder<'_> {
         &mut self,
         distinct: &syntax::Distinct,
         targets: &mut Targets,
-        order_by: &[SortKey],
+        order_by: &mut [SortKey],
         sorted: &[SortItem],
     ) -> Result<Distinct> {
+        if !matches!(distinct, syntax::Distinct::No) {
+            for key in order_by.iter_mut() {
+                if let SortBy::Expression(by) = &key.by
+                    && let Some(at) = targets.expressions.iter().position(|own| repeats(own, by))
+                {
+                    key.by = SortBy::Column(at);
+                }
+            }
+        }
         match distinct {
             syntax::Distinct::No => Ok(Distinct::No),
             syntax::Distinct::Rows => {
@@ -463,7 +469,15 @@ impl Binder<'_> {
                 None => {
                     self.reject_constant(expr, "DISTINCT ON")?;
                     let key = self.expression(expr)?;
-                    self.resolve_unknown(key, expr.location)?
+                    let key = self.resolve_unknown(key, expr.location)?;
+                    let mut sorted = order_by.iter().map(|sort| match &sort.by {
+                        SortBy::Column(at) => &targets.expressions[*at],
+                        SortBy::Expression(by) => by,
+                    });
+                    match sorted.find(|by| repeats(by, &key)) {
+                        Some(by) if *by != key => self.copy_of(by)?,
+                        _ => key,
+                    }
                 }
             };
             self.groupable(&key.ty, expr.location)?;
@@ -515,5 +529,23 @@ impl Binder<'_> {
             ));
         }
         Ok(Some(value))
+    }
+}
+
+/// Returns the clause because of which the rows of a SELECT cannot be locked.
+fn summarising_clause(select: &Select, grouped: bool, targets: &Targets) -> Option<&'static str> {
+    if !matches!(select.distinct, syntax::Distinct::No) {
+        Some("DISTINCT clause")
+    } else if !select.group_by.items.is_empty() {
+        Some("GROUP BY clause")
+    } else if select.having.is_some() {
+        Some("HAVING clause")
+    } else if grouped {
+        Some("aggregate functions")
+    } else {
+        let mut expressions = targets.expressions.iter();
+        expressions
+            .any(visit::contains_window)
+            .then_some("window functions")
     }
 }

@@ -104,9 +104,8 @@ impl DdlPlanner<'_> {
         };
         let mut keys = self.schema.children_of(table.id).map(|(_, key)| key);
         match keys.find(|key| {
-            key.parent_columns
-                .iter()
-                .all(|column| columns.contains(column))
+            let referenced = &key.parent_columns;
+            referenced.len() == columns.len() && referenced.iter().all(|id| columns.contains(id))
         }) {
             Some(key) => Err(Error::unsupported(
                 "changing the collation of a unique column that is referenced",

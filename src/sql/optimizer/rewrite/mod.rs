@@ -5,7 +5,7 @@ pub(crate) mod disjunctions;
 mod equalities;
 pub(crate) mod extremes;
 pub(crate) mod mixed_types;
-mod outer_joins;
+pub(crate) mod outer_joins;
 pub(crate) mod pushed_terms;
 pub(crate) mod subqueries;
 
@@ -24,7 +24,7 @@ pub(crate) fn structure(query: &mut Query) {
     visit::subqueries_mut(query, &mut structure);
     subqueries::pull_up(query);
     if let Body::Select(select) = &mut query.body {
-        outer_joins::reduce(select);
+        outer_joins::reduce_outer_joins(&mut select.from, select.filter.as_ref());
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{From, RelationId, Select};
+use pyql_expression::query::{From, RelationId};
 use pyql_parser::keywords::JoinKind;
 
 use crate::join::{leaves, relation_of};
@@ -13,11 +13,10 @@ use crate::terms::nulled_by;
 
 type Relations = BTreeSet<RelationId>;
 
-pub(super) fn reduce(select: &mut Select) {
-    let required = select.filter.as_ref().map(required_by).unwrap_or_default();
-    select
-        .from
-        .iter_mut()
+/// Reduces the joins in the FROM of a SELECT with this WHERE clause.
+pub fn reduce_outer_joins(from: &mut [From], filter: Option<&Expression>) {
+    let required = filter.map(required_by).unwrap_or_default();
+    from.iter_mut()
         .for_each(|source| reduce_item(source, &required));
 }
 

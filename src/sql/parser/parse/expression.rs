@@ -77,8 +77,22 @@ impl Parser<'_> {
                 (strength::IS, Node::IsDistinct { .. }) => level,
                 _ => u8::MAX,
             };
+            // An operator that ends with an operand has left no cast. Others, such as IS NULL, may.
+            while self.is_mark("::") {
+                left = self.trailing_cast(left)?;
+            }
         }
         Ok(left)
+    }
+
+    /// Parses `::` and a type.
+    fn trailing_cast(&mut self, operand: Expr) -> Result<Expr> {
+        let location = self.location();
+        self.expect_mark("::")?;
+        let ty = self.type_name()?;
+        self.grow()?;
+        let operand = boxed(operand);
+        Ok(expr(location, Node::Cast { operand, ty }))
     }
 
     fn prefix(&mut self, kind: OperatorSet) -> Result<Expr> {
@@ -416,18 +430,9 @@ impl Parser<'_> {
         // before a subscript.
         let mut has_elements = indirect || matches!(operand.node, Node::Column(_));
         loop {
-            let location = self.location();
-            if self.take_mark("::") {
-                let ty = self.type_name()?;
-                self.grow()?;
+            if self.is_mark("::") {
                 has_elements = false;
-                operand = expr(
-                    location,
-                    Node::Cast {
-                        operand: boxed(operand),
-                        ty,
-                    },
-                );
+                operand = self.trailing_cast(operand)?;
             } else if has_elements && self.take_mark("[") {
                 operand = self.subscripts(operand)?;
             } else if (indirect

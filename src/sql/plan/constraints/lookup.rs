@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
-use pyql_expression::collated;
 use pyql_expression::entry_table::EntryTable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::{Body, Query, RelationId};
 use pyql_expression::query_builder::{from_table, of_select, plain, whole_row};
+use pyql_expression::{collated, visit};
 use pyql_parser::keywords::SetOperator;
 use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
@@ -93,6 +93,38 @@ pub fn lookup_any(table: &Arc<Table>, position: usize) -> Result<Arc<Query>> {
     let from = from_table(table, LOOKUP);
     let select = plain(whole_row(table, LOOKUP), vec![from], Some(filter));
     Ok(Arc::new(of_select(select)))
+}
+
+/// Returns a query for the rows that any of `count` runs of a lookup would find. It takes the
+/// parameters of these runs one after the other, `width` for each.
+pub fn repeated(lookup: &Query, width: usize, count: usize) -> Query {
+    let mut query = lookup.clone();
+    if let Body::Select(select) = &mut query.body
+        && let Some(filter) = &mut select.filter
+    {
+        let of_run = |run: usize| {
+            let mut arm = filter.clone();
+            visit::each_part_mut(&mut arm, &mut |part| {
+                if let ExpressionKind::Parameter(number) = &mut part.kind {
+                    *number += run * width;
+                }
+            });
+            arm
+        };
+        filter.kind = ExpressionKind::Or((0..count).map(of_run).collect());
+    }
+    query
+}
+
+/// Whether a lookup needs a whole table if its rows are fetched, although a server has an index for it.
+pub fn needs_server_index(lookup: &Query) -> bool {
+    visit::any_within(lookup, &mut |part| match part.as_binary_call() {
+        Some((_, side, value)) => {
+            matches!(value.kind, ExpressionKind::Parameter(_))
+                && !matches!(side.kind, ExpressionKind::Column { .. })
+        }
+        None => matches!(part.kind, ExpressionKind::Or(_)),
+    })
 }
 
 pub(super) fn lookup_by(

@@ -351,7 +351,7 @@ fn chooses_rows(query: &mut Query) -> bool {
 }
 
 /// Whether LIMIT or OFFSET may remove rows. Barriers have `OFFSET 0` and `LIMIT NULL`.
-pub(crate) fn has_limit(query: &Query) -> bool {
+pub fn has_limit(query: &Query) -> bool {
     let is_other = |clause: &Option<Expression>, value| {
         let neutral = ExpressionKind::Constant(value);
         clause.as_ref().is_some_and(|clause| clause.kind != neutral)

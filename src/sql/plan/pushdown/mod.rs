@@ -40,10 +40,9 @@ pub(crate) use table_use::may_search;
 use table_use::{TableUse, indexes, is_unique, may_order};
 
 pub use joined::IndexedJoin;
-pub(crate) use limit::has_limit;
-pub use limit::{LimitedScan, with_key_order};
+pub use limit::{LimitedScan, has_limit, with_key_order};
 pub(crate) use subquery::passed_terms;
-pub use table_use::{VALUES_MAX, is_ordered_alike};
+pub use table_use::{VALUES_MAX, is_ordered_alike, is_searchable};
 
 /// The searches that cover all rows that a query can read.
 #[derive(Default)]

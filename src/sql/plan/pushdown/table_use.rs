@@ -5,9 +5,9 @@ use std::sync::Arc;
 use pyql_catalog::schema::{IndexKey, Table};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;
-use pyql_types::Type;
 use pyql_types::id::ColumnId;
 use pyql_types::packed::Kind;
+use pyql_types::{Type, Value};
 
 use crate::point::comparable;
 
@@ -43,6 +43,13 @@ pub(crate) fn may_search(table: &Table, position: usize, ty: &Type) -> bool {
                 | Type::Bytea
         );
     simple && comparable(column, ty)
+}
+
+/// Whether all databases can search a column for a value. PostgreSQL 13 has no infinite numbers.
+pub fn is_searchable(table: &Table, position: usize, value: &Value) -> bool {
+    let ty = &table.columns[position].ty;
+    let is_infinite = matches!(value, Value::Numeric(number) if number.is_infinite());
+    may_search(table, position, ty) && value.has_form_of(ty) && !value.is_null() && !is_infinite
 }
 
 /// Whether all databases sort the column's values as [`compare`] does, and values of

@@ -60,8 +60,10 @@ pub struct Plan {
     /// similar clause.
     pub locking: bool,
     /// Whether the statement hides rows by policies or security barriers, at any depth, or contains
-    /// rows of system relations. Its queries must then not leave the nodes.
+    /// rows of system relations. Its queries then stay on the nodes if these have a replica.
     pub is_guarded: bool,
+    /// Whether the statement contains rows of system relations, which must never leave the nodes.
+    pub has_system_rows: bool,
     /// Whether the statement has WHERE CURRENT OF, so that
     /// [`positioned`](crate::cursor::positioned)
     /// must complete it.
