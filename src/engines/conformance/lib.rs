@@ -50,7 +50,9 @@ macro_rules! conformance_tests {
             entries::skipped_transactions_leave_no_trace,
             entries::rows_may_have_several_parents,
             faults::a_repeated_delivery_changes_nothing,
+            faults::a_new_writer_treats_all_tables_as_written,
             faults::commits_become_durable,
+            faults::later_terms_fence_off_earlier_terms,
             random::random_histories_have_the_same_results,
             random::many_random_histories_have_the_same_results_nightly,
             schema::tables_change_in_the_same_way
@@ -86,6 +88,9 @@ pub trait TestServer {
 
     /// Creates an empty database.
     async fn database(&self) -> Self::Config;
+
+    /// The same database, for a leader of this term among several proxies.
+    fn in_term(config: &Self::Config, term: Term) -> Self::Config;
 
     /// Runs statements in a database, in a session of their own.
     async fn run(&self, config: &Self::Config, sql: &str);

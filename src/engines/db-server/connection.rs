@@ -1,22 +1,24 @@
 //! The traits that an engine implements for a replica in a database server.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::TryStreamExt;
-use futures::stream::BoxStream;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, try_unfold};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
-use pyql_engine::partial::{Search, TableChanges};
+use pyql_engine::partial::{Piece, Search, TableChanges};
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::fetch::{Condition, NthValue};
-use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
+use pyql_types::id::{ClusterId, Index, ObjectId, TableId, Term};
 use pyql_types::write::Write;
 use pyql_types::{Row, Value};
 
@@ -32,6 +34,9 @@ pub type Outcomes = Vec<(Index, Vec<u8>)>;
 /// The number of rows from which a search is too large for [`QueryConnection::look_up`].
 pub const LOOK_UP_ROWS_MAX: usize = 512;
 
+/// The largest limit that all servers accept.
+pub(crate) const ALL_ROWS: u64 = i64::MAX as u64;
+
 /// The size on disk, in bytes, up to which a table counts as small.
 pub const SMALL_BYTES: u64 = 1 << 20;
 
@@ -46,6 +51,9 @@ pub trait Server: Send + Sync {
 
     /// Names the server. Its databases share one [budget of connections](crate::pool).
     fn server_address(&self) -> String;
+
+    /// The [term](crate::term) that all sessions carry, if several proxies take turns at the database.
+    fn term(&self) -> Option<Term>;
 
     /// Opens a read-only connection.
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>>;
@@ -97,6 +105,12 @@ pub trait QueryConnection: Send {
         Err(StorageError::failed("the server cannot share snapshots"))
     }
 
+    /// Frees the locks on the tables that were read since the first call in this snapshot, because a
+    /// server has no room for thousands. The snapshot stays, but such a table may now be altered.
+    async fn unlock_tables(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Reads the schema. Called when it differs from the schema of earlier snapshots.
     async fn load_schema(&mut self) -> Result<Arc<Schema>>;
 
@@ -137,26 +151,47 @@ pub trait QueryConnection: Send {
     /// cannot sort by the column.
     async fn nth_value(&mut self, table: &Arc<Table>, search: &NthValue) -> Result<Option<Value>>;
 
-    /// Reads at most `limit` rows in the order of their keys, after the key `after`.
-    async fn page(
-        &mut self,
-        table: &Arc<Table>,
-        after: Option<&Row>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        self.scan(table, after.cloned(), limit as u64)
-            .await?
-            .try_concat()
-            .await
-    }
-
-    /// Like [`QueryConnection::page`] for more rows than fit into memory.
+    /// Reads at most `limit` rows in the order of their keys, after the key `after`, in parts of limited size.
     async fn scan<'a>(
         &'a mut self,
         table: &'a Arc<Table>,
         after: Option<Row>,
         limit: u64,
     ) -> Result<BoxStream<'a, Result<Vec<Row>>>>;
+
+    /// Like [`QueryConnection::scan`], with texts in the order of the server's index of the key.
+    async fn scan_by_index<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        after: Option<Row>,
+        limit: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
+        self.scan(table, after, limit).await
+    }
+
+    /// Whether the server may have to sort the table for [`QueryConnection::scan`].
+    async fn must_sort(&mut self, _table: &Arc<Table>) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Reads all rows, in the order of their keys unless that needs a sort.
+    async fn scan_all<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
+        // Without statistics, the server would sort the rows by their hidden keys.
+        if table.primary_key().is_none() {
+            return self.scan_by_index(table, None, ALL_ROWS).await;
+        }
+        if !self.must_sort(table).await? {
+            return self.scan(table, None, ALL_ROWS).await;
+        }
+        let pages = try_unfold(self, move |connection| async move {
+            let rows = connection.rows_where(table, &[]).await?;
+            Ok(rows.map(|rows| (rows, connection)))
+        });
+        Ok(pages.boxed())
+    }
 
     /// Fails with [`StorageError::Tampered`] if the database shows a table's rows in a second place,
     /// and the `count` rows after a key differ there. With `is_last`, also if that has more rows.
@@ -210,6 +245,24 @@ pub struct Commit<'a> {
     pub oldest_outcomes: Option<Index>,
     /// The sequences that have moved, whose positions a release without the log needs.
     pub sequences: &'a SequenceValues,
+    /// Whether the caller accepts a [`PendingCommit`].
+    pub may_overlap: bool,
+}
+
+/// The server's answer to a transaction that was sent as a whole. The next transaction may begin before
+/// it, since the server commits each only at the position with which it has [begun](WriteConnection::begin).
+/// After an error, the caller must [recover](WriteConnection::recover).
+pub type PendingCommit = BoxFuture<'static, Result<()>>;
+
+/// How long a writer waits for another program's lock. All writes of its data cluster wait with it.
+#[derive(Clone, Copy, PartialEq)]
+pub enum LockWait {
+    /// Two seconds, as in a new session. PostgreSQL needs one second to cancel an autovacuum.
+    Usual,
+    /// For rows: long enough for the locks that pyql's own sessions take.
+    Brief,
+    /// For rows that have already waited.
+    Minimal,
 }
 
 /// The only connection that writes to a database. Statements may be queued, so that their
@@ -223,7 +276,8 @@ pub trait WriteConnection: Send {
     /// schema, or `None` if another program has damaged one of them.
     async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>>;
 
-    /// Ends an open transaction that has only written rows, and in which no call has failed.
+    /// Ends an open transaction that has only written rows. No call may have failed in it, unless it
+    /// has [assumed](Self::assume) rows and the server has rejected a statement.
     async fn roll_back(&mut self) -> Result<()> {
         self.recover().await.map(drop)
     }
@@ -253,8 +307,16 @@ pub trait WriteConnection: Send {
     /// Begins a transaction, which fails as [`WriteConnection::check`] would.
     async fn begin(&mut self, applied: Index) -> Result<()>;
 
-    /// Returns the rows, or entries with their owners, of each search.
-    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>>;
+    /// Returns the rows, or entries with their owners, of each search. May fail with
+    /// [`StorageError::large_answer`] if they have over `bytes_max`; the caller must then roll back.
+    async fn search(&mut self, all: &[TableSearch<'_>], bytes_max: usize) -> Result<Vec<Vec<Row>>>;
+
+    /// Takes the place of [`Self::search`] without a round trip. The server then rejects a later call,
+    /// at the latest the commit, unless each search would have returned exactly its `rows`. Returns
+    /// `false` if the server cannot check that.
+    async fn assume(&mut self, _all: &[TableSearch<'_>], _rows: &[Vec<Row>]) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Writes the changed rows and side table entries of one table in the open transaction.
     async fn write(&mut self, changes: &TableChanges) -> Result<()>;
@@ -269,6 +331,16 @@ pub trait WriteConnection: Send {
     /// new row.
     fn note_writes(&mut self, _schema: &Schema, _writes: &[Write]) {}
 
+    /// Whether the rows of the present step of a schema entry can only be written all at once.
+    async fn needs_all_rows(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Called before the searches for a piece.
+    async fn begin_piece(&mut self, _piece: &Piece<'_>) -> Result<()> {
+        Ok(())
+    }
+
     /// Reports the errors of the writes so far that would otherwise come with the commit.
     async fn check_writes(&mut self) -> Result<()>;
 
@@ -276,6 +348,17 @@ pub trait WriteConnection: Send {
     /// adopted, and no part of the transaction is committed.
     fn may_refuse(&self) -> bool {
         false
+    }
+
+    /// The unlogged tables that the server has emptied, as of the open transaction's schema; `None`
+    /// if it has lost no rows.
+    fn lost_tables(&self) -> Option<BTreeSet<TableId>> {
+        None
+    }
+
+    /// Records in the open transaction that the log empties the [lost tables](Self::lost_tables), too.
+    async fn end_loss(&mut self) -> Result<()> {
+        Ok(())
     }
 
     /// Says whether a mirror decides first about the next entries. It then commits durably, and
@@ -306,17 +389,13 @@ pub trait WriteConnection: Send {
         false
     }
 
-    /// Stores the position and the outcomes, and commits the open transaction.
-    async fn commit(&mut self, commit: Commit<'_>) -> Result<()>;
+    /// Stores the position and the outcomes, and commits the open transaction. Returns `None` if it has
+    /// waited for the answer.
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>>;
 
     /// Replaces the tables of the schema `old`, if that is known, and the position by those
-    /// of a file, all at once. `on_progress` is called with the number of rows copied so far.
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        source: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()>;
+    /// of a copy. After a failure the database is as it was, or has no position.
+    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()>;
 
     /// Reads the positions of sequences that the commits have stored.
     async fn load_sequences(&mut self) -> Result<SequenceValues>;
@@ -331,7 +410,12 @@ pub trait WriteConnection: Send {
 
     /// Describes some sessions of other programs whose locks may be in the way, without
     /// their statements, since these may contain secrets.
-    async fn lock_holders(&mut self) -> Result<Vec<String>>;
+    async fn lock_holders(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// Sets the timeout for locks. No transaction may be open.
+    async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()>;
 }
 
 /// The schemas around a change.

@@ -11,10 +11,8 @@ use pyql_engine::transfer::CopyWriter;
 use pyql_types::Row;
 use tokio::sync::mpsc;
 
+use super::connection::ALL_ROWS;
 use super::snapshot::ServerSnapshot;
-
-/// The largest limit that all servers accept.
-const ALL: u64 = i64::MAX as u64;
 
 /// The number of pages that wait for the thread that writes the file.
 const PAGES_AHEAD: usize = 4;
@@ -40,10 +38,20 @@ impl ServerSnapshot {
         });
         let (built, sent) = futures::join!(built, self.send_rows(sender, on_progress));
         let mut builder = sent.and(built)?;
-        for (index, outcomes) in self.session.outcomes(-1, ALL).await? {
+        for (index, outcomes) in self.session.outcomes(-1, ALL_ROWS).await? {
             builder.add_outcomes(index.0 as i64, &outcomes)?;
         }
         builder.finish()
+    }
+
+    /// Counts the rows of all tables.
+    pub async fn count_rows(&mut self) -> Result<u64, StorageError> {
+        let mut rows = 0;
+        for table in self.schema.tables.values() {
+            self.session.unlock_tables().await?;
+            rows += self.session.count(table).await?;
+        }
+        Ok(rows)
     }
 
     /// Sends the rows of all tables in the order of their keys, as long as they are received.
@@ -53,12 +61,10 @@ impl ServerSnapshot {
         on_progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), StorageError> {
         let mut rows = 0;
-        let mut of_rows = 0;
+        let of_rows = self.count_rows().await?;
         for table in self.schema.tables.values() {
-            of_rows += self.session.count(table).await?;
-        }
-        for table in self.schema.tables.values() {
-            let mut stream = self.session.scan(table, None, ALL).await?;
+            self.session.unlock_tables().await?;
+            let mut stream = self.session.scan(table, None, ALL_ROWS).await?;
             while let Some(page) = stream.try_next().await? {
                 rows += page.len() as u64;
                 if pages.send((table.clone(), page)).await.is_err() {

@@ -4,14 +4,15 @@ use pyql_engine::apply::{ApplyContent, ApplyEntry};
 use pyql_types::chunk::changes;
 use pyql_types::write::{Transaction, Write};
 
-/// The approximate maximum number of changes in a group, which limits the memory for its rows.
-pub(super) const CHANGES_TOGETHER: u64 = 20_000;
-
-/// Returns the entries in their order. A schema change is alone in its group, and
+/// Returns the entries in their order, with about `changes_max` changes in a group. A schema change is alone in its group, and
 /// so is a transaction that has chunks or truncates tables. Other entries may be
 /// divided between groups.
-pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>> {
-    let mut groups = EntryGroups::default();
+pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>], changes_max: u64) -> Vec<Vec<ApplyEntry<'a>>> {
+    let mut groups = EntryGroups {
+        all: Vec::new(),
+        size: None,
+        changes_max,
+    };
     for entry in entries {
         let ApplyContent::Transactions {
             schema,
@@ -26,7 +27,7 @@ pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>>
         while !rest.is_empty() {
             let together = match chunks {
                 Some(_) => 0,
-                None => together(rest),
+                None => together(rest, changes_max),
             };
             let (part, later) = rest.split_at(together.max(1));
             let size: u64 = part
@@ -48,22 +49,22 @@ pub(super) fn groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>>
 
 /// The number of transactions at the beginning that may be in one group. 0 if
 /// the first one must be alone.
-fn together(transactions: &[Transaction]) -> usize {
+fn together(transactions: &[Transaction], changes_max: u64) -> usize {
     let mut size = 0;
     let fits = |transaction: &&Transaction| {
         let truncates = |write: &Write| matches!(write, Write::Truncate { .. });
         let is_first = size == 0;
         size += changes(&transaction.writes).max(1);
-        (is_first || size <= CHANGES_TOGETHER) && !transaction.writes.iter().any(truncates)
+        (is_first || size <= changes_max) && !transaction.writes.iter().any(truncates)
     };
     transactions.iter().take_while(fits).count()
 }
 
-#[derive(Default)]
 struct EntryGroups<'a> {
     all: Vec<Vec<ApplyEntry<'a>>>,
     /// The number of changes in the last group. `None` if nothing may be added.
     size: Option<u64>,
+    changes_max: u64,
 }
 
 impl<'a> EntryGroups<'a> {
@@ -71,7 +72,7 @@ impl<'a> EntryGroups<'a> {
     fn add(&mut self, entry: ApplyEntry<'a>, size: Option<u64>) {
         let total = self.size.zip(size).map(|(one, other)| one + other);
         match (total, self.all.last_mut()) {
-            (Some(total), Some(last)) if total <= CHANGES_TOGETHER => {
+            (Some(total), Some(last)) if total <= self.changes_max => {
                 last.push(entry);
                 self.size = Some(total);
             }
@@ -111,9 +112,8 @@ mod tests {
             let tables = vec![table];
             transaction(number, Write::Truncate { tables })
         };
-        let large = CHANGES_TOGETHER as usize + 1;
         let first = [insert(1, 1), truncate(2), insert(3, 1), insert(4, 1)];
-        let second = [insert(5, 1), insert(6, large), insert(7, 1)];
+        let second = [insert(5, 1), insert(6, 11), insert(7, 1)];
         let entry = |index, transactions| ApplyEntry {
             index: Index(index),
             content: ApplyContent::Transactions {
@@ -123,7 +123,7 @@ mod tests {
             },
             skip: &[],
         };
-        let found = groups(&[entry(1, &first), entry(2, &second), entry(3, &[])]);
+        let found = groups(&[entry(1, &first), entry(2, &second), entry(3, &[])], 10);
         let numbers = |group: &Vec<ApplyEntry<'_>>| -> Vec<u64> {
             let transactions = group.iter().flat_map(|entry| match entry.content {
                 ApplyContent::Transactions { transactions, .. } => transactions,

@@ -9,6 +9,7 @@
 
 pub mod connection;
 mod copy;
+mod findings;
 mod groups;
 mod hash;
 pub mod index_builder;
@@ -17,5 +18,6 @@ pub mod pool;
 pub mod pooler;
 pub mod query;
 pub mod snapshot;
+pub mod term;
 pub mod tls;
 pub mod writer;

@@ -1,6 +1,9 @@
 //! Divides the rows of tables into parts of limited size.
 
+use std::sync::atomic::{AtomicIsize, Ordering};
+
 use pyql_catalog::schema::Table;
+use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_types::{Row, row_bytes};
 
@@ -44,6 +47,34 @@ impl Pages {
         }
         self.is_at_end = rows.len() < self.limit;
         self.limit = fitting(self.limit, rows);
+    }
+}
+
+/// The bytes that the rows of an answer may still take. A driver drops the rows beyond them.
+pub struct AnswerRoom(AtomicIsize);
+
+impl AnswerRoom {
+    /// Creates room for this number of bytes.
+    pub fn of(bytes: usize) -> AnswerRoom {
+        AnswerRoom(AtomicIsize::new(bytes.try_into().unwrap_or(isize::MAX)))
+    }
+
+    /// Creates room for any answer.
+    pub fn unlimited() -> AnswerRoom {
+        AnswerRoom::of(usize::MAX)
+    }
+
+    /// Counts a row of this size, and returns whether it may be kept.
+    pub fn take(&self, bytes: usize) -> bool {
+        self.0.fetch_sub(bytes as isize, Ordering::Relaxed) >= bytes as isize
+    }
+
+    /// Fails with [`StorageError::large_answer`] if a row had to be dropped.
+    pub fn check(&self) -> Result<(), StorageError> {
+        if self.0.load(Ordering::Relaxed) < 0 {
+            return Err(StorageError::large_answer());
+        }
+        Ok(())
     }
 }
 

@@ -4,7 +4,7 @@
 //! the server has room for its other clients.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,17 +18,34 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::connection::{Result, Server};
 use crate::snapshot::{IdleReader, ServerSnapshot};
 
-/// The maximum number of reading connections to one server, in use or idle.
-const CONNECTIONS_MAX: usize = 30;
+/// The default of [`connections_max`].
+pub const CONNECTIONS_DEFAULT: usize = 30;
 
-/// The part of [`CONNECTIONS_MAX`] that clients can keep with cursors and snapshots.
-const HELD_MAX: usize = 22;
+/// The [share](scaled) of the connections that clients can keep with cursors and snapshots.
+const HELD_SHARE: usize = 22;
 
-/// The maximum time to wait for a connection that is in use.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The maximum time to wait for a connection that is in use. Clients have their own timeouts.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(CONNECTIONS_DEFAULT);
 
 /// The budgets by the addresses of their servers.
 static BUDGETS: Mutex<BTreeMap<String, Weak<Budget>>> = Mutex::new(BTreeMap::new());
+
+/// The maximum number of reading connections to one server, in use or idle.
+pub fn connections_max() -> usize {
+    CONNECTIONS_MAX.load(Ordering::Relaxed)
+}
+
+/// Sets [`connections_max`] for this process. Must be called before a replica is opened.
+pub fn set_connections_max(count: usize) {
+    CONNECTIONS_MAX.store(count, Ordering::Relaxed);
+}
+
+/// The part of [`connections_max`] that is `share` connections in a pool of the default size.
+pub fn scaled(share: usize) -> usize {
+    (share * connections_max() / CONNECTIONS_DEFAULT).max(1)
+}
 
 /// The reading connections to one database.
 pub struct ReaderPool {
@@ -62,8 +79,8 @@ impl Budget {
             return known;
         }
         let budget = Arc::new(Budget {
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            held: Arc::new(Semaphore::new(HELD_MAX)),
+            places: Arc::new(Semaphore::new(connections_max())),
+            held: Arc::new(Semaphore::new(scaled(HELD_SHARE))),
             idle: Mutex::default(),
         });
         all.insert(address, Arc::downgrade(&budget));
@@ -102,7 +119,8 @@ impl ReaderPool {
         let place = self.budget.places.clone().acquire_owned();
         let Ok(Ok(place)) = self.runtime.timeout(WAIT_MAX, place).await else {
             return Err(StorageError::failed(format!(
-                "all {CONNECTIONS_MAX} reading connections to the server are in use"
+                "all {} reading connections to the server are in use; see --read-connections",
+                connections_max()
             )));
         };
         let generation = self.generation.load(Ordering::Acquire);
@@ -163,6 +181,11 @@ impl ReaderPool {
             .iter()
             .rfind(|reader| reader.loan.generation == generation)?;
         next.schema().cloned()
+    }
+
+    /// The number of connections to the server that are in use, for all of its databases.
+    pub fn in_use(&self) -> usize {
+        connections_max().saturating_sub(self.budget.places.available_permits())
     }
 
     /// Allows a client to keep a connection for as long as it likes. `None` if too many do.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_engine::StorageError;
 
-/// The timeout for opening both connections and asking all questions.
+/// The timeout for opening one connection, and for one question. A distant server needs longer for all.
 pub const PROBE_MAX: Duration = Duration::from_secs(10);
 
 /// The message if [`PROBE_MAX`] has passed.

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, iter};
+use futures::{StreamExt, TryStreamExt};
 use pyql_base::error::Error;
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
@@ -15,13 +15,16 @@ use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_macros::boxed_async;
 use pyql_types::id::Index;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Row, Type, Value, row_bytes};
 
 use crate::connection::LookUp;
 
 /// The maximum size of a pattern that is sent. One match may take the product of its size and that
 /// of the text, and servers do not interrupt it.
 pub const SHORT_TEXT_BYTES_MAX: usize = 256;
+
+/// The maximum size in bytes of a result that is [`held_back`].
+const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// A bound query with the values on which its result depends.
 #[derive(Clone, Copy)]
@@ -94,6 +97,11 @@ pub trait Pushdown: Send {
     async fn end_blocking_readers(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
+
+    /// Whether a commit of pyql waits for the confirmation of a synchronous standby.
+    async fn waits_for_standby(&mut self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
 }
 
 /// Reads that take one round trip, and need no open snapshot.
@@ -161,6 +169,22 @@ pub fn yield_between(batches: RowBatches<'_>) -> RowBatches<'_> {
         batch
     });
     yielding.boxed()
+}
+
+/// Reads all rows of a statement that may be refused after its first row, because rows that a client
+/// has got cannot be fetched again. A result of over 32 MiB is refused.
+pub async fn held_back(mut batches: RowBatches<'_>) -> Result<RowBatches<'_>, QueryFailure> {
+    let mut held = Vec::new();
+    let mut bytes = 0;
+    while let Some(rows) = batches.try_next().await? {
+        bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
+        if bytes > HELD_BYTES_MAX {
+            let reason = "a large result of operations that may fail";
+            return Err(Untranslatable(reason.to_owned()).into());
+        }
+        held.push(Ok(rows));
+    }
+    Ok(iter(held).boxed())
 }
 
 #[cfg(test)]

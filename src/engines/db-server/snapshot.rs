@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use futures::TryStreamExt;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
+use pyql_engine::hash::key_of;
 use pyql_engine::position::LogPosition;
 use pyql_types::compare::is_equal;
 use pyql_types::fetch::{Condition, FetchedRows, NthValue, RowFilter, RowRequest};
@@ -19,6 +21,9 @@ use super::query::Pushdown;
 /// The size of the rows that are returned at once, in bytes, unless a single page
 /// is larger.
 const FOUND_BYTES: usize = 8 << 20;
+
+/// At this size the rest of a page is left unread.
+const FOUND_BYTES_MAX: usize = 3 * FOUND_BYTES;
 
 /// The number of lists of values that are looked up at once.
 const LOOKUPS: usize = 256;
@@ -212,6 +217,41 @@ impl ServerSnapshot {
         self.session.nth_value(&table, search).await
     }
 
+    /// Reads some rows of a table after a key. Also returns which are left.
+    async fn next_rows(
+        &mut self,
+        table: &Arc<Table>,
+        after: Option<Row>,
+    ) -> Result<(Vec<Row>, Vec<RowFilter>), StorageError> {
+        let mut pages = Pages::after(after);
+        let mut rows: Vec<Row> = Vec::new();
+        let mut bytes = 0;
+        while bytes < FOUND_BYTES {
+            let Some((after, limit)) = pages.wanted() else {
+                break;
+            };
+            let first = rows.len();
+            let mut parts = self
+                .session
+                .scan(table, after.cloned(), limit as u64)
+                .await?;
+            while let Some(part) = parts.try_next().await? {
+                bytes += part.iter().map(|row| row_bytes(row)).sum::<usize>();
+                rows.extend(part);
+                // The rows may be much larger than those from which the limit was estimated.
+                if bytes >= FOUND_BYTES_MAX {
+                    let after = rows.last().map(|row| key_of(table, row));
+                    return Ok((rows, vec![RowFilter::All { after }]));
+                }
+            }
+            pages.advance(table, &rows[first..]);
+        }
+        let left = pages.wanted().map(|(after, _)| RowFilter::All {
+            after: after.cloned(),
+        });
+        Ok((rows, left.into_iter().collect()))
+    }
+
     /// Reads some of the wanted rows. Also returns which are left.
     async fn find_some(
         &mut self,
@@ -219,22 +259,7 @@ impl ServerSnapshot {
     ) -> Result<(Vec<Row>, Vec<RowFilter>), StorageError> {
         let table = self.table(wanted.table)?;
         match wanted.rows {
-            RowFilter::All { after } => {
-                let mut pages = Pages::after(after);
-                let mut rows = Vec::new();
-                let mut bytes = 0;
-                while let Some((after, limit)) = pages.wanted() {
-                    if bytes >= FOUND_BYTES {
-                        let after = after.cloned();
-                        return Ok((rows, vec![RowFilter::All { after }]));
-                    }
-                    let page = self.session.page(&table, after, limit).await?;
-                    pages.advance(&table, &page);
-                    bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
-                    rows.extend(page);
-                }
-                Ok((rows, Vec::new()))
-            }
+            RowFilter::All { after } => self.next_rows(&table, after).await,
             RowFilter::With { values, .. } if values.is_empty() => Ok((Vec::new(), Vec::new())),
             RowFilter::With {
                 positions,

@@ -26,7 +26,7 @@ pub enum StorageError {
     Locked {
         /// Names the sessions that hold locks, if they are known.
         reason: Reason,
-        /// The log entry and the transaction of the blocked schema change.
+        /// The log entry and the blocked transaction, of which the database has kept nothing.
         change: Option<(Index, TransactionId)>,
     },
     /// The database failed while it applied this transaction.
@@ -82,6 +82,8 @@ pub enum ErrorCode {
     Mysql(u16),
     /// Another endpoint holds the lock that makes it the only writer of the database.
     OtherWriter,
+    /// The rows of an answer have exceeded the caller's limit, and were dropped.
+    LargeAnswer,
 }
 
 impl Reason {
@@ -130,7 +132,7 @@ impl StorageError {
         StorageError::Tampered(reason.into())
     }
 
-    /// Creates a [`StorageError::Locked`] that is not yet attributed to a schema change.
+    /// Creates a [`StorageError::Locked`] that is not yet attributed to a transaction.
     pub fn locked(reason: impl Into<Reason>) -> StorageError {
         StorageError::Locked {
             reason: reason.into(),
@@ -142,6 +144,12 @@ impl StorageError {
     pub fn other_writer() -> StorageError {
         let message = "another endpoint writes to the database";
         StorageError::failed(Reason::new(message, ErrorCode::OtherWriter))
+    }
+
+    /// The error for an answer whose rows have exceeded the caller's limit.
+    pub fn large_answer() -> StorageError {
+        let message = "the rows that were found do not fit into memory";
+        StorageError::failed(Reason::new(message, ErrorCode::LargeAnswer))
     }
 
     /// Makes a source refuse the open transaction, for a reason that quotes no values.

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
 use pyql_types::id::{Index, ObjectId, TableId};
-use pyql_types::write::{Outcome, Write};
+use pyql_types::write::{Failure, Outcome, Write};
 use pyql_types::{Row, Value};
 
 use crate::StorageError;
-use crate::apply::{ApplyEntry, DdlBatch, StepRows};
+use crate::apply::{ApplyEntry, StepRows};
 
 /// Creates a [`PartialReplica`] with the tables of a schema and no rows.
 pub type NewPartialReplica = fn(Arc<Schema>) -> Result<Box<dyn PartialReplica>, StorageError>;
@@ -48,19 +48,42 @@ pub trait PartialReplica: Send {
         changed: &mut BTreeMap<TableId, Index>,
     ) -> Result<Option<Vec<Vec<Outcome>>>, StorageError>;
 
-    /// Writes the rows of a step of a schema entry, after those of earlier
-    /// steps. `None` if rows are missing, as in [`PartialReplica::decide`].
-    fn decide_step(
+    /// Applies a piece after those that have resulted in `written`, and adds its searches itself.
+    /// `None` if rows are missing, as in [`PartialReplica::decide`].
+    fn decide_piece(
         &mut self,
-        step: &DdlBatch<'_>,
+        piece: &Piece<'_>,
         written: &StepRows,
-    ) -> Result<Option<StepRows>, StorageError>;
+    ) -> Result<Option<Result<StepRows, Failure>>, StorageError>;
+
+    /// Checks the keys that pieces have left for the end, once the other database has all pieces.
+    /// `None` if rows are missing. The replica must not be used again after a refusal.
+    fn check_keys(&mut self) -> Result<Option<Result<(), Failure>>, StorageError>;
 
     /// The changes of a table by the last attempt. They can be read once.
     fn changes(&mut self, table: TableId) -> Result<TableChanges, StorageError>;
 
     /// Removes all rows, before other entries are applied.
     fn clear(&mut self) -> Result<(), StorageError>;
+}
+
+/// As many writes of a large transaction, or of a step of a schema entry, as are in memory at a time.
+pub struct Piece<'a> {
+    /// The writes of successive chunks.
+    pub chunks: Vec<Vec<Write>>,
+    /// The writes after the last chunk, if this is the last piece.
+    pub writes: &'a [Write],
+    /// Whether foreign keys and deferrable constraints are [checked](PartialReplica::check_keys) at
+    /// the end. In a schema entry they are left to the leader.
+    pub checks_keys: bool,
+}
+
+impl Piece<'_> {
+    /// All writes in their order.
+    pub fn parts(&self) -> impl Iterator<Item = &[Write]> {
+        let chunks = self.chunks.iter().map(Vec::as_slice);
+        chunks.chain([self.writes])
+    }
 }
 
 /// A kind of search, which is run for many lists of values.

@@ -77,6 +77,8 @@ pub struct RecentKeys {
     pub keys: Vec<Row>,
     /// Whether `keys` lacks some, because there are too many or they are not known.
     too_many: bool,
+    /// The size of the keys that [`RecentKeys::add`] has added.
+    added_bytes: usize,
 }
 
 impl RecentKeys {
@@ -89,8 +91,13 @@ impl RecentKeys {
             self.emptied = true;
             self.keys.clear();
         }
-        self.keys.extend(changes.old_keys());
-        self.keys.extend(changes.keys_of(&changes.added));
+        for key in changes.old_keys().chain(changes.keys_of(&changes.added)) {
+            self.added_bytes += row_bytes(&key);
+            self.keys.push(key);
+        }
+        if self.added_bytes > KEYS_BYTES_MAX {
+            self.forget_keys();
+        }
     }
 
     /// Adds the keys of a later write, which may still fail.
@@ -391,7 +398,7 @@ mod tests {
         let touched = RecentKeys {
             emptied,
             keys,
-            too_many: false,
+            ..RecentKeys::default()
         };
         let touched = [(TABLE, touched)].into();
         recent.note(&[(TABLE, Index(index))].into(), touched, &[]);
@@ -458,7 +465,7 @@ mod tests {
         let touched = RecentKeys {
             emptied: false,
             keys: vec![vec![Value::text("x".repeat(KEYS_BYTES_MAX))]],
-            too_many: false,
+            ..RecentKeys::default()
         };
         let changed = [(TABLE, Index(3))].into();
         recent.note(&changed, [(TABLE, touched)].into(), &[]);

@@ -53,9 +53,13 @@ impl Losses {
 
     /// Records something that the owner must accept by the name `kind:object`; see [`Finding::new`].
     pub fn add(&mut self, kind: &str, object: &str, text: String) {
-        let mut finding = Finding::new(kind, object, text);
-        if self.findings.len() >= LISTED_MAX {
-            finding = Finding::new(kind, "", "more is left out than can be listed".to_owned());
+        self.record(Finding::new(kind, object, text));
+    }
+
+    fn record(&mut self, mut finding: Finding) {
+        if self.findings.len() >= LISTED_MAX && !self.findings.contains(&finding) {
+            let text = "more is left out than can be listed".to_owned();
+            finding = Finding::new(finding.kind(), "", text);
         }
         if !self.findings.contains(&finding) {
             self.findings.push(finding);
@@ -64,15 +68,19 @@ impl Losses {
 
     /// Records a difference that needs no consent.
     pub fn note(&mut self, text: String) {
-        if self.notes.len() < LISTED_MAX {
+        if self.notes.len() < LISTED_MAX && !self.notes.contains(&text) {
             self.notes.push(text);
         }
     }
 
     /// Adds the losses that another step has found.
     pub fn extend(&mut self, other: Losses) {
-        self.findings.extend(other.findings);
-        self.notes.extend(other.notes);
+        for finding in other.findings {
+            self.record(finding);
+        }
+        for text in other.notes {
+            self.note(text);
+        }
     }
 
     /// Records the tables that [`releasable`](crate::ownership::releasable) has left out.
@@ -177,4 +185,25 @@ pub fn as_row_of(table: &Table, holder: &Table, mut row: Row) -> Row {
         value.map_or(Value::Null, |value| std::mem::replace(value, Value::Null))
     });
     values.collect()
+}
+
+#[test]
+fn losses_of_two_steps_are_bounded_and_named_once() {
+    let of = |numbers: std::ops::Range<usize>| {
+        let mut losses = Losses::default();
+        for number in numbers {
+            losses.add("table", &number.to_string(), number.to_string());
+            losses.note(number.to_string());
+        }
+        losses
+    };
+    let mut all = of(0..2);
+    all.extend(of(1..3));
+    assert_eq!([all.findings.len(), all.notes.len()], [3, 3]);
+
+    all.extend(of(3..LISTED_MAX + 3));
+    assert_eq!(all.notes.len(), LISTED_MAX);
+    // Only consent to the whole kind covers the findings that are not listed.
+    let unlisted = all.findings[LISTED_MAX..].iter().map(|own| &own.name);
+    assert_eq!(unlisted.collect::<Vec<_>>(), ["table"]);
 }

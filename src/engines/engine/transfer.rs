@@ -29,8 +29,8 @@ pub trait CopyReader: Send {
     /// The schema at that position.
     fn schema(&self) -> &Arc<Schema>;
 
-    /// Reads the next rows of a table, in the order of their keys, after the
-    /// row with the key `after`. There are none at the end.
+    /// Reads the next rows of a table, in any order. `after` is the key of the last row that was read,
+    /// and `None` begins the table again. There are none at the end.
     fn rows(&mut self, table: &Table, after: Option<Row>) -> Result<Vec<Row>, StorageError>;
 
     /// The stored outcomes of entries after an index: a page of them, with their

@@ -1,18 +1,24 @@
 //! The only connection that writes to a replica's database.
 //!
 //! The entries of a delivery are applied in one transaction, which also updates the
-//! position; a schema entry has one of its own. If the connection fails, the caller opens
+//! position; a schema entry or a large one has its own. If the connection fails, the caller opens
 //! another writer and reads the position: each entry was applied as a whole or not at all.
 //!
 //! Applying entries uses the CPU on the thread that polls the future, for
 //! some microseconds for each row.
 
+mod assumption;
+mod locks;
+mod overlap;
+mod pace;
+mod pieces;
 mod published;
 mod refusal;
 mod speculation;
+mod term;
+mod unlogged;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
@@ -22,7 +28,7 @@ use pyql_catalog::schema::{PrimaryKey, Schema};
 use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
 };
-use pyql_engine::partial::{NewPartialReplica, PartialReplica, Search, TableChanges};
+use pyql_engine::partial::{NewPartialReplica, PartialReplica, TableChanges};
 use pyql_engine::position::{
     LogPosition, OUTCOME_WINDOW, check_meaning, oldest_outcomes, pack, unpack,
 };
@@ -30,17 +36,19 @@ use pyql_engine::recent::{ChangeHistory, RecentKeys};
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_engine::{Reason, StorageError};
-use pyql_types::chunk::{ChunkReader, changes};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use pyql_types::write::{Applied, Outcome, Write};
 
+use self::assumption::Assumptions;
+use self::locks::LockWaits;
+use self::overlap::Overlap;
+pub use self::overlap::SentDelivery;
+use self::pace::Pace;
+use self::pieces::is_large;
 use self::published::{changes_source, may_publish};
-use self::refusal::{Refusal, single_groups};
-use super::connection::{
-    Commit, Schemas, Server, TableSearch, WriteConnection, failed, table_of, unless_damaged,
-};
-use super::groups::{CHANGES_TOGETHER, groups};
-use super::pages::batches;
+use self::refusal::Refusal;
+use super::connection::{Commit, Schemas, Server, WriteConnection, failed, unless_damaged};
+use super::findings::Finding;
 
 /// Called with a change before it becomes visible.
 pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
@@ -48,6 +56,7 @@ pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
 /// A replica's database, opened for writing.
 pub struct Writer {
     session: Box<dyn WriteConnection>,
+    /// The position after the last transaction, whose answer may be [outstanding](overlap).
     log_position: LogPosition,
     schema: Arc<Schema>,
     partial: Box<dyn PartialReplica>,
@@ -60,6 +69,9 @@ pub struct Writer {
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
     is_damaged: bool,
     speculation: Option<speculation::Speculation>,
+    assumptions: Assumptions,
+    overlap: Overlap,
+    pace: Pace,
     /// The transaction at which the present delivery has failed.
     refusal: Option<Refusal>,
     cluster: Option<ClusterId>,
@@ -67,19 +79,25 @@ pub struct Writer {
     moved_sequences: SequenceValues,
     /// Whether this is a mirror that decides first.
     decides: bool,
+    lock_waits: LockWaits,
+    /// See [`Server::term`].
+    term: Option<Term>,
 }
 
 /// What the writer knows about its connection. A call leaves [`State::Ready`] before it sends
 /// anything, so the state also holds if the call fails or its future is dropped.
 #[derive(Clone, Copy, PartialEq)]
 enum State {
-    /// The position is that of the database. Only a speculation can have a transaction open.
+    /// The position is that of the database, if the outstanding commits succeed. Only a speculation can
+    /// have a transaction open.
     Ready,
     /// A transaction may be open, or may have committed. [`Writer::recover_position`] finds out.
     InDoubt,
     /// Like [`State::InDoubt`], while a delivery that the server has refused is repeated with one
     /// transaction at a time, to find the transaction that is to blame.
     SeekingRefusal,
+    /// Like [`State::InDoubt`], during a delivery whose answer need not be [awaited](overlap).
+    Sending,
 }
 
 /// The effects of a delivery in its open transaction so far.
@@ -91,13 +109,8 @@ struct OpenDelivery {
     touched: BTreeMap<TableId, RecentKeys>,
     /// The tables whose rows a schema change has rewritten, perhaps to the same definition.
     rewritten: Vec<TableId>,
-}
-
-/// Writes that are decided together: chunks, then the writes of an entry.
-struct Writes<'a> {
-    chunks: Option<&'a dyn ChunkReader>,
-    positions: Range<usize>,
-    writes: &'a [Write],
+    /// What the searches have found, for other writers.
+    findings: Vec<Finding>,
 }
 
 impl Writer {
@@ -127,18 +140,24 @@ impl Writer {
             durable: born,
             state: State::Ready,
             speculation: None,
+            assumptions: Assumptions::default(),
+            overlap: Overlap::default(),
+            pace: Pace::default(),
             refusal: None,
             moved_sequences: SequenceValues::default(),
             decides: false,
+            lock_waits: LockWaits::default(),
+            term: server.term(),
             is_damaged,
         };
+        writer.store_term().await?;
         writer.durable().await?;
         Ok(writer)
     }
 
-    /// The position after the last committed entry.
+    /// The position after the last entry that is known to be committed.
     pub fn log_position(&self) -> LogPosition {
-        self.log_position
+        self.overlap.confirmed().unwrap_or(self.log_position)
     }
 
     /// The schema after the last committed entry.
@@ -181,6 +200,8 @@ impl Writer {
         mode: ReleaseMode,
     ) -> Result<Losses, StorageError> {
         self.recover_position().await?;
+        self.limit_lock_waits(&[]).await?;
+        self.check_term()?;
         let schema = Arc::clone(&self.schema);
         let stored = self.session.load_sequences().await?;
         let sequence_values = pyql_engine::sequences::at_release(&schema, sequence_values, &stored);
@@ -195,18 +216,15 @@ impl Writer {
         done
     }
 
-    /// Replaces all tables and the position by those of a copy. `on_progress` is called
-    /// with the number of rows copied so far.
-    pub async fn copy_in(
-        &mut self,
-        source: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<(), StorageError> {
+    /// Replaces all tables and the position by those of a copy.
+    pub async fn copy_in(&mut self, source: &mut dyn CopyReader) -> Result<(), StorageError> {
         self.recover_position().await?;
+        self.limit_lock_waits(&[]).await?;
+        self.check_term()?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
-            .replace(old.as_deref(), source, on_progress)
+            .replace(old.as_deref(), source)
             .await;
         self.recover_position().await?;
         if let Err(error) = &mut done {
@@ -223,6 +241,7 @@ impl Writer {
     /// Checks whether the position in the database is still that of this writer.
     /// It is not if a backup was restored. Also fails after an edit by another program.
     pub async fn check(&mut self) -> Result<(), StorageError> {
+        self.await_answers().await;
         self.discard_speculation().await;
         if self.state != State::Ready {
             return self.recover_position().await.and(self.expect_intact());
@@ -256,7 +275,7 @@ impl Writer {
     pub async fn durable(&mut self) -> Result<Index, StorageError> {
         self.discard_speculation().await;
         let (written, flushed) = self.session.log_ends().await?;
-        let applied = self.log_position.applied;
+        let applied = self.log_position().applied;
         let (index, end) = *self.unflushed.get_or_insert((applied, written));
         if flushed >= end {
             self.durable = index;
@@ -280,7 +299,7 @@ impl Writer {
         self.expect_intact()?;
         self.state = State::InDoubt;
         self.refusal = None;
-        let mut done = self.apply_batch(batch, announce).await;
+        let mut done = self.apply_or_find_blocked(batch, announce).await;
 
         // A mirror must take every row, so an index or a constraint that refuses a row has to go.
         while done.as_ref().is_err_and(is_refusal)
@@ -310,7 +329,7 @@ impl Writer {
         done
     }
 
-    async fn apply_batch(
+    async fn apply_at_pace(
         &mut self,
         batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
@@ -333,24 +352,30 @@ impl Writer {
         }
 
         // A schema entry gets its own transaction, because DDL commits at once on some servers. So
-        // does an entry that subscribers get, also if that has only begun within this delivery.
+        // does an entry that subscribers get, also if that has only begun within this delivery. A large
+        // entry is undone by a rollback if a later piece is refused.
         let schema = Arc::clone(&self.schema);
         let is_source = self.session.may_refuse();
         let may_begin = new.iter().any(changes_source);
         let is_alone = |entry: &ApplyEntry<'_>| {
-            entry.is_schema() || is_source && (may_begin || may_publish(&schema, entry))
+            entry.is_schema()
+                || is_large(entry)
+                || is_source && (may_begin || may_publish(&schema, entry))
         };
         let mut parts = new.chunk_by(|one, next| !is_alone(one) && !is_alone(next));
         let last = parts.next_back().unwrap_or_default();
         for part in parts.collect::<Vec<_>>() {
             let upto = part.last().map_or(applied, |entry| entry.index);
-            outcomes.extend(self.deliver((batch.term, upto), part, announce).await?);
+            outcomes.extend(
+                self.deliver_or_repeat((batch.term, upto), part, announce)
+                    .await?,
+            );
         }
 
         // The position also moves past the entries that have nothing for a replica.
         if batch.upto > applied {
             outcomes.extend(
-                self.deliver((batch.term, batch.upto), last, announce)
+                self.deliver_or_repeat((batch.term, batch.upto), last, announce)
                     .await?,
             );
         }
@@ -364,26 +389,9 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        // Transactions share round trips, unless an error must be traced to one of them.
+        self.note_order(entries);
         let (mut run, rest) = self.begin_or_resume(entries).await?;
-        let divided = if self.state == State::SeekingRefusal {
-            single_groups(rest)
-        } else {
-            groups(rest)
-        };
-        for group in divided {
-            match group[..] {
-                [entry] if entry.is_schema() => self.change_schema(&entry, &mut run).await?,
-                [entry] if self.state == State::SeekingRefusal => {
-                    let mut done = self.transactions(&group, &mut run).await;
-                    if done.is_ok() {
-                        done = self.session.check_writes().await;
-                    }
-                    done.inspect_err(|error| self.suspect(error, &entry))?;
-                }
-                _ => self.transactions(&group, &mut run).await?,
-            }
-        }
+        self.decide_entries(rest, &mut run).await?;
         for entry in entries {
             entry.note_tables(&mut run.changed);
         }
@@ -409,6 +417,7 @@ impl Writer {
             outcomes: packed.collect::<Result<_, _>>()?,
             oldest_outcomes: oldest_outcomes(self.log_position.applied, upto),
             sequences: &self.moved_sequences,
+            may_overlap: self.state == State::Sending,
         };
 
         // Readers must know of a change before they can see it.
@@ -430,11 +439,36 @@ impl Writer {
         }
 
         // If the commit fails, the writer keeps its old position until it has read the stored one.
-        self.session.commit(commit).await?;
+        match self.session.commit(commit).await? {
+            Some(pending) => self.overlap.push(self.log_position..after, pending),
+            None => self.recent.committed(&after),
+        }
         self.log_position = after;
-        self.recent.committed(&after);
         self.schema = run.schema;
+        self.assumptions.share(run.findings);
         Ok(run.outcomes.into_values().flatten().collect())
+    }
+
+    /// Applies groups of entries. The transactions of a group share their round trips.
+    async fn decide_groups(
+        &mut self,
+        groups: Vec<Vec<ApplyEntry<'_>>>,
+        run: &mut OpenDelivery,
+    ) -> Result<(), StorageError> {
+        for group in groups {
+            match group[..] {
+                [entry] if entry.is_schema() => self.change_schema(&entry, run).await?,
+                [entry] if self.state == State::SeekingRefusal => {
+                    let mut done = self.transactions(&group, run).await;
+                    if done.is_ok() {
+                        done = self.session.check_writes().await;
+                    }
+                    done.inspect_err(|error| self.suspect(error, &entry))?;
+                }
+                _ => self.transactions(&group, run).await?,
+            }
+        }
+        Ok(())
     }
 
     /// Applies transactions of entries without schema changes.
@@ -443,13 +477,22 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
         run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
+        let kept = self.without_lost_writes(entries).await?;
+        let kept: Vec<_> = kept.iter().map(unlogged::KeptEntry::entry).collect();
+        let entries = if kept.is_empty() { entries } else { &kept[..] };
+        if let [entry] = entries
+            && is_large(entry)
+        {
+            return Box::pin(self.large_transaction(entry, run)).await;
+        }
+
         // The lookups of all transactions are collected first, so that they share a round trip.
         let mut tables = BTreeSet::new();
         for entry in entries {
             let ApplyContent::Transactions {
                 schema,
                 transactions,
-                mut chunks,
+                ..
             } = entry.content
             else {
                 continue;
@@ -459,19 +502,15 @@ impl Writer {
                 if entry.skip.contains(&transaction.id) {
                     continue;
                 }
-                let chunks = chunks.take();
-                let writes = Writes {
-                    chunks,
-                    positions: 0..chunks.map_or(0, |chunks| chunks.count()),
-                    writes: &transaction.writes,
-                };
-                self.plan_lookups(writes, &run.schema, &mut tables).await?;
+                self.partial.expect(&transaction.writes)?;
+                self.session.note_writes(&run.schema, &transaction.writes);
+                tables.extend(transaction.writes.iter().flat_map(Write::tables));
             }
         }
 
         // The loaded rows can call for more rows, as in a cascade.
         let outcomes = loop {
-            self.load_missing(&run.schema, false).await?;
+            self.load_missing(&run.schema).await?;
             if let Some(outcomes) = self.partial.decide(entries, &mut run.changed)? {
                 break outcomes;
             }
@@ -564,20 +603,7 @@ impl Writer {
             self.partial = (self.new_partial)(Arc::clone(&run.schema))?;
 
             // The step's rows have the new definitions, and the next step may depend on them.
-            let mut tables = BTreeSet::new();
-            let writes = Writes {
-                chunks: step.chunks,
-                positions: step.positions.clone(),
-                writes: step.writes,
-            };
-            self.plan_lookups(writes, &run.schema, &mut tables).await?;
-            written = loop {
-                self.load_missing(&run.schema, false).await?;
-                if let Some(written) = self.partial.decide_step(&step, &written)? {
-                    break written;
-                }
-            };
-            self.write_changes(tables, run).await?;
+            written = Box::pin(self.rows_of_step(step, written, run)).await?;
         }
 
         // All steps together increase the schema version by one.
@@ -619,39 +645,6 @@ impl Writer {
         first.apply(changes).map(Arc::new).map_err(failed)
     }
 
-    /// Loads the results of all open searches. All rows are loaded if more writes
-    /// are expected later; otherwise only as many as can matter.
-    async fn load_missing(
-        &mut self,
-        schema: &Schema,
-        expects_more: bool,
-    ) -> Result<(), StorageError> {
-        let searches = self.partial.take_searches();
-        let mut all = Vec::new();
-        for (search, values) in &searches {
-            let (Search::Rows { table, .. } | Search::Entries { table, .. }) = search;
-            let table = table_of(schema, *table)?;
-            let limit = if expects_more {
-                i64::MAX as u64
-            } else {
-                self.partial.search_limit(table.id)?
-            };
-            all.extend(batches(values).into_iter().map(|values| TableSearch {
-                search,
-                table,
-                values,
-                limit,
-            }));
-        }
-        if all.is_empty() {
-            return Ok(());
-        }
-        let found = self.session.search(&all).await?;
-        all.iter()
-            .zip(found)
-            .try_for_each(|(look_up, rows)| self.partial.load(look_up.search, rows))
-    }
-
     /// Adds the holders of locks to an error that a lock has caused.
     async fn name_holders(&mut self, error: &mut StorageError) {
         if let StorageError::Locked { reason, .. } = error
@@ -660,38 +653,6 @@ impl Writer {
         {
             reason.message = format!("other sessions hold locks: {}", holders.join("; "));
         }
-    }
-
-    /// Prepares for writes that will be decided: adds what they search for,
-    /// and notes their tables. Rows are loaded in between if there are many.
-    async fn plan_lookups(
-        &mut self,
-        all: Writes<'_>,
-        schema: &Schema,
-        tables: &mut BTreeSet<TableId>,
-    ) -> Result<(), StorageError> {
-        for position in all.positions {
-            let chunk = all.chunks.map(|chunks| chunks.read(position));
-            let writes = chunk.transpose().map_err(StorageError::failed)?;
-            let writes = writes.unwrap_or_default();
-            self.plan_lookups_of_part(&writes, schema, tables).await?;
-        }
-        self.plan_lookups_of_part(all.writes, schema, tables).await
-    }
-
-    async fn plan_lookups_of_part(
-        &mut self,
-        writes: &[Write],
-        schema: &Schema,
-        tables: &mut BTreeSet<TableId>,
-    ) -> Result<(), StorageError> {
-        self.partial.expect(writes)?;
-        self.session.note_writes(schema, writes);
-        tables.extend(writes.iter().flat_map(Write::tables));
-        if changes(writes) >= CHANGES_TOGETHER {
-            self.load_missing(schema, true).await?;
-        }
-        Ok(())
     }
 
     /// Writes the changes of these tables to the database, and empties the
@@ -737,6 +698,7 @@ impl Writer {
     /// Ends the transaction that a failed or abandoned call may have left, and reads
     /// the position, since a failed commit may have succeeded after all.
     async fn recover_position(&mut self) -> Result<(), StorageError> {
+        self.await_answers().await;
         self.discard_speculation().await;
         if self.state == State::Ready {
             return Ok(());
@@ -750,6 +712,7 @@ impl Writer {
         let found = found?;
 
         // What is in memory may have the effects of a transaction that was rolled back.
+        self.lock_waits.forget_setting();
         self.is_damaged = found.is_none();
         (self.log_position, self.schema) = found.unwrap_or_default();
         self.partial = (self.new_partial)(Arc::clone(&self.schema))?;

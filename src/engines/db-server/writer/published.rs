@@ -20,21 +20,15 @@ use crate::connection::table_of;
 /// place in their order.
 const SINGLE_CHANGES_MAX: usize = 100;
 
-/// Whether an entry may change a published table. The tables of chunks are not known in advance.
+/// Whether an entry without chunks changes a published table.
 pub(super) fn may_publish(schema: &Schema, entry: &ApplyEntry<'_>) -> bool {
-    let ApplyContent::Transactions {
-        transactions,
-        chunks,
-        ..
-    } = entry.content
-    else {
+    let ApplyContent::Transactions { transactions, .. } = entry.content else {
         return false;
     };
     schema.has_published()
-        && (chunks.is_some()
-            || transactions
-                .iter()
-                .any(|transaction| schema.publishes(&transaction.writes)))
+        && transactions
+            .iter()
+            .any(|transaction| schema.publishes(&transaction.writes))
 }
 
 /// Whether other tables may be published after an entry than before.
@@ -44,7 +38,7 @@ pub(super) fn changes_source(entry: &ApplyEntry<'_>) -> bool {
 }
 
 /// Whether a write has its new rows. A point write changes one row, and is its own net result.
-fn has_rows(write: &Write) -> bool {
+pub(super) fn has_rows(write: &Write) -> bool {
     !matches!(write, Write::Update { .. } | Write::Delete { .. })
 }
 
@@ -81,7 +75,6 @@ impl Writer {
         };
         let ApplyContent::Transactions {
             transactions: [only],
-            chunks,
             ..
         } = entry.content
         else {
@@ -93,17 +86,20 @@ impl Writer {
         {
             return Ok(false);
         }
-        if let Some(chunks) = chunks {
-            for position in 0..chunks.count() {
-                for write in chunks.read(position).map_err(StorageError::failed)? {
-                    self.write_one(&write, run).await?;
-                }
-            }
-        }
-        for write in &only.writes {
+        self.write_published(&only.writes, run).await?;
+        Ok(true)
+    }
+
+    /// Writes the changes of published tables in their order.
+    pub(super) async fn write_published(
+        &mut self,
+        writes: &[Write],
+        run: &mut OpenDelivery,
+    ) -> Result<(), StorageError> {
+        for write in writes {
             self.write_one(write, run).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     async fn write_one(

@@ -7,6 +7,7 @@
 //! function in a check can raise any. So the server is at fault only if it also fails a trivial write.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::change::SchemaChange;
 use pyql_engine::StorageError;
 use pyql_engine::apply::{ApplyBatch, ApplyContent, ApplyEntry};
 use pyql_types::write::{Failure, Outcome, REFUSED_BY_SOURCE};
@@ -15,10 +16,10 @@ use super::{Announce, State, Writer};
 
 /// A refusal whose rollback is not confirmed yet.
 pub(super) struct Refusal {
-    /// A [`StorageError::Refused`].
-    error: StorageError,
+    /// A [`StorageError::Refused`], or a [`StorageError::Locked`] for rows.
+    pub(super) error: StorageError,
     /// Whether the same error could come from a server that accepts no write at all.
-    needs_probe: bool,
+    pub(super) needs_probe: bool,
 }
 
 impl Writer {
@@ -33,7 +34,6 @@ impl Writer {
             StorageError::Failed(_) => error.is_rejection(),
             // A mirror that has been changed is copied instead.
             StorageError::Tampered(_) => self.may_refuse(&error),
-            // A replica that waits for a lock catches up later, and the transaction succeeds.
             _ => false,
         };
         if self.refusal.is_some() || !may_be_refusal || !self.confirm_rollback().await {
@@ -50,6 +50,7 @@ impl Writer {
 
     /// Notes that the only transaction of an entry has failed, if the server has rejected it.
     pub(super) fn suspect(&mut self, error: &StorageError, entry: &ApplyEntry<'_>) {
+        self.suspect_blocked(error, entry);
         let may_refuse = self.may_refuse(error);
         let (transaction, is_refusal, blames_transaction) = match entry.content {
             ApplyContent::Schema { id, .. } => (id, may_refuse, error.schema_error().is_some()),
@@ -89,7 +90,7 @@ impl Writer {
 
     /// Rolls back, and returns whether the same session shows the position from before the failed
     /// transaction. A server may still be working for a connection that was lost.
-    async fn confirm_rollback(&mut self) -> bool {
+    pub(super) async fn confirm_rollback(&mut self) -> bool {
         let before = self.log_position;
         if let Err(error) = self.recover_position().await {
             tracing::warn!(%error, "the position after a failed delivery");
@@ -149,6 +150,16 @@ fn for_client(error: &StorageError, entry: &ApplyEntry<'_>) -> Failure {
     // These would tell the client that its own connection is lost, or that the outcome is unknown.
     if failure.state.starts_with(b"08") || failure.state.starts_with(b"57P") {
         failure.state = SqlState::SYSTEM_ERROR.0;
+    }
+    // Only a restore changes its source's entry and has chunks. Its owner cannot know the refused row.
+    if let ApplyContent::Schema {
+        changes: [SchemaChange::Source(_), ..],
+        chunks: Some(_),
+        ..
+    } = entry.content
+        && failure.message != error.to_string()
+    {
+        failure.detail = Some(error.to_string());
     }
     // The errors that name their table, as PostgreSQL's do for constraints, have no values in their
     // messages.

@@ -65,14 +65,17 @@ impl Writer {
     pub async fn speculate(&mut self, batch: &ApplyBatch<'_>) {
         let is_idle = self.state == State::Ready && !self.is_damaged && self.speculation.is_none();
         let is_next = batch.after == self.log_position.applied && batch.is_in_order();
-        if !is_idle || !is_next {
+        // A writer that follows another needs no first round trip.
+        if !is_idle || !is_next || self.assumptions.follows || self.overlap.confirmed().is_some() {
             return;
         }
         let Some(entry) = first_entry(batch) else {
             return;
         };
         self.state = State::InDoubt;
-        if let Ok(run) = self.decide_ahead(&batch.entries[..1]).await {
+        let decided = self.decide_ahead(&batch.entries[..1]).await;
+        self.lock_waits.has_waited = matches!(decided, Err(StorageError::Locked { .. }));
+        if let Ok(run) = decided {
             self.state = State::Ready;
             self.speculation = Some(Speculation { entry, run });
         } else if let Err(error) = self.recover_position().await {
@@ -86,7 +89,7 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
     ) -> Result<OpenDelivery, StorageError> {
         let (mut run, _) = self.begin_or_resume(entries).await?;
-        self.transactions(entries, &mut run).await?;
+        self.decide_entries(entries, &mut run).await?;
         Ok(run)
     }
 
@@ -114,6 +117,8 @@ impl Writer {
         let (mut run, rest) = if let Some(prepared) = self.speculation.take() {
             (prepared.run, entries.get(1..).unwrap_or_default())
         } else {
+            self.assumptions.begin();
+            self.limit_lock_waits(entries).await?;
             self.session.begin(self.log_position.applied).await?;
             let run = OpenDelivery {
                 schema: Arc::clone(&self.schema),
@@ -121,6 +126,7 @@ impl Writer {
                 changed: BTreeMap::new(),
                 touched: BTreeMap::new(),
                 rewritten: Vec::new(),
+                findings: Vec::new(),
             };
             (run, entries)
         };

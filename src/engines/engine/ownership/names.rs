@@ -182,6 +182,22 @@ impl ReplicaKind {
         names
     }
 
+    /// The names of all of a table's indexes in a PostgreSQL mirror. The mirror needs only the names of
+    /// plain indexes, but may have the others too, and gives them up.
+    fn index_names(self, schema: &Schema, subject: &Subject) -> Vec<ObjectName> {
+        let (ReplicaKind::Mirror(EngineKind::Postgres), Subject::Table(id)) = (self, subject)
+        else {
+            return Vec::new();
+        };
+        let Some(table) = schema.heading(*id) else {
+            return Vec::new();
+        };
+        let indexes = table.indexes.iter();
+        indexes
+            .map(|index| ObjectName::relation(table.namespace, &index.name))
+            .collect()
+    }
+
     fn names_of(self, schema: &Schema, subject: &Subject) -> Vec<ObjectName> {
         match subject {
             Subject::Table(id) => self.names_of_table(schema, *id),
@@ -382,8 +398,12 @@ impl Footprint {
             self.tables.extend(self.kind.fenced_name(before, id));
         }
         let old = self.kind.names_of(&self.schema, &subject);
+        let mut indexes = self.kind.index_names(&self.schema, &subject);
         self.schema.apply_one(change).map_err(StorageError::of)?;
         let new = self.kind.names_of(&self.schema, &subject);
+        let kept = self.kind.index_names(&self.schema, &subject);
+        indexes.retain(|name| !kept.contains(name));
+        self.freed.extend(indexes);
         for name in old.iter().filter(|name| !self.assigned.contains(*name)) {
             self.used.insert(name.clone());
             self.freed

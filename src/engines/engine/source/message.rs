@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::original::Original;
+use pyql_catalog::consent::Finding;
+use pyql_catalog::original::{Original, SourceDefinitions};
 use pyql_catalog::schema::{Schema, Sequence, Table};
 use pyql_catalog::source::{Phase, Source};
 use pyql_introspection::definitions::Definitions;
@@ -89,6 +90,40 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Originals`] for the tables of the schema. An agent of version 0.5.0
     /// does not know it.
     Originals(Arc<Schema>),
+    /// Asks for the [`SourceAnswer::Findings`] of a restore in place that leads from the first schema to
+    /// the second. An agent of version 0.5.0 does not know it.
+    RestoreLosses([Arc<Schema>; 2]),
+    /// Lets the next copy overwrite these tables, if the source lacks the rows of its unlogged tables.
+    /// An agent of version 0.5.0 never reports that.
+    AllowRefill(BTreeSet<TableId>),
+    /// Answered by [`SourceAnswer::IsLocked`], also for a mirror. An agent of version 0.5.0 does not
+    /// know it.
+    ProbeLock(LockProbe),
+    /// Answered by [`SourceAnswer::Creation`] for the schema, which the source must have. Only the agent
+    /// of one of several proxies is asked.
+    Creation(Arc<Schema>),
+}
+
+/// Asks whether another program's lock is in the way of a read or a write. It changes nothing.
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct LockProbe {
+    /// The table's name in the database.
+    pub name: ObjectName,
+    /// What the lock would keep pyql from.
+    pub access: TableAccess,
+    /// Whether the answer waits a few seconds for the lock to end.
+    pub waits: bool,
+}
+
+/// A use of a table that needs locks in an external replica.
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub enum TableAccess {
+    /// Reading any rows.
+    Read,
+    /// Writing any rows.
+    Write,
+    /// Writing the rows with these primary keys.
+    Rows(TableId, Vec<Row>),
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -111,7 +146,7 @@ pub enum SwitchStep {
     OpenFence,
     /// Changes the copies of rows without a key.
     Keyless(Vec<KeylessChange>),
-    /// Gives each row without a key a number from 1, and answers with the next one.
+    /// Numbers the rows without a key that have no copy yet, and answers with the next number.
     NumberKeyless(Arc<Schema>),
     /// Makes the tables a replica that has the rows of a log index.
     Adopt {
@@ -275,6 +310,12 @@ pub enum SourceAnswer {
     Losses(Losses),
     /// The definitions of the requested tables that the source has.
     Originals(BTreeMap<TableId, Original>),
+    /// The [statements](SourceDefinitions::statements) for the tables and views that the source has.
+    Creation(BTreeMap<TableId, Vec<String>>),
+    /// What a restore does to the objects that only the source has.
+    Findings(Vec<Finding>),
+    /// Whether another program's lock is in the way.
+    IsLocked(bool),
 }
 
 /// Why a request was not carried out.
@@ -304,6 +345,9 @@ pub struct Refill {
     pub write_to: String,
     /// Whether the owner has asked. Otherwise the agent needs its flag, and no table may have a row.
     pub is_commanded: bool,
+    /// The definitions in the log. They apply unless the agent's own are as recent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logged: Option<Arc<SourceDefinitions>>,
 }
 
 /// What to examine.
