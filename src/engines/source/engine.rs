@@ -12,8 +12,9 @@ use pyql_catalog::generated::{assigning_routine, is_generated};
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
-use pyql_db_server::connection::{Result, Schemas};
+use pyql_db_server::connection::{LockWait, PendingCommit, Result, Schemas};
 use pyql_db_server::index_builder::IndexBuilder;
+use pyql_db_server::pages::AnswerRoom;
 use pyql_db_server::query::Pushdown;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{
@@ -23,12 +24,15 @@ use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Row;
 use pyql_types::id::{ObjectId, TableId};
+use pyql_types::row_bytes;
 use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
+use crate::large_entries::LargeEntries;
 use crate::layout::{Layouts, StoredColumn, Syntax};
 use crate::migration::Migrator;
 use crate::mirror::Mirror;
+use crate::restore::Restore;
 use crate::statement::{Statement, Text, expect_written, texts};
 
 /// The address of a database.
@@ -47,6 +51,11 @@ pub trait Engine: Send + Sync {
 
     /// See [`pyql_db_server::connection::Server::server_address`].
     fn server_address(&self) -> String;
+
+    /// See [`pyql_db_server::connection::Server::term`].
+    fn term(&self) -> Option<pyql_types::id::Term> {
+        None
+    }
 
     /// Opens a session that has no snapshot or transaction yet.
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>>;
@@ -121,6 +130,11 @@ pub trait Queries: Send {
     /// Whether the connection is known to be lost.
     fn is_closed(&self) -> bool;
 
+    /// What the process remembers of the database's large entries; `None` if they are always sent whole.
+    fn large_entries(&self) -> Option<&LargeEntries> {
+        None
+    }
+
     /// Runs statements, and returns the number of rows that they have found to write.
     async fn run(&mut self, sql: &str) -> Result<u64>;
 
@@ -138,13 +152,32 @@ pub trait Queries: Send {
     /// Runs statements until one fails, and returns the rows of each. A server gets them in one
     /// round trip.
     async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
+        self.exchange_within(statements, usize::MAX).await
+    }
+
+    /// Like [`Queries::exchange`], but fails with [`pyql_engine::StorageError::large_answer`] instead of
+    /// keeping rows of more than about `bytes_max`.
+    async fn exchange_within(
+        &mut self,
+        statements: &[Statement],
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Row>>> {
+        let room = AnswerRoom::of(bytes_max);
         let mut results = Vec::new();
         for statement in statements {
             let mut found = Vec::new();
             let all = texts(self.syntax(), statement)?;
             for text in all {
                 match text {
-                    Text::Query(sql, columns) => found.extend(self.fetch(&sql, &columns).await?),
+                    Text::Query(sql, columns) => {
+                        self.open(&sql, &columns).await?;
+                        while let page = self.next().await?
+                            && !page.is_empty()
+                        {
+                            found.extend(page.into_iter().filter(|row| room.take(row_bytes(row))));
+                        }
+                        room.check()?;
+                    }
                     // Virtual tables may write their own rows at a commit.
                     Text::Write(sql, 0) => self.run(&sql).await.map(drop)?,
                     Text::Write(sql, rows) => expect_written(self.run(&sql).await?, rows)?,
@@ -155,8 +188,18 @@ pub trait Queries: Send {
         Ok(results)
     }
 
+    /// Like [`Queries::exchange`] for a whole transaction. Returns `None` if it has waited for the answer.
+    async fn start_commit(&mut self, statements: &[Statement]) -> Result<Option<PendingCommit>> {
+        self.exchange(statements).await.map(|_| None)
+    }
+
     /// Lets the server plan the rest of the writer's transaction for whole tables, not single rows.
     async fn plan_for_scans(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// See [`pyql_db_server::connection::WriteConnection::set_lock_wait`].
+    async fn set_lock_wait(&mut self, _wait: LockWait) -> Result<()> {
         Ok(())
     }
 
@@ -276,6 +319,10 @@ pub trait Catalog: Send {
     async fn originals(&mut self, _schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
         Ok(BTreeMap::new())
     }
+
+    /// Names what a restore in place does to the objects that only the database has. The inner error
+    /// names what the database cannot do.
+    async fn restore_losses(&mut self, restore: Restore<'_>) -> Result<Translation<Vec<Finding>>>;
 
     /// The same session, if its engine can [mirror](crate::mirror) definitions.
     fn mirror(&mut self) -> Option<&mut dyn Mirror> {

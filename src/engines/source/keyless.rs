@@ -24,7 +24,8 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The number of keys or hashes in one statement.
 const LIST_MAX: usize = 1000;
 
-fn hash(content: &[Value]) -> i64 {
+/// The hash by which the copy of a row is found.
+pub(crate) fn hash(content: &[Value]) -> i64 {
     row_hash(content).0 as i64
 }
 
@@ -68,6 +69,25 @@ pub(crate) fn encoded(table: TableId, row: &Row) -> Row {
         Value::Int(table.0.into()),
         Value::Int(hash(content)),
     ]
+}
+
+/// Visits the stored copies of a table's rows, in the form of [`encoded`].
+pub(crate) async fn scan_encoded(
+    connection: &mut dyn Queries,
+    table: TableId,
+    visit: &mut (dyn FnMut(Row) + Send),
+) -> Result<()> {
+    let own = connection.syntax().own("source_rows");
+    let sql =
+        format!("SELECT row_key, content, table_id, hash FROM {own} WHERE table_id = {table}");
+    let columns = columns([Type::Int8, Type::Bytea, Type::Int8, Type::Int8]);
+    connection.open(&sql, &columns).await?;
+    while let rows = connection.next().await?
+        && !rows.is_empty()
+    {
+        rows.into_iter().for_each(&mut *visit);
+    }
+    Ok(())
 }
 
 async fn among(

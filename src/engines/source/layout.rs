@@ -98,12 +98,16 @@ pub struct StoredColumn {
     pub exact: String,
     /// The template whose results sort as the values do in the data cluster.
     pub sorted: String,
+    /// Whether the bare column can be compared and sorted as in its indexes, if by another collation.
+    pub has_own_order: bool,
     /// The template that finds the values which are read as NULL.
     pub is_null: &'static str,
     /// When a statement has to set the column.
     pub assignment: Assignment,
     /// Whether the server may store another value than this one. `None` if it never does.
     pub may_convert: Option<fn(&Value) -> bool>,
+    /// Whether the empty text stands for the value that MySQL stores in an enum for a wrong label.
+    pub has_error_value: bool,
     /// The column that this one refers to, if a value must be spelled as it is there.
     pub parent: Option<Arc<ParentColumn>>,
 }
@@ -117,6 +121,15 @@ pub struct ParentColumn {
     pub name: String,
     /// All columns to which the key refers, each with the position of the referring column.
     pub key: Vec<(usize, StoredColumn)>,
+}
+
+/// The order in which the rows of a table are read.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum KeyOrder {
+    /// That of the keys in a data cluster.
+    OfCluster,
+    /// That of the server's index, as far as the columns [have one](StoredColumn::has_own_order).
+    OfIndex,
 }
 
 /// When a column is written.
@@ -142,6 +155,12 @@ pub const SEARCHED: &str = "{searched}";
 pub const ANY_VALUE: fn(&Value) -> bool = |_| true;
 
 impl StoredColumn {
+    /// Whether the server only stores a value if the statement has IGNORE. It then also skips or cuts
+    /// other values that it would refuse.
+    pub(crate) fn needs_ignore(&self, value: &Value) -> bool {
+        self.has_error_value && matches!(value, Value::Text(text) if text.is_empty())
+    }
+
     /// A column whose values the server compares and sorts as a data cluster does.
     pub fn plain(name: &str, ty: Type) -> StoredColumn {
         StoredColumn {
@@ -154,9 +173,11 @@ impl StoredColumn {
             matched: None,
             exact: PLAIN.to_owned(),
             sorted: PLAIN.to_owned(),
+            has_own_order: false,
             is_null: "{} IS NULL",
             assignment: Assignment::WhenChanged,
             may_convert: None,
+            has_error_value: false,
             parent: None,
         }
     }
@@ -167,9 +188,44 @@ impl StoredColumn {
         (is_text || self.sorted == PLAIN).then_some(self.sorted.as_str())
     }
 
-    fn fill(&self, template: &str) -> String {
-        template.replace(PLAIN, &self.name)
+    /// The template whose results sort in an order.
+    fn sorted_in(&self, order: KeyOrder) -> &str {
+        if order == KeyOrder::OfIndex && self.has_own_order {
+            PLAIN
+        } else {
+            &self.sorted
+        }
     }
+
+    fn fill(&self, template: &str) -> String {
+        filled(template, &self.name)
+    }
+}
+
+/// Puts SQL in the places of [`PLAIN`] in a template.
+pub(crate) fn filled(template: &str, sql: &str) -> String {
+    around(template, PLAIN).join(sql)
+}
+
+/// Splits a template at a placeholder. The template can have the name of a user's type or the labels of
+/// an enum, and a value that was put between their quotes would end them, and run as SQL.
+fn around<'a>(template: &'a str, placeholder: &str) -> Vec<&'a str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut open = None;
+    for (at, character) in template.char_indices() {
+        match (open, character) {
+            (None, '\'' | '"') => open = Some(character),
+            (None, '{') if template[at..].starts_with(placeholder) => {
+                parts.push(&template[start..at]);
+                start = at + placeholder.len();
+            }
+            (Some(quote), _) if quote == character => open = None,
+            _ => {}
+        }
+    }
+    parts.push(&template[start..]);
+    parts
 }
 
 /// Whether the source has the rows of a table. It has none for a partitioned table, and those of a
@@ -239,8 +295,8 @@ impl Syntax {
             return Some(column.fill(column.is_null));
         }
         let parts: Vec<_> = match &column.matched {
-            Some(matched) => matched
-                .split(SEARCHED)
+            Some(matched) => around(matched, SEARCHED)
+                .into_iter()
                 .map(|part| column.fill(part))
                 .collect(),
             None => vec![column.fill(column.compared?) + " = ", String::new()],
@@ -263,7 +319,7 @@ impl Syntax {
         Some(format!(
             "{} {operator} {}",
             column.fill(sorted),
-            sorted.replace(PLAIN, &literal)
+            filled(sorted, &literal)
         ))
     }
 
@@ -299,14 +355,18 @@ impl Syntax {
     }
 
     /// The condition for the rows whose keys follow one.
-    pub(crate) fn after_key(&self, layout: &Layout, key: &[Value]) -> Result<String> {
+    pub(crate) fn after_key(
+        &self,
+        layout: &Layout,
+        key: &[Value],
+        order: KeyOrder,
+    ) -> Result<String> {
         let mut condition = String::new();
         for (position, value) in layout.table.key_positions().into_iter().zip(key).rev() {
             let column = &layout.columns[position];
-            let own = column.fill(&column.sorted);
-            let other = column
-                .sorted
-                .replace(PLAIN, &self.written(layout, column, value)?);
+            let sorted = column.sorted_in(order);
+            let own = column.fill(sorted);
+            let other = filled(sorted, &self.written(layout, column, value)?);
             condition = if condition.is_empty() {
                 format!("{own} > {other}")
             } else {
@@ -342,9 +402,7 @@ impl Syntax {
         for (column, value) in values {
             let found = self.equals(column, value);
             if !value.is_null() && (is_exact || found.is_none()) {
-                let literal = column
-                    .exact
-                    .replace(PLAIN, &self.written_to(table, column, value)?);
+                let literal = filled(&column.exact, &self.written_to(table, column, value)?);
                 parts.push(format!("{} = {literal}", column.fill(&column.exact)));
                 if literal.len() > REPEATED_BYTES_MAX {
                     continue;
@@ -430,8 +488,8 @@ impl Layout {
         joined(columns.map(|column| column.fill(column.selected)))
     }
 
-    /// What follows ORDER BY for the order of the keys in a data cluster.
-    pub fn key_order(&self) -> String {
+    /// What follows ORDER BY for an order of the keys.
+    pub(crate) fn key_order(&self, order: KeyOrder) -> String {
         let key = self
             .table
             .key_positions()
@@ -439,9 +497,19 @@ impl Layout {
             .map(|position| &self.columns[position]);
         // Without its table, the name could mean the column of the result.
         joined(key.map(|column| {
-            column
-                .sorted
-                .replace(PLAIN, &format!("{}.{}", self.name, column.name))
+            filled(
+                column.sorted_in(order),
+                &format!("{}.{}", self.name, column.name),
+            )
         }))
     }
+}
+
+#[test]
+fn braces_in_names_and_labels_are_no_placeholders() {
+    let template = r#"f(ARRAY['{}', 'it''s {}', E'\\', '"'], ({})::"a""{}'", {})"#;
+    assert_eq!(
+        filled(template, "'x'"),
+        r#"f(ARRAY['{}', 'it''s {}', E'\\', '"'], ('x')::"a""{}'", 'x')"#
+    );
 }

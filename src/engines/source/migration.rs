@@ -153,6 +153,17 @@ pub(crate) fn commitment(syntax: &Syntax) -> String {
     )
 }
 
+/// Whether anything is left of a migration. Unlike [`is_committed`], it works while a dump has locked
+/// pyql's tables. No transaction may be open.
+pub(crate) async fn has_journal(connection: &mut dyn Connection) -> Result<bool> {
+    if connection.migrator().is_none() {
+        return Ok(false);
+    }
+    let table = connection.syntax().own("source");
+    let sql = format!("SELECT 1 FROM {table} WHERE name = '{JOURNAL}'");
+    Ok(state::number(connection, &sql).await?.is_some())
+}
+
 /// Whether the last migration has committed; `None` if nothing is left of it.
 pub(crate) async fn is_committed(connection: &mut dyn Connection) -> Result<Option<bool>> {
     if connection.migrator().is_none() {

@@ -69,8 +69,12 @@ pub trait Mirror: Send {
         planner: Planner,
     ) -> Result<()>;
 
-    /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy.
+    /// Replaces the objects of the schema `old`, if that is known, by empty tables for a copy. From here
+    /// to [`Mirror::finish`], the engine may commit what it has as an [`unfinished_copy`], and begin again.
     async fn begin_copy(&mut self, old: Option<&Schema>, new: &Arc<Schema>) -> Result<()>;
+
+    /// Lets the engine commit a piece of a copy, between the rows of two tables.
+    async fn end_step_of_copy(&mut self) -> Result<()>;
 
     /// Drops the indexes or constraints that may have refused a row, and returns whether there were any.
     async fn give_way(
@@ -168,7 +172,7 @@ async fn add_missing_entries(connection: &mut dyn Queries, born: Index) -> Resul
             state::put_statements(syntax, entry::MIRROR, 0, &None::<ClusterId>)?,
         ),
         (
-            &[entry::POSITION],
+            &[entry::POSITION, entry::UNFINISHED_COPY],
             state::put_statements(syntax, entry::POSITION, born.0, &position)?,
         ),
         (
@@ -185,6 +189,29 @@ async fn add_missing_entries(connection: &mut dyn Queries, born: Index) -> Resul
         }
     }
     Ok(())
+}
+
+/// The statements after which a mirror has no position, so that only another copy can make it serve.
+/// They also store the schema to which its objects belong, if that is new.
+pub async fn unfinished_copy(
+    connection: &mut dyn Queries,
+    schema: Option<&Schema>,
+) -> Result<String> {
+    let syntax = connection.syntax();
+    let mut statements = vec![
+        state::removal(syntax, entry::POSITION),
+        state::put_statements(syntax, entry::UNFINISHED_COPY, 0, &())?,
+    ];
+    if let Some(schema) = schema {
+        statements.push(state::schema_statements(connection, uuid::Uuid::nil(), schema).await?);
+    }
+    Ok(statements.join("; "))
+}
+
+/// Whether the database has only a part of a copy.
+pub async fn has_unfinished_copy(connection: &mut dyn Queries) -> Result<bool> {
+    let found = state::get::<()>(connection, entry::UNFINISHED_COPY).await?;
+    Ok(found.is_some())
 }
 
 /// Creates the closed write fence, unless it exists.

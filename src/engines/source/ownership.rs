@@ -57,12 +57,7 @@ pub(crate) async fn check_changes(
     inventory
         .check_changes(footprint)
         .map_err(|conflict| match conflict {
-            // As with a lock, the rows are intact. If it is too late to refuse the entry, it
-            // succeeds once the name is free.
-            Conflict::Taken(_) => {
-                let error = Error::new(SqlState::DUPLICATE_TABLE, conflict.to_string());
-                StorageError::locked(Reason::from(conflict.to_string()).for_client(error))
-            }
+            Conflict::Taken(name) => name_is_taken(name),
             Conflict::Replaced(_) => conflict.into(),
         })?;
     for table in schema.tables.values() {
@@ -71,6 +66,14 @@ pub(crate) async fn check_changes(
         }
     }
     Ok(())
+}
+
+/// The error for a name that an entry needs, and that one of the owner's objects has. As with a lock,
+/// the rows are intact. If it is too late to refuse the entry, it succeeds once the name is free.
+pub fn name_is_taken(name: ObjectName) -> StorageError {
+    let message = Conflict::Taken(name).to_string();
+    let error = Error::new(SqlState::DUPLICATE_TABLE, message.clone());
+    StorageError::locked(Reason::from(message).for_client(error))
 }
 
 /// Fails unless the open transaction may alter the table or overwrite all of its rows.

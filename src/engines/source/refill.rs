@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
+use pyql_catalog::original::SourceDefinitions;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::ownership::ObjectName;
 use pyql_engine::position::{LogPosition, pack, unpack};
@@ -60,6 +61,28 @@ impl SavedSchema {
             .await
             .as_ref()
             .map(|remembered| remembered.cluster)
+    }
+
+    /// Records what only the log knows: that an emptied database is the source of this data cluster.
+    pub async fn assume(&self, cluster: ClusterId) {
+        self.content.lock().await.get_or_insert(Remembered {
+            database: self.database,
+            cluster,
+            version: None,
+            creation: Creation::new(),
+        });
+    }
+
+    /// The agent's own statements, or those of the log if they belong to a later schema.
+    async fn latest(&self, logged: Option<&SourceDefinitions>) -> Creation {
+        let content = self.content.lock().await;
+        let own = content.as_ref();
+        match logged {
+            Some(logged) if Some(logged.version) > own.and_then(|own| own.version) => {
+                logged.statements.clone()
+            }
+            _ => own.map(|own| own.creation.clone()).unwrap_or_default(),
+        }
     }
 
     /// Records that the database is no source any more.
@@ -141,16 +164,10 @@ pub async fn prepare(
     if !is_due(connection, refill, &lost, claim.is_some()).await? {
         return Ok(None);
     }
-    let mut creation = memory
-        .content
-        .lock()
-        .await
-        .as_ref()
-        .map(|remembered| remembered.creation.clone())
-        .unwrap_or_default();
-    if engine.kind() == EngineKind::Postgres {
-        creation = connection.creation(schema).await?;
-    }
+    let mut creation = match engine.kind() {
+        EngineKind::Postgres => connection.creation(schema).await?,
+        _ => memory.latest(refill.logged.as_deref()).await,
+    };
     creation.retain(|id, _| lost.contains(id) || *id == NO_TABLE && !lost.is_empty());
     if let Some(table) = tables(schema)
         .iter()

@@ -22,9 +22,11 @@ use crate::capture;
 use crate::drift;
 use crate::engine::{Connection, Engine};
 use crate::import::Examination;
-use crate::in_place::{self, InPlace};
+use crate::in_place::{self, InPlace, Overwritable};
+use crate::locks;
 use crate::ownership;
 use crate::refill::SavedSchema;
+use crate::restore::Restore;
 use crate::shard_tables;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
@@ -57,7 +59,7 @@ pub struct SourceService {
     stream: Mutex<Option<Stream>>,
     /// Held during the steps that change the source.
     switching: Mutex<()>,
-    may_repair: Arc<AtomicBool>,
+    may_repair: Arc<parking_lot::Mutex<Overwritable>>,
     asked: parking_lot::Mutex<Instant>,
     /// Whether the database had a claim at the last look.
     is_claimed: AtomicBool,
@@ -260,6 +262,18 @@ impl SourceService {
         ownership::allow_replace(&mut *connection, is_allowed).await
     }
 
+    /// Lets the next copy overwrite tables.
+    async fn allow(
+        &self,
+        connection: &mut dyn Connection,
+        cluster: ClusterId,
+        tables: Overwritable,
+    ) -> Result<SourceAnswer, SourceError> {
+        expect_claim(connection, cluster).await?;
+        *self.may_repair.lock() = tables;
+        Ok(SourceAnswer::Done)
+    }
+
     async fn answer_in(
         &self,
         connection: &mut dyn Connection,
@@ -278,9 +292,11 @@ impl SourceService {
                 SourceAnswer::Done
             }
             SourceRequest::AllowRepair => {
-                expect_claim(connection, cluster).await?;
-                self.may_repair.store(true, Ordering::Relaxed);
-                SourceAnswer::Done
+                self.allow(connection, cluster, Overwritable::All).await?
+            }
+            SourceRequest::AllowRefill(tables) => {
+                let tables = Overwritable::Only(tables);
+                self.allow(connection, cluster, tables).await?
             }
             SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
@@ -293,6 +309,9 @@ impl SourceService {
             SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
             SourceRequest::Published => SourceAnswer::Published(connection.published().await?),
             SourceRequest::Originals(schema) => originals(connection, &schema).await?,
+            SourceRequest::Creation(schema) => creation(connection, &schema).await?,
+            SourceRequest::RestoreLosses(schemas) => restore_losses(connection, &schemas).await?,
+            SourceRequest::ProbeLock(probe) => locks::probe(connection, &probe).await?,
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {
                 SourceAnswer::Counters(connection.counters(&counters).await?)
@@ -309,7 +328,7 @@ impl SourceService {
                 let _alone = self.switching.lock().await;
                 expect_claim(connection, cluster).await?;
                 if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
-                    self.may_repair.store(false, Ordering::Relaxed);
+                    *self.may_repair.lock() = Overwritable::Nothing;
                 }
                 if matches!(step, SwitchStep::UnfenceArriving(_)) {
                     // The snapshot of an interrupted import would keep its locks on the tables.
@@ -463,18 +482,44 @@ impl SourceService {
     }
 }
 
-/// Reads the definitions of a schema's tables. After a restart, the source may still lack that schema.
-async fn originals(
+/// Fails unless the source has this version of the schema. After a restart, it may still lack it.
+async fn expect_schema(
     connection: &mut dyn Connection,
     schema: &Schema,
-) -> Result<SourceAnswer, SourceError> {
+) -> Result<(), SourceError> {
     let position = state::get::<LogPosition>(connection, state::entry::POSITION).await?;
     if position.is_none_or(|(_, position)| position.schema != schema.version) {
         return Err(SourceError::Busy(
             "the source has another version of the schema".to_owned(),
         ));
     }
+    Ok(())
+}
+
+async fn originals(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<SourceAnswer, SourceError> {
+    expect_schema(connection, schema).await?;
     Ok(SourceAnswer::Originals(connection.originals(schema).await?))
+}
+
+async fn creation(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<SourceAnswer, SourceError> {
+    expect_schema(connection, schema).await?;
+    Ok(SourceAnswer::Creation(connection.creation(schema).await?))
+}
+
+async fn restore_losses(
+    connection: &mut dyn Connection,
+    [before, after]: &[Arc<Schema>; 2],
+) -> Result<SourceAnswer, SourceError> {
+    let found = connection.restore_losses(Restore { before, after }).await?;
+    found
+        .map(SourceAnswer::Findings)
+        .map_err(SourceError::Refused)
 }
 
 async fn expect_claim(

@@ -9,6 +9,7 @@
 //! | `heartbeat` | a counter that passes through the change stream, see [`crate::capture`] |
 //! | `source_outcomes` | the outcomes of recent log entries |
 //! | `source_rows` | the rows of tables without a key, with the keys that the data cluster gives them |
+//! | `marker` | one row, which PostgreSQL loses together with those of the user's unlogged tables |
 //! | `pending` | the parts of the schema that a PostgreSQL database lacks |
 //! | `managed_rows` | the rows of the tables that the source neither has adopted nor mirrors, by their keys |
 //! | `managed_entries` | the keys of these rows, by the hashes of their indexed values |
@@ -28,6 +29,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Connection, Queries};
+use crate::large_entries::LargeEntry;
 use crate::layout::{StoredColumn, Syntax};
 use crate::shard::Shard;
 
@@ -42,6 +44,8 @@ pub(crate) mod entry {
     pub(crate) const POSITION: &str = "position";
     /// Replaces [`POSITION`] when a release begins, for the checks of a release that is repeated.
     pub(crate) const LAST_POSITION: &str = "last position";
+    /// Replaces [`POSITION`] while a mirror has only a part of a copy.
+    pub(crate) const UNFINISHED_COPY: &str = "unfinished copy";
     pub(crate) const SCHEMA: &str = "schema";
     /// Replaces [`SCHEMA`] while the source has not adopted all objects, and also has the source's
     /// uuid.
@@ -81,6 +85,9 @@ pub(crate) const MIRROR_GUARD: u8 = 1;
 
 /// The table that only a source with a change stream gets.
 pub const HEARTBEAT: &str = "heartbeat";
+
+/// The table that only a source with unlogged tables gets.
+pub(crate) const MARKER: &str = "marker";
 
 /// The tables that only a source with managed tables gets.
 pub(crate) const MANAGED: [&str; 2] = ["managed_rows", "managed_entries"];
@@ -189,7 +196,7 @@ pub(crate) async fn create(
 
 /// Drops pyql's own tables, except for the one with the database's identity.
 pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
-    for name in [HEARTBEAT, SPARE, "pending"]
+    for name in [HEARTBEAT, MARKER, SPARE, "pending"]
         .into_iter()
         .chain(MANAGED)
         .chain(TABLES)
@@ -311,23 +318,23 @@ pub(crate) async fn schema(connection: &mut dyn Queries) -> Result<Option<Arc<Sc
 }
 
 /// The statements that store the schema of the source with this uuid.
-pub(crate) fn schema_statements(
-    syntax: &Syntax,
+pub(crate) async fn schema_statements(
+    connection: &mut dyn Queries,
     database: uuid::Uuid,
     schema: &Schema,
 ) -> Result<String> {
     let (put, unused) = if schema.is_shared() {
         (
-            put_statements(syntax, entry::SHARED_SCHEMA, 0, &(database, schema))?,
+            change_statements(connection, entry::SHARED_SCHEMA, 0, &(database, schema)).await?,
             entry::SCHEMA,
         )
     } else {
         (
-            put_statements(syntax, entry::SCHEMA, 0, schema)?,
+            change_statements(connection, entry::SCHEMA, 0, schema).await?,
             entry::SHARED_SCHEMA,
         )
     };
-    Ok(format!("{put}; {}", removal(syntax, unused)))
+    Ok(format!("{put}; {}", removal(connection.syntax(), unused)))
 }
 
 /// Reads an entry with its number.
@@ -345,19 +352,78 @@ async fn get_of<T: DeserializeOwned>(
     shard: Shard,
     name: &str,
 ) -> Result<Option<(i64, T)>> {
-    let sql = format!(
-        "SELECT number, content FROM {} WHERE name = '{name}'",
-        connection.syntax().own_of(shard, "source")
+    let read = |(number, content): (i64, Vec<u8>)| {
+        let content = unpack(&content);
+        let content = content.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+        Ok((number, content))
+    };
+    packed(connection, shard, name).await?.map(read).transpose()
+}
+
+/// Reads the number and the bytes of an entry.
+async fn packed(
+    connection: &mut dyn Queries,
+    shard: Shard,
+    name: &str,
+) -> Result<Option<(i64, Vec<u8>)>> {
+    let syntax = connection.syntax();
+    let known = connection
+        .large_entries()
+        .and_then(|all| all.get(shard, name));
+    let content = known.as_ref().map_or_else(
+        || "content".to_owned(),
+        |known| format!("CASE WHEN NOT {} THEN content END", known.is_stored(syntax)),
     );
+    let table = syntax.own_of(shard, "source");
+    let sql = format!("SELECT number, {content} FROM {table} WHERE name = '{name}'");
     let rows = connection
         .fetch(&sql, &columns([Type::Int8, Type::Bytea]))
         .await?;
-    let read = |row: &Row| {
-        let content = unpack(bytes(row, 1)?);
-        let content = content.map_err(|error| StorageError::Unreadable(error.to_string()))?;
-        Ok((integer(row, 0)?, content))
+    let Some(row) = rows.first() else {
+        return Ok(None);
     };
-    rows.first().map(read).transpose()
+    let content = match (row.get(1), known) {
+        (Some(Value::Null), Some(known)) => known.content.clone(),
+        _ => {
+            let content = bytes(row, 1)?;
+            if let Some(all) = connection.large_entries() {
+                all.note(shard, name, content);
+            }
+            content.to_vec()
+        }
+    };
+    Ok(Some((integer(row, 0)?, content)))
+}
+
+/// Like [`put_statements`], for an entry that may be large, and of which little has changed.
+pub async fn change_statements<T: Serialize + Sync>(
+    connection: &mut dyn Queries,
+    name: &str,
+    number: u64,
+    content: &T,
+) -> Result<String> {
+    let syntax = connection.syntax();
+    let new = pack(content)?;
+    let mut changed = None;
+    let all = connection.large_entries();
+    // What the process remembers may have been rolled back, so it is read again.
+    if all.is_some_and(|all| all.get(syntax.shard, name).is_some())
+        && let Some((_, old)) = packed(connection, syntax.shard, name).await?
+    {
+        changed = LargeEntry::new(old).changed_to(syntax, &new);
+    }
+    if let Some(all) = connection.large_entries() {
+        all.note(syntax.shard, name, &new);
+    }
+    let table = syntax.own("source");
+    Ok(match changed {
+        Some(changed) => {
+            format!(
+                "UPDATE {table} SET number = {number}, content = {changed} WHERE name = '{name}'"
+            )
+        }
+        None => put_packed(syntax, name, number, new),
+    })
 }
 
 /// Stores an entry in a transaction of its own.
@@ -382,12 +448,16 @@ pub fn put_statements<T: Serialize>(
     number: u64,
     content: &T,
 ) -> Result<String> {
-    let content = syntax.constant(&Value::Bytes(pack(content)?.into()));
+    Ok(put_packed(syntax, name, number, pack(content)?))
+}
+
+fn put_packed(syntax: &Syntax, name: &str, number: u64, content: Vec<u8>) -> String {
+    let content = syntax.constant(&Value::Bytes(content.into()));
     let table = syntax.own("source");
-    Ok(format!(
+    format!(
         "{}; INSERT INTO {table} VALUES ('{name}', {number}, {content})",
         removal(syntax, name)
-    ))
+    )
 }
 
 /// The statement that removes an entry.

@@ -42,6 +42,9 @@ pub enum Statement {
     Number(String),
     /// Does something with each of these rows, or lists of values.
     Rows(Target, Action, Vec<Row>),
+    /// Makes the transaction fail unless a query for a number, or a search, returns exactly these
+    /// rows. Only PostgreSQL can run it.
+    Assert(Box<Statement>, Vec<Row>),
 }
 
 /// What a statement does with its rows.
@@ -80,6 +83,7 @@ pub fn texts(syntax: &Syntax, statement: &Statement) -> Result<Vec<Text>> {
             return Ok(vec![Text::Query(sql.clone(), state::columns([Type::Int8]))]);
         }
         Statement::Rows(table, action, rows) => (table, action, rows),
+        Statement::Assert(..) => return Err(StorageError::failed("an assertion has no text")),
     };
     match action {
         Action::Search {
@@ -202,18 +206,34 @@ impl Target {
         }
         let names = columns.iter().map(|(_, column)| &column.name);
         let names = joined(names.chain(&self.defaulted).cloned());
-        let start = format!(
-            "INSERT INTO {} ({names}) {} VALUES ",
-            self.name, syntax.before_values
-        );
-        let each = rows.iter().map(|row| {
+        let values = |row: &Row| {
             let values = columns
                 .iter()
                 .map(|(at, column)| syntax.assigned(&self.name, column, row, *at))
                 .chain(self.defaulted.iter().map(|_| Ok("DEFAULT".to_owned())));
             Ok(format!("({})", joined(values.collect::<Result<Vec<_>>>()?)))
-        });
-        combined(&start, ", ", each)
+        };
+        let modifier = |row: &Row| self.modifier(row, columns.iter().map(|column| column.0));
+        let mut texts = Vec::new();
+        for rows in rows.chunk_by(|one, next| modifier(one) == modifier(next)) {
+            let start = format!(
+                "INSERT {}INTO {} ({names}) {} VALUES ",
+                modifier(&rows[0]),
+                self.name,
+                syntax.before_values
+            );
+            texts.extend(combined(&start, ", ", rows.iter().map(values))?);
+        }
+        Ok(texts)
+    }
+
+    /// What follows the verb of a statement that writes these positions of a row.
+    fn modifier(&self, row: &Row, mut positions: impl Iterator<Item = usize>) -> &'static str {
+        if positions.any(|at| self.columns[at].needs_ignore(&row[at])) {
+            "IGNORE "
+        } else {
+            ""
+        }
     }
 
     /// The UPDATE or DELETE of one row.
@@ -234,7 +254,8 @@ impl Target {
             set.push(format!("{} = {value}", column.name));
         }
         Ok(format!(
-            "UPDATE {} SET {} WHERE {condition}",
+            "UPDATE {}{} SET {} WHERE {condition}",
+            self.modifier(row, positions.iter().copied()),
             self.name,
             joined(set)
         ))

@@ -10,9 +10,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::Schema;
 use pyql_engine::position::LogPosition;
-use pyql_engine::source::message::{
-    KeylessChange, LargeObjectOwners, SourceAnswer, SourceError, SwitchStep,
-};
+use pyql_engine::source::message::{LargeObjectOwners, SourceAnswer, SourceError, SwitchStep};
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_expression::function::large_object;
 use pyql_types::id::{SchemaVersion, Term};
@@ -21,8 +19,8 @@ use crate::capture;
 use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
-use crate::layout::is_keyless;
 use crate::migration;
+use crate::numbering;
 use crate::shard_tables;
 use crate::state::{self, Claim, entry};
 
@@ -311,19 +309,9 @@ impl Switch<'_> {
     }
 
     pub(crate) async fn number_keyless(&mut self, schema: &Schema) -> Result<u64, SourceError> {
-        let mut next = 1;
         let mut reader = self.engine.connect(self.runtime).await?;
         let layouts = reader.layouts(schema).await?;
-        for layout in layouts.values().filter(|layout| is_keyless(&layout.table)) {
-            let table = layout.table.id;
-            keyless::change(self.connection, &[KeylessChange::Clear(table)]).await?;
-            reader.open(&layout.select(), &layout.columns).await?;
-            while let rows = reader.next().await?
-                && !rows.is_empty()
-            {
-                keyless::add(self.connection, table, rows, &mut next).await?;
-            }
-        }
+        let next = numbering::number_rows(&mut *reader, self.connection, &layouts).await?;
         Ok(next.unsigned_abs())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Where DDL commits at once, [`super::migrating`] makes the changes, and this module only keeps count.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
@@ -12,10 +12,14 @@ use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
+use pyql_engine::hash::key_of;
 use pyql_engine::ownership::Footprint;
+use pyql_engine::partial::Piece;
 use pyql_engine::source::message::{KeylessChange, SourceError, is_reimport};
 use pyql_plan::statement::CONVERTED_COLUMN;
+use pyql_types::encode::{encode_key, row_hash};
 use pyql_types::id::TableId;
+use pyql_types::write::{RowHash, Write};
 use pyql_types::{Row, Value};
 
 use super::drops::WaitingDrops;
@@ -24,7 +28,7 @@ use crate::conversion::RowConversion;
 use crate::engine::{Alteration, Connection, SchemaStep, untranslatable};
 use crate::fingerprint::stored_shapes;
 use crate::keyless;
-use crate::layout::is_keyless;
+use crate::layout::{KeyOrder, is_keyless};
 use crate::migration::Migration;
 use crate::mirror::mirror_of;
 use crate::ownership;
@@ -157,6 +161,8 @@ pub(super) struct SchemaEntry {
     /// The table and position of a generated column that the last change has added. The server has
     /// computed its values at once, but for the log they are NULL until the step's rows are written.
     pub(super) unfilled: Option<(TableId, usize)>,
+    /// For the encoded keys that the present piece changes in that table, the rows that it expects.
+    expected: HashMap<Vec<u8>, Option<RowHash>>,
 }
 
 impl SchemaEntry {
@@ -208,25 +214,45 @@ impl SchemaEntry {
         self.created.contains(&table)
     }
 
-    /// Makes stored rows look as the log expects them: NULL in a generated column that it has yet to fill.
-    pub(super) fn hide_unfilled(&self, table: TableId, rows: &mut [Row]) {
-        if let Some((_, position)) = self.unfilled.filter(|unfilled| unfilled.0 == table) {
-            for row in rows {
+    /// Notes which rows of a table with an unfilled column a piece expects.
+    pub(super) fn begin_piece(&mut self, piece: &Piece<'_>) {
+        self.expected.clear();
+        for write in piece.parts().flatten() {
+            if let Write::Rows { table, changes } = write
+                && self.unfilled_in(*table).is_some()
+            {
+                for change in changes {
+                    let expected = self.expected.entry(encode_key(&change.key));
+                    expected.or_insert(change.before);
+                }
+            }
+        }
+    }
+
+    /// Makes stored rows look as the log expects them: NULL in a generated column that it has yet to
+    /// fill. A row that an earlier piece has filled is expected as it is.
+    pub(super) fn hide_unfilled(&self, table: &Table, rows: &mut [Row]) {
+        let Some(position) = self.unfilled_in(table.id) else {
+            return;
+        };
+        for row in rows {
+            let expected = self.expected.get(&encode_key(&key_of(table, row)));
+            if expected != Some(&Some(row_hash(row))) {
                 row[position] = Value::Null;
             }
         }
     }
 
-    /// Notes that the rows of a table are written. Returns the position of the generated column that they fill.
-    pub(super) fn take_unfilled(&mut self, table: TableId) -> Option<usize> {
-        self.unfilled
-            .take_if(|unfilled| unfilled.0 == table)
-            .map(|unfilled| unfilled.1)
+    /// The position of the generated column that the step's rows of a table fill.
+    pub(super) fn unfilled_in(&self, table: TableId) -> Option<usize> {
+        let unfilled = self.unfilled.filter(|unfilled| unfilled.0 == table);
+        unfilled.map(|unfilled| unfilled.1)
     }
 
     /// Passes over a change that does not concern the adopted objects.
     pub(super) fn skip(&mut self) {
         self.lasts.pop_front();
+        self.unfilled = None;
     }
 
     /// Returns the schemas after the step of the next change, and at the end of the entry.
@@ -458,7 +484,9 @@ pub(super) async fn number_rows(
     // A migration that has failed may have left copies.
     keyless::change(&mut *tables.connection, &[KeylessChange::Clear(table.id)]).await?;
     while let Some((after, limit)) = pages.wanted() {
-        tables.open_ordered(table, after, limit as u64).await?;
+        tables
+            .open_ordered(table, after, limit as u64, KeyOrder::OfCluster)
+            .await?;
         let rows = tables.rest(|_| true).await?;
         pages.advance(table, &rows);
         let mut copies = Vec::new();

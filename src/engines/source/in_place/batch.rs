@@ -1,11 +1,12 @@
 //! Collects the statements of a transaction, so that it takes two round trips: one that begins it
-//! and reads the old rows, and one that writes and commits.
+//! and reads the old rows, and one that writes and commits. If the old rows are [assumed](Batch::assume),
+//! it takes only one.
 
 use std::collections::HashMap;
 
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Table;
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{PendingCommit, Result};
 use pyql_db_server::pages::batches;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
@@ -13,6 +14,7 @@ use pyql_types::encode::encode_key;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Type, Value, row_bytes};
 
+use super::locate::Bookmark;
 use crate::engine::Queries;
 use crate::layout::{StoredColumn, Syntax};
 use crate::state::{self, entry};
@@ -69,9 +71,13 @@ pub(super) struct Batch {
     queued_bytes: usize,
     /// The applied index that the source must have, until the second queued statement has shown it.
     unconfirmed: Option<Index>,
+    /// Whether the queued statements have assertions.
+    has_assertions: bool,
     is_mirror: bool,
     old: HashMap<TableId, HashMap<Vec<u8>, Row>>,
     old_bytes: usize,
+    /// How far the tables without a key were searched.
+    pub(super) bookmarks: HashMap<TableId, Bookmark>,
 }
 
 impl Batch {
@@ -100,7 +106,30 @@ impl Batch {
         }
     }
 
-    /// Makes sure that the transaction has begun at the right position.
+    /// Queues the assertion that a search returns these rows. The server then also checks the position
+    /// itself, so that writes can follow without waiting for an answer.
+    pub(super) fn assume(&mut self, search: Statement, rows: &[Row]) {
+        if let Some(applied) = self.unconfirmed.take() {
+            let position = Box::new(self.queued.remove(1));
+            let expected = vec![vec![Value::Int(applied.0 as i64)]];
+            self.queued.insert(1, Statement::Assert(position, expected));
+        }
+        self.queued_bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
+        self.queued
+            .push(Statement::Assert(Box::new(search), rows.to_vec()));
+        self.has_assertions = true;
+    }
+
+    /// Makes sure that the transaction has begun, and that its assumptions hold. This must precede any
+    /// statement that bypasses the batch.
+    pub(super) async fn verify(&mut self, connection: &mut dyn Queries) -> Result<()> {
+        if self.has_assertions {
+            self.flush(connection).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes sure that no queued write commits unless the transaction has begun at the right position.
     pub(super) async fn confirm(&mut self, connection: &mut dyn Queries) -> Result<()> {
         if self.unconfirmed.is_some() {
             self.flush(connection).await?;
@@ -142,14 +171,25 @@ impl Batch {
         connection: &mut dyn Queries,
         last: Vec<Statement>,
     ) -> Result<Vec<Vec<Row>>> {
+        self.send_within(connection, last, usize::MAX).await
+    }
+
+    /// Like [`Batch::send`], with the limit of [`Queries::exchange_within`].
+    pub(super) async fn send_within(
+        &mut self,
+        connection: &mut dyn Queries,
+        last: Vec<Statement>,
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Row>>> {
         let mut statements = std::mem::take(&mut self.queued);
         let queued = statements.len();
         self.queued_bytes = 0;
+        self.has_assertions = false;
         statements.extend(last);
         if statements.is_empty() {
             return Ok(Vec::new());
         }
-        let results = connection.exchange(&statements).await?;
+        let results = connection.exchange_within(&statements, bytes_max).await?;
         if let Some(applied) = self.unconfirmed.take() {
             let found = results.get(1).and_then(|rows| rows.first()?.first());
             if found.is_some_and(Value::is_null) {
@@ -164,6 +204,25 @@ impl Batch {
             }
         }
         Ok(results.into_iter().skip(queued).collect())
+    }
+
+    /// Sends the last statements of the transaction. With `may_overlap`, does not wait for the answer if
+    /// these and the queued ones are the whole transaction, and the server itself checks the position.
+    pub(super) async fn commit(
+        mut self,
+        connection: &mut dyn Queries,
+        last: Vec<Statement>,
+        may_overlap: bool,
+    ) -> Result<Option<PendingCommit>> {
+        let asserts_position = matches!(
+            self.queued.get(1),
+            Some(Statement::Assert(query, _)) if matches!(**query, Statement::Number(_))
+        );
+        if may_overlap && asserts_position {
+            self.queued.extend(last);
+            return connection.start_commit(&self.queued).await;
+        }
+        self.send(connection, last).await.map(|_| None)
     }
 
     /// Keeps rows that were read, so that an update knows which columns it changes.
@@ -195,8 +254,9 @@ impl Batch {
         (rows, missing)
     }
 
-    /// Forgets the remembered rows, whose columns are about to change, or which are all deleted.
+    /// Forgets the remembered rows, which are about to change or no longer needed.
     pub(super) fn forget_old(&mut self) {
         self.old.clear();
+        self.old_bytes = 0;
     }
 }

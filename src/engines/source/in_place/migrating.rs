@@ -169,6 +169,9 @@ impl Writer {
 
     /// Undoes a migration that has failed or was interrupted.
     pub(super) async fn recover_migration(&mut self) -> Result<()> {
+        if !migration::has_journal(self.connection()).await? {
+            return Ok(());
+        }
         match migration::is_committed(self.connection()).await? {
             Some(false) => {
                 let is_undone = migration::try_settle(self.connection()).await?;

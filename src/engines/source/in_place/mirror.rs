@@ -9,16 +9,17 @@ use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{
-    Commit, Result, Schemas, TableSearch, WriteConnection, unless_damaged,
+    Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection, unless_damaged,
 };
 use pyql_engine::apply::DdlBatch;
-use pyql_engine::partial::TableChanges;
+use pyql_engine::partial::{Piece, TableChanges};
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
+use pyql_types::write::Write;
 
 use super::alter::{SchemaEntry, lost_shapes};
 use super::writer::Writer;
@@ -49,6 +50,15 @@ impl MirrorWriter {
 
     async fn run(&mut self, sql: &str) -> Result<()> {
         self.writer.connection().run(sql).await.map(drop)
+    }
+
+    /// The schema of which an earlier copy has left some objects.
+    async fn interrupted_schema(&mut self) -> Result<Option<Arc<Schema>>> {
+        let connection = self.writer.connection();
+        if !mirror::has_unfinished_copy(connection).await? {
+            return Ok(None);
+        }
+        Ok(unless_damaged(state::schema(connection).await)?.flatten())
     }
 }
 
@@ -100,8 +110,12 @@ impl WriteConnection for MirrorWriter {
         self.writer.begin(applied).await
     }
 
-    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
-        self.writer.search(all).await
+    async fn search(&mut self, all: &[TableSearch<'_>], bytes_max: usize) -> Result<Vec<Vec<Row>>> {
+        self.writer.search(all, bytes_max).await
+    }
+
+    async fn assume(&mut self, all: &[TableSearch<'_>], rows: &[Vec<Row>]) -> Result<bool> {
+        self.writer.assume(all, rows).await
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
@@ -110,6 +124,25 @@ impl WriteConnection for MirrorWriter {
 
     async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
         self.writer.write_now(changes).await
+    }
+
+    async fn needs_all_rows(&mut self) -> Result<bool> {
+        self.writer.needs_all_rows().await
+    }
+
+    /// A deferrable constraint need not hold between pieces. The server checks it if the agent's user
+    /// may not silence triggers. A careful repetition must learn at once which constraint refuses a row.
+    async fn begin_piece(&mut self, piece: &Piece<'_>) -> Result<()> {
+        let schema = &self.writer.tables.schema;
+        let ids = piece.parts().flatten().flat_map(Write::tables);
+        let has_deferrable = ids
+            .filter_map(|id| schema.table(*id))
+            .any(|table| table.indexes.iter().any(|index| index.options.deferrable));
+        if has_deferrable && piece.checks_keys && !self.writer.mirroring.is_careful {
+            self.writer.flush().await?;
+            self.run("SET CONSTRAINTS ALL DEFERRED").await?;
+        }
+        self.writer.begin_piece(piece).await
     }
 
     async fn check_writes(&mut self) -> Result<()> {
@@ -143,16 +176,11 @@ impl WriteConnection for MirrorWriter {
         }
     }
 
-    async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>> {
         self.writer.commit(commit).await
     }
 
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        copy: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()> {
+    async fn replace(&mut self, old: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.writer.connection().syntax();
@@ -162,6 +190,8 @@ impl WriteConnection for MirrorWriter {
         self.set_deciding(false);
         self.writer.altering = SchemaEntry::default();
         self.writer.connection().become_writer(&schema).await?;
+        let interrupted = self.interrupted_schema().await?;
+        let old = old.or(interrupted.as_deref());
         let begin = syntax.begin_write;
         self.run(&format!(
             "{begin}; DELETE FROM {outcomes}; DELETE FROM {rows}"
@@ -171,11 +201,9 @@ impl WriteConnection for MirrorWriter {
         self.mirror()?.begin_copy(old, &schema).await?;
         self.writer.tables.use_schema(&schema);
 
-        let mut copied = 0;
         for table in schema.tables.values() {
-            let before = copied;
-            let on_rows = |rows| on_progress(before + rows);
-            copied += self.writer.copy_mirrored(table, copy, &on_rows).await?;
+            self.writer.copy_mirrored(table, copy).await?;
+            self.mirror()?.end_step_of_copy().await?;
         }
         self.writer.copy_outcomes(copy).await?;
         self.mirror()?.finish(&schema).await?;
@@ -184,6 +212,7 @@ impl WriteConnection for MirrorWriter {
         let statements = [
             self.writer.storing(&schema).await?,
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
+            state::removal(syntax, entry::UNFINISHED_COPY),
             format!("DELETE FROM {edits}; UPDATE {guard} SET is_closed = true WHERE NOT is_closed"),
             "COMMIT".to_owned(),
         ];
@@ -206,5 +235,9 @@ impl WriteConnection for MirrorWriter {
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {
         self.mirror()?.lock_holders().await
+    }
+
+    async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()> {
+        self.writer.set_lock_wait(wait).await
     }
 }

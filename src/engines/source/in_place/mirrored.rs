@@ -88,7 +88,6 @@ impl Writer {
             return self.write_table(changes, false).await;
         }
         self.flush().await?;
-        let unfilled = self.altering.unfilled;
         // Each round drops at least one object.
         loop {
             self.connection().run("SAVEPOINT careful").await?;
@@ -102,7 +101,6 @@ impl Writer {
                 Err(error) => return Err(error),
             };
             self.batch = Batch::default();
-            self.altering.unfilled = unfilled;
             self.connection()
                 .run("ROLLBACK TO careful; RELEASE careful")
                 .await?;
@@ -120,13 +118,12 @@ impl Writer {
         }
     }
 
-    /// Loads the rows of a copy, and returns their number. A source may still have rows in the table.
+    /// Loads the rows of a copy. A source may still have rows in the table.
     pub(super) async fn copy_mirrored(
         &mut self,
         table: &Arc<Table>,
         copy: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<u64> {
+    ) -> Result<()> {
         let is_new = self.tables.is_mirror;
         // In a new table, indexes and constraints follow the rows, so only a column can refuse one.
         let may_refuse = |column: &Column| {
@@ -141,18 +138,14 @@ impl Writer {
             added: copy.rows(table, None)?,
             entries: Vec::new(),
         };
-        let mut count = 0;
         while changes.emptied || !changes.added.is_empty() {
             self.write_mirrored(&changes, is_careful).await?;
-            count += changes.added.len() as u64;
-            on_progress(count);
             changes.emptied = false;
             if let Some(last) = changes.added.last() {
                 changes.added = copy.rows(table, Some(key_of(table, last)))?;
             }
         }
         self.flush().await?;
-        self.mirror()?.analyze(table).await?;
-        Ok(count)
+        self.mirror()?.analyze(table).await
     }
 }

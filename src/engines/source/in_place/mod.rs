@@ -12,6 +12,7 @@
 //! A PostgreSQL mirror has the same writer and reader, see `mirror`.
 
 mod alter;
+mod assumed;
 mod batch;
 mod drops;
 mod key_changes;
@@ -29,23 +30,26 @@ mod replace;
 mod rows;
 mod sequences;
 mod spellings;
+mod storing;
 mod tables;
 mod tampering;
 mod undo;
+mod unlogged;
 mod writer;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
 use pyql_db_server::index_builder::IndexBuilder;
+use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_types::id::Index;
+use pyql_types::id::{Index, Term};
 
 pub(crate) use self::alter::accept;
 pub(crate) use self::managed::ReadableTables;
@@ -53,6 +57,7 @@ pub(crate) use self::mirror::MirrorWriter;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::sequences::SequenceEntries;
 use self::tables::{LayoutCache, shapes};
+pub(crate) use self::unlogged::Overwritable;
 use crate::engine::{Connection, Engine};
 use crate::fingerprint::shape_statements;
 use crate::state::{self, entry};
@@ -61,8 +66,7 @@ pub(crate) struct InPlace {
     engine: Arc<dyn Engine>,
     database: uuid::Uuid,
     layouts: Arc<LayoutCache>,
-    /// Whether the owner has asked that the rows which differ are overwritten.
-    may_repair: Arc<AtomicBool>,
+    may_repair: Arc<Mutex<Overwritable>>,
     planner: Planner,
 }
 
@@ -70,7 +74,7 @@ impl InPlace {
     pub(crate) fn new(
         engine: Arc<dyn Engine>,
         database: uuid::Uuid,
-        may_repair: Arc<AtomicBool>,
+        may_repair: Arc<Mutex<Overwritable>>,
         planner: Planner,
     ) -> InPlace {
         InPlace {
@@ -97,9 +101,19 @@ impl Server for InPlace {
         self.engine.server_address()
     }
 
+    fn term(&self) -> Option<Term> {
+        self.engine.term()
+    }
+
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
         let mut connection = self.engine.connect(runtime).await?;
         connection.become_reader().await?;
+        // A crash ends all connections, so no read can come before the writer has noticed it.
+        if unlogged::is_emptied(&mut *connection).await? == Some(true) {
+            return Err(StorageError::failed(
+                "the server has emptied the unlogged tables",
+            ));
+        }
         Ok(Box::new(Reader::new(
             connection,
             self.database,
@@ -142,5 +156,10 @@ pub(crate) async fn adoption(
         shape_statements(syntax, &shapes)?,
         state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,
     ];
-    Ok(statements.join("; "))
+    let marker = unlogged::renewal(syntax, schema);
+    Ok(statements
+        .into_iter()
+        .chain(marker)
+        .collect::<Vec<_>>()
+        .join("; "))
 }

@@ -14,12 +14,12 @@ use pyql_types::Row;
 use pyql_types::encode::row_hash;
 use pyql_types::write::RowHash;
 
-use super::locate::{SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
+use super::locate::{Bookmark, SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
 use super::rows::{self, RowChanges, differs_at};
 use super::tables::Search;
 use super::writer::Writer;
 use crate::engine::Queries;
-use crate::layout::{Assignment, Layout, StoredColumn, Syntax, is_keyless};
+use crate::layout::{ANY_VALUE, Assignment, Layout, StoredColumn, Syntax, is_keyless};
 use crate::statement::{Action, Statement, Text, texts};
 
 fn is_computed(column: &StoredColumn) -> bool {
@@ -52,9 +52,24 @@ pub(super) fn doubtful_rows(layout: &Layout, changes: &RowChanges) -> Vec<Row> {
     let updated = changes.updated.iter().map(|(old, new)| (Some(old), new));
     updated
         .chain(changes.inserted.iter().map(|new| (None, new)))
-        .filter(|(old, new)| is_doubtful(*old, new))
+        .filter(|(old, new)| is_doubtful(*old, new) || is_unchecked(layout, new))
         .map(|(_, new)| new.clone())
         .collect()
+}
+
+/// Whether a row may be written with IGNORE, so that the server refuses none of its values.
+fn is_unchecked(layout: &Layout, row: &Row) -> bool {
+    let mut values = layout.columns.iter().zip(row);
+    values.any(|(column, value)| column.needs_ignore(value))
+}
+
+/// The same layout, by which all values are compared.
+fn doubting_all(layout: &Layout) -> Layout {
+    let columns = layout.columns.iter().map(|column| StoredColumn {
+        may_convert: Some(ANY_VALUE),
+        ..column.clone()
+    });
+    rows::with_columns(layout, columns.collect())
 }
 
 /// Takes the rows out of changes that are for [`insert_returning`]. Without a key, finding them again
@@ -96,6 +111,9 @@ pub(super) async fn insert_returning(
 impl Writer {
     /// Fails unless the source has stored these rows as they are. The queued writes share the round trip.
     pub(super) async fn read_back(&mut self, layout: &Layout, rows: &[Row]) -> Result<()> {
+        let has_unchecked = rows.iter().any(|row| is_unchecked(layout, row));
+        let strict = has_unchecked.then(|| doubting_all(layout));
+        let layout = strict.as_ref().unwrap_or(layout);
         let done = if is_keyless(&layout.table) {
             self.read_back_by_values(layout, rows).await
         } else {
@@ -129,7 +147,8 @@ impl Writer {
         };
         for rows in rows.chunks(length) {
             self.flush().await?;
-            let found = addresses(self.connection(), layout, rows).await?;
+            let found =
+                addresses(self.connection(), layout, rows, &mut Bookmark::default()).await?;
             if found.iter().any(Option::is_none) {
                 return Err(difference(layout, None));
             }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use futures::stream::{BoxStream, try_unfold};
+use futures::{StreamExt, TryStreamExt};
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
@@ -21,13 +21,15 @@ use pyql_types::{Row, Type, Value};
 use super::managed::ReadableTables;
 use super::tables::{LayoutCache, Search, Tables};
 use crate::engine::Connection;
-use crate::layout::{Layouts, PLAIN};
+use crate::layout::{KeyOrder, Layouts, PLAIN, filled, is_keyless};
 use crate::state;
 
 pub(crate) struct Reader {
     tables: Tables,
     /// Whether [`QueryConnection::rows_where`] has rows left.
     is_searching: bool,
+    /// Whether the snapshot has the savepoint of [`QueryConnection::unlock_tables`].
+    has_savepoint: bool,
 }
 
 impl Reader {
@@ -39,7 +41,25 @@ impl Reader {
         Reader {
             tables: Tables::new(connection, database, Some(cache)),
             is_searching: false,
+            has_savepoint: false,
         }
+    }
+
+    async fn pages(
+        &mut self,
+        table: &Table,
+        after: Option<Row>,
+        limit: u64,
+        order: KeyOrder,
+    ) -> Result<BoxStream<'_, Result<Vec<Row>>>> {
+        self.tables
+            .open_ordered(table, after.as_ref(), limit, order)
+            .await?;
+        let pages = try_unfold(&mut self.tables, |tables| async move {
+            let rows = tables.next().await?;
+            Ok((!rows.is_empty()).then_some((rows, tables)))
+        });
+        Ok(pages.boxed())
     }
 
     /// Reads the position. Fails unless the write fence has refused all writes of other programs.
@@ -85,7 +105,20 @@ impl QueryConnection for Reader {
 
     async fn close_snapshot(&mut self) -> Result<()> {
         self.is_searching = false;
+        self.has_savepoint = false;
         self.tables.connection.end_snapshot().await
+    }
+
+    async fn unlock_tables(&mut self) -> Result<()> {
+        if self.tables.connection.syntax().engine != EngineKind::Postgres {
+            return Ok(());
+        }
+        let sql = if std::mem::replace(&mut self.has_savepoint, true) {
+            "ROLLBACK TO unlocked"
+        } else {
+            "SAVEPOINT unlocked"
+        };
+        self.tables.connection.run(sql).await.map(drop)
     }
 
     async fn load_schema(&mut self) -> Result<Arc<Schema>> {
@@ -198,12 +231,12 @@ impl QueryConnection for Reader {
         else {
             return Ok(None);
         };
-        let is_null = column.is_null.replace(PLAIN, &column.name);
+        let is_null = filled(column.is_null, &column.name);
         let among = match search.among {
             Among::Nulls => format!("{is_null}{filter}"),
             Among::Values { descending } => format!(
                 "NOT ({is_null}){filter} ORDER BY {} {}",
-                sorted.replace(PLAIN, &column.name),
+                filled(sorted, &column.name),
                 if descending { "DESC" } else { "ASC" }
             ),
         };
@@ -226,14 +259,30 @@ impl QueryConnection for Reader {
         after: Option<Row>,
         limit: u64,
     ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
-        self.tables
-            .open_ordered(table, after.as_ref(), limit)
-            .await?;
-        let pages = try_unfold(&mut self.tables, |tables| async move {
-            let rows = tables.next().await?;
-            Ok((!rows.is_empty()).then_some((rows, tables)))
-        });
-        Ok(pages.boxed())
+        self.pages(table, after, limit, KeyOrder::OfCluster).await
+    }
+
+    async fn scan_by_index<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        after: Option<Row>,
+        limit: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
+        if self.tables.connection.syntax().engine == EngineKind::Postgres {
+            // For the last rows of a table, the planner prefers a sort, which may not fit in memory.
+            let connection = &mut self.tables.connection;
+            connection.run("SET LOCAL enable_sort = off").await?;
+        }
+        self.pages(table, after, limit, KeyOrder::OfIndex).await
+    }
+
+    async fn must_sort(&mut self, table: &Arc<Table>) -> Result<bool> {
+        let layout = self.tables.layout(table).await?;
+        Ok(!is_keyless(table)
+            && layout.is_some_and(|layout| {
+                let mut key = table.key_positions().into_iter();
+                key.any(|position| layout.columns[position].sorted != PLAIN)
+            }))
     }
 
     async fn check_shown(
@@ -246,7 +295,8 @@ impl QueryConnection for Reader {
         if !self.tables.is_in_store(table.id) || self.tables.has_mirrored() {
             return Ok(());
         }
-        let rows = self.page(table, after, count as usize).await?;
+        let pages = self.scan(table, after.cloned(), count).await?;
+        let rows = pages.try_concat().await?;
         let total = if is_last {
             Some(self.count(table).await?)
         } else {

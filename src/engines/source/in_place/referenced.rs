@@ -65,7 +65,7 @@ pub(super) async fn check(
                     .map(|chunk| syntax.any_key(layout, &positions, chunk))
                     .collect::<Vec<_>>()
             }
-            (Some(changes), None) if changes.deleted.is_empty() && changes.updated.is_empty() => {
+            (Some(changes), None) if !changes.has_old_rows() => {
                 continue;
             }
             _ => vec![None],

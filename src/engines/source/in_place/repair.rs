@@ -1,7 +1,10 @@
-//! Makes the source's rows those of another replica, row by row. Only its owner can ask for that.
+//! Makes the source's rows those of another replica, row by row. Only its owner can ask for that,
+//! unless a crash has emptied [unlogged tables](super::unlogged).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::ops::Range;
 
+use pyql_base::limits::watchdog;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
@@ -10,7 +13,7 @@ use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_types::encode::{encode_key, row_hash};
 use pyql_types::write::RowHash;
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Value, row_bytes};
 
 use super::rows::{self, RowChanges};
 use super::tables::Tables;
@@ -19,28 +22,78 @@ use crate::keyless;
 use crate::layout::{Layout, is_keyless};
 use crate::{ownership, state};
 
-/// The number of rows in a bucket, unless that would need more buckets than the second number.
-const BUCKET_ROWS: usize = 16;
-const BUCKETS_MAX: usize = 1 << 18;
+/// The number of rows in a bucket, unless that would take too much memory.
+const BUCKET_ROWS: usize = 4;
 
-/// The sums of the source's and of the copy's rows, divided by the hashes of the rows.
-struct Buckets(Vec<[u128; 2]>);
+/// The buckets, the hashes and the wrong rows each get this part of the process's memory. Writing
+/// the wrong rows makes about three more copies of them.
+const MEMORY_PART: usize = 16;
+
+/// The memory for one entry of a [`Multiset`], with the spare room of its table.
+const HASH_BYTES: usize = 64;
+
+/// The memory for each of the collections of a repair, in bytes.
+fn budget() -> usize {
+    watchdog::process_bytes().unwrap_or(usize::MAX) / MEMORY_PART
+}
+
+/// Rows are counted by hash, because a table without a key may have duplicates.
+type Multiset = HashMap<RowHash, u64>;
+
+/// The rows of a table, divided by their hashes.
+struct Buckets {
+    /// For each bucket, the sum of the hashes in the source minus the sum in the copy.
+    balances: Vec<u64>,
+    /// The mean number of the source's rows in a bucket, rounded up.
+    rows_each: usize,
+}
 
 impl Buckets {
-    fn of(&mut self, hash: RowHash) -> &mut [u128; 2] {
-        let at = hash.0 as usize % self.0.len();
-        &mut self.0[at]
+    fn for_rows(rows: usize) -> Buckets {
+        let count = (rows / BUCKET_ROWS).min(budget() / size_of::<u64>()).max(1);
+        Buckets {
+            balances: vec![0; count],
+            rows_each: rows.div_ceil(count).max(1),
+        }
     }
 
-    fn add(&mut self, side: usize, row: &[Value]) {
-        let hash = row_hash(row);
-        let sum = &mut self.of(hash)[side];
-        *sum = sum.wrapping_add(hash.0);
+    /// The number of buckets whose sums differ.
+    fn differing(&self) -> usize {
+        self.balances.iter().filter(|sum| **sum != 0).count()
     }
 
-    fn may_differ(&mut self, row: &[Value]) -> bool {
-        let [own, copied] = *self.of(row_hash(row));
-        own != copied
+    /// Returns the position of a row's bucket, and what the row adds to the sum.
+    fn locate(&self, row: &[Value]) -> (usize, u64) {
+        let hash = row_hash(row).0;
+        (hash as usize % self.balances.len(), (hash >> 64) as u64)
+    }
+
+    fn add_own(&mut self, row: &[Value]) {
+        let (at, term) = self.locate(row);
+        self.balances[at] = self.balances[at].wrapping_add(term);
+    }
+
+    fn add_copied(&mut self, row: &[Value]) {
+        let (at, term) = self.locate(row);
+        self.balances[at] = self.balances[at].wrapping_sub(term);
+    }
+
+    fn may_differ(&self, row: &[Value]) -> bool {
+        self.balances[self.locate(row).0] != 0
+    }
+
+    fn may_differ_in(&self, part: &Range<usize>, row: &[Value]) -> bool {
+        let (at, _) = self.locate(row);
+        part.contains(&at) && self.balances[at] != 0
+    }
+
+    /// Divides the buckets so that the hashes of the rows that may differ in each part fit into memory.
+    fn parts(&self) -> Vec<Range<usize>> {
+        let bytes = self.differing() * self.rows_each * HASH_BYTES;
+        let count = self.balances.len();
+        let length = count.div_ceil(bytes.div_ceil(budget()).max(1));
+        let starts = (0..count).step_by(length);
+        starts.map(|start| start..start + length).collect()
     }
 }
 
@@ -55,14 +108,13 @@ fn next_rows(
     Ok(after.is_some().then_some(rows))
 }
 
-/// Repairs a table in the open transaction, and returns its number of rows. Without `may_overwrite`,
-/// it fails if any differ.
+/// Repairs a table in the open transaction. Without `may_overwrite`, it fails if any rows differ.
 pub(super) async fn table(
     tables: &mut Tables,
     table: &Table,
     copy: &mut dyn CopyReader,
     may_overwrite: bool,
-) -> Result<u64> {
+) -> Result<()> {
     let layout = tables.layout(table).await?;
     let width = table.visible().count();
     let connection = &mut *tables.connection;
@@ -74,37 +126,32 @@ pub(super) async fn table(
         let sql = format!("SELECT count(*) FROM {}", layout.name);
         present = state::number(connection, &sql).await?.unwrap_or(0) as usize;
     }
-    let mut buckets = Buckets(vec![[0; 2]; (present / BUCKET_ROWS).clamp(1, BUCKETS_MAX)]);
-    if is_keyless(table) {
-        keyless::change(connection, &[KeylessChange::Clear(table.id)]).await?;
+    let mut buckets = Buckets::for_rows(present);
+    let mut of_copies = is_keyless(table).then(|| Buckets::for_rows(present));
+    let mut after = None;
+    while let Some(rows) = next_rows(copy, table, &mut after)? {
+        for row in &rows {
+            buckets.add_copied(&row[..width]);
+            if let Some(buckets) = &mut of_copies {
+                buckets.add_copied(&keyless::encoded(table.id, row));
+            }
+        }
     }
 
-    // The copies of rows without a key are pyql's own, so they are replaced even if no row differs.
-    let mut after = None;
-    let mut count = 0;
-    while let Some(rows) = next_rows(copy, table, &mut after)? {
-        count += rows.len() as u64;
-        for row in &rows {
-            buckets.add(1, &row[..width]);
-        }
-        if is_keyless(table) {
-            let puts: Vec<_> = rows
-                .into_iter()
-                .map(|row| KeylessChange::Put(table.id, row))
-                .collect();
-            keyless::change(connection, &puts).await?;
-        }
+    // The copies of rows without a key are pyql's own, so they are repaired without consent.
+    if let Some(buckets) = of_copies {
+        repair_copies(connection, table, copy, buckets).await?;
     }
 
     // The source stores no rows for this table, so there is nothing to compare.
     let Some(layout) = layout else {
-        return Ok(count);
+        return Ok(());
     };
 
-    scan(connection, &layout, &mut |row| buckets.add(0, &row)).await?;
+    scan(connection, &layout, &mut |row| buckets.add_own(&row)).await?;
     ownership::prove_now(connection, table).await?;
-    if buckets.0.iter().all(|bucket| bucket[0] == bucket[1]) {
-        return Ok(count);
+    if buckets.differing() == 0 {
+        return Ok(());
     }
 
     // The user's rows may be the right ones, so only their owner can give them up.
@@ -114,74 +161,206 @@ pub(super) async fn table(
             table.flat_name()
         )));
     }
-    let rows = overwrite(connection, &layout, copy, &mut buckets).await?;
-    tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten, as its owner has asked");
-    Ok(count)
+    let overwrite = Overwrite {
+        connection,
+        layout: &layout,
+        copy,
+        buckets: &buckets,
+        written: 0,
+    };
+    let rows = overwrite.run().await?;
+    tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten");
+    Ok(())
 }
 
-/// Returns the number of written rows. It needs memory for the source's wrong rows, and for the hashes
-/// of its rows in the buckets that differ.
-async fn overwrite(
+/// Writes the [copies](keyless) of rows again in the buckets that differ. `buckets` has the sums of `copy`.
+async fn repair_copies(
     connection: &mut dyn Connection,
-    layout: &Layout,
+    table: &Table,
     copy: &mut dyn CopyReader,
-    buckets: &mut Buckets,
-) -> Result<usize> {
-    let table = &*layout.table;
-    let width = layout.columns.len();
-
-    // Rows are counted by hash, because a table without a key may have duplicates.
-    let mut present: HashMap<RowHash, u64> = HashMap::new();
-    scan(connection, layout, &mut |row| {
-        if buckets.may_differ(&row) {
-            *present.entry(row_hash(&row)).or_default() += 1;
-        }
-    })
-    .await?;
-
-    // What the copy does not account for must go. Hashes cannot delete rows, so a second scan
-    // fetches them.
-    let mut unwanted = present.clone();
-    let mut after = None;
-    while let Some(rows) = next_rows(copy, table, &mut after)? {
-        for row in &rows {
-            take(&mut unwanted, &row[..width]);
-        }
+    mut buckets: Buckets,
+) -> Result<()> {
+    keyless::scan_encoded(connection, table.id, &mut |row| buckets.add_own(&row)).await?;
+    if buckets.differing() == 0 {
+        return Ok(());
     }
-    let mut surplus = Vec::new();
-    scan(connection, layout, &mut |row| {
-        surplus.extend(take(&mut unwanted, &row).then_some(row))
-    })
-    .await?;
 
-    // A wrong row whose key is in the copy is updated, so that it keeps what pyql does not know of
-    // it.
-    let key = |row: &Row| encode_key(&key_of(table, row));
-    let keys = if is_keyless(table) {
-        HashSet::new()
+    // One statement is faster than removing most rows by their keys, and needs no memory for them.
+    let is_mostly_wrong =
+        buckets.differing() > buckets.balances.len() / 2 || buckets.parts().len() > 1;
+    if is_mostly_wrong {
+        keyless::change(connection, &[KeylessChange::Clear(table.id)]).await?;
     } else {
-        surplus.iter().map(key).collect()
-    };
-    let mut updated = Vec::new();
-    while !keys.is_empty()
-        && let Some(rows) = next_rows(copy, table, &mut after)?
-    {
-        updated.extend(rows.into_iter().filter(|row| keys.contains(&key(row))));
+        let mut removals = Vec::new();
+        keyless::scan_encoded(connection, table.id, &mut |row| {
+            if let (true, Some(Value::Int(key))) = (buckets.may_differ(&row), row.first()) {
+                removals.push(KeylessChange::Remove(table.id, *key));
+            }
+        })
+        .await?;
+        keyless::change(connection, &removals).await?;
     }
-    let mut written = surplus.len();
-    rows::write(connection, layout, &pair(table, surplus, updated)).await?;
 
-    // The missing rows come last, when the wrong rows have freed their unique values.
-    while let Some(mut inserted) = next_rows(copy, table, &mut after)? {
-        inserted.retain(|row| {
-            buckets.may_differ(&row[..width])
-                && !take(&mut present, &row[..width])
-                && !keys.contains(&key(row))
-        });
-        written += inserted.len();
-        rows::write(connection, layout, &pair(table, Vec::new(), inserted)).await?;
+    let mut after = None;
+    while let Some(mut rows) = next_rows(copy, table, &mut after)? {
+        rows.retain(|row| is_mostly_wrong || buckets.may_differ(&keyless::encoded(table.id, row)));
+        let puts: Vec<_> = rows
+            .into_iter()
+            .map(|row| KeylessChange::Put(table.id, row))
+            .collect();
+        keyless::change(connection, &puts).await?;
     }
-    Ok(written)
+    Ok(())
+}
+
+/// Writes the differences of one table. Differences that exceed the [`budget`] cost more scans.
+struct Overwrite<'a> {
+    connection: &'a mut dyn Connection,
+    layout: &'a Layout,
+    copy: &'a mut dyn CopyReader,
+    buckets: &'a Buckets,
+    written: usize,
+}
+
+impl Overwrite<'_> {
+    /// Returns the number of written rows.
+    async fn run(mut self) -> Result<usize> {
+        let parts = self.buckets.parts();
+        let mut of_last = None;
+        for part in &parts {
+            drop(of_last.take());
+            let mut present = self.hashes(part).await?;
+            self.correct(&mut present).await?;
+            of_last = Some(present);
+        }
+
+        // The missing rows come last, when the wrong rows have freed their unique values.
+        for part in parts.iter().rev() {
+            let present = match of_last.take() {
+                Some(present) => present,
+                None => self.hashes(part).await?,
+            };
+            self.insert_missing(part, present).await?;
+        }
+        Ok(self.written)
+    }
+
+    /// Reads the source's rows that may differ in a part of the buckets.
+    async fn hashes(&mut self, part: &Range<usize>) -> Result<Multiset> {
+        let buckets = self.buckets;
+        let mut present = Multiset::new();
+        scan(self.connection, self.layout, &mut |row| {
+            if buckets.may_differ_in(part, &row) {
+                *present.entry(row_hash(&row)).or_default() += 1;
+            }
+        })
+        .await?;
+        Ok(present)
+    }
+
+    /// Updates or deletes the rows among `present` that the copy lacks, and adds their new versions to it.
+    async fn correct(&mut self, present: &mut Multiset) -> Result<()> {
+        let table = &*self.layout.table;
+        let width = self.layout.columns.len();
+        let mut unwanted = present.clone();
+        let mut after = None;
+        while !present.is_empty()
+            && let Some(rows) = next_rows(self.copy, table, &mut after)?
+        {
+            for row in &rows {
+                take(&mut unwanted, &row[..width]);
+            }
+        }
+
+        // Hashes cannot delete rows, so another scan fetches them.
+        while !unwanted.is_empty() {
+            let mut wrong = Vec::new();
+            let mut room = budget();
+            scan(self.connection, self.layout, &mut |row| {
+                if room > 0 && take(&mut unwanted, &row) {
+                    room = room.saturating_sub(row_bytes(&row));
+                    wrong.push(row);
+                }
+            })
+            .await?;
+            if room > 0 {
+                // The scan has fetched all of them that exist.
+                unwanted.clear();
+            }
+            self.written += wrong.len();
+            self.replace(wrong, present).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes wrong rows, or updates them to their versions in the copy, which it adds to `present`. An
+    /// updated row keeps what pyql does not know of it.
+    async fn replace(&mut self, wrong: Vec<Row>, present: &mut Multiset) -> Result<()> {
+        let table = &*self.layout.table;
+        if is_keyless(table) {
+            return rows::write(
+                self.connection,
+                self.layout,
+                &pair(table, wrong, Vec::new()),
+            )
+            .await;
+        }
+        let width = self.layout.columns.len();
+        let key = |row: &Row| encode_key(&key_of(table, row));
+        let mut wrong: HashMap<_, _> = wrong.into_iter().map(|row| (key(&row), row)).collect();
+
+        // The right rows may be much larger than the wrong ones. Those that do not fit wait for a second
+        // pass, when the deleted rows have freed their unique values.
+        for is_first_pass in [true, false] {
+            if wrong.is_empty() {
+                break;
+            }
+            let mut postponed = HashMap::new();
+            let mut old = Vec::new();
+            let mut new = Vec::new();
+            let mut bytes = 0;
+            let mut after = None;
+            while let Some(rows) = next_rows(self.copy, table, &mut after)? {
+                for row in rows {
+                    match wrong.remove_entry(&key(&row)) {
+                        Some(entry) if is_first_pass && bytes > budget() => {
+                            postponed.extend([entry])
+                        }
+                        Some((_, found)) => {
+                            *present.entry(row_hash(&row[..width])).or_default() += 1;
+                            bytes += row_bytes(&row);
+                            old.push(found);
+                            new.push(row);
+                        }
+                        None => {}
+                    }
+                }
+                if !is_first_pass && bytes > budget() {
+                    let changes = pair(table, std::mem::take(&mut old), std::mem::take(&mut new));
+                    rows::write(self.connection, self.layout, &changes).await?;
+                    bytes = 0;
+                }
+            }
+            old.extend(std::mem::replace(&mut wrong, postponed).into_values());
+            rows::write(self.connection, self.layout, &pair(table, old, new)).await?;
+        }
+        Ok(())
+    }
+
+    async fn insert_missing(&mut self, part: &Range<usize>, mut present: Multiset) -> Result<()> {
+        let table = &*self.layout.table;
+        let width = self.layout.columns.len();
+        let mut after = None;
+        while let Some(mut rows) = next_rows(self.copy, table, &mut after)? {
+            rows.retain(|row| {
+                let row = &row[..width];
+                self.buckets.may_differ_in(part, row) && !take(&mut present, row)
+            });
+            self.written += rows.len();
+            rows::write(self.connection, self.layout, &pair(table, Vec::new(), rows)).await?;
+        }
+        Ok(())
+    }
 }
 
 async fn scan(
@@ -199,7 +378,7 @@ async fn scan(
 }
 
 /// Takes one row out of a multiset, if it is there.
-fn take(rows: &mut HashMap<RowHash, u64>, row: &[Value]) -> bool {
+fn take(rows: &mut Multiset, row: &[Value]) -> bool {
     let hash = row_hash(row);
     match rows.get_mut(&hash) {
         Some(1) => rows.remove(&hash).is_some(),

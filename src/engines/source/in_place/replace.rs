@@ -1,8 +1,8 @@
 //! Repairs a source from a copy of another replica, in one transaction.
 //!
-//! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that.
-//! Otherwise they must have the rows of the copy already, because a replica has only one position.
-//! A PostgreSQL source first gets the definitions that it has missed.
+//! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that,
+//! or to refill [unlogged tables](super::unlogged). Otherwise they must have the rows of the copy already,
+//! because a replica has only one position. A PostgreSQL source first gets the definitions that it has missed.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use pyql_types::id::Index;
 
 use super::managed::ReadableTables;
 use super::repair;
+use super::unlogged::Overwritable;
 use super::writer::Writer;
 use crate::engine::Connection;
 use crate::fingerprint::stored_shapes;
@@ -28,15 +29,14 @@ impl Writer {
     pub(super) async fn take_copy(
         &mut self,
         copy: &mut dyn CopyReader,
-        may_overwrite: bool,
-        on_progress: &(dyn Fn(u64) + Sync),
+        allowed: &Overwritable,
     ) -> Result<()> {
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.connection().syntax();
         self.forget_transaction();
         (self.altering, self.lost_shapes) = Default::default();
-        self.begin_copy(&schema, may_overwrite).await?;
+        self.begin_copy(&schema, allowed).await?;
         self.redefine(&schema).await?;
         self.tables.use_schema(&schema);
         self.survey(true).await?;
@@ -49,21 +49,18 @@ impl Writer {
             .filter(|table| !schema.is_progress_table(table.id.0))
             .collect();
         tables.sort_by_key(|table| schema.is_managed_in(self.tables.database, table.id));
-        let mut rows = 0;
         for table in tables {
-            let before = rows;
-            let on_rows = |done| on_progress(before + done);
-            rows += if self.tables.is_in_store(table.id) {
-                self.copy_managed(table, copy, &on_rows).await?
+            if self.tables.is_in_store(table.id) {
+                self.copy_managed(table, copy).await?;
             } else if self.tables.is_mirrored(table.id) {
-                self.copy_mirrored(table, copy, &on_rows).await?
+                self.copy_mirrored(table, copy).await?;
             } else {
-                repair::table(&mut self.tables, table, copy, may_overwrite).await?
-            };
-            on_progress(rows);
+                repair::table(&mut self.tables, table, copy, allowed.has(table.id)).await?;
+            }
         }
 
         self.copy_outcomes(copy).await?;
+        self.fill_marker().await?;
 
         // The position commits with the rows, so that a crash leaves either the old replica or the
         // new.
@@ -128,14 +125,17 @@ impl Writer {
     }
 
     /// Begins the transaction, and deletes what the copy replaces.
-    async fn begin_copy(&mut self, schema: &Schema, may_overwrite: bool) -> Result<()> {
+    async fn begin_copy(&mut self, schema: &Schema, allowed: &Overwritable) -> Result<()> {
         let connection = &mut *self.tables.connection;
         let database = self.tables.database;
         let syntax = connection.syntax();
         let adopted = schema.adopted_by(database);
-        if may_overwrite {
+        let is_refill = matches!(allowed, Overwritable::Only(_));
+        if matches!(allowed, Overwritable::All) {
             close_fence(connection, &adopted).await?;
-        } else if schema.is_shared() && schema.is_source(database) {
+        } else if is_refill && !self.lacks_unlogged {
+            return Err(StorageError::failed("the unlogged tables need no refill"));
+        } else if is_refill || schema.is_shared() && schema.is_source(database) {
             expect_unaltered(connection, &adopted).await?;
         } else {
             return Err(StorageError::tampered(
@@ -149,9 +149,14 @@ impl Writer {
         }
         self.readable = ReadableTables::load(connection).await?;
         self.readable.outdate(None);
-        // The marks go before the rows are read, so that later edits keep theirs.
-        let deletions =
-            ["source_outcomes", "edits"].map(|name| format!("DELETE FROM {}", syntax.own(name)));
+        // The marks go before the rows are read, so that later edits keep theirs. A refill must not
+        // erase any edit, so it leaves the marks, and fails at them.
+        let names = ["source_outcomes"]
+            .into_iter()
+            .chain((!is_refill).then_some("edits"));
+        let deletions: Vec<_> = names
+            .map(|name| format!("DELETE FROM {}", syntax.own(name)))
+            .collect();
         connection
             .run(&format!("{}; {}", syntax.begin_write, deletions.join("; ")))
             .await?;
@@ -162,26 +167,18 @@ impl Writer {
         Ok(())
     }
 
-    async fn copy_managed(
-        &mut self,
-        table: &Table,
-        copy: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<u64> {
+    async fn copy_managed(&mut self, table: &Table, copy: &mut dyn CopyReader) -> Result<()> {
         let mut after = None;
-        let mut count = 0;
         while let rows = copy.rows(table, after.take())?
             && let Some(last) = rows.last()
         {
             after = Some(key_of(table, last));
-            count += rows.len() as u64;
             self.tables
                 .store
                 .insert(&mut *self.tables.connection, table, &rows)
                 .await?;
-            on_progress(count);
         }
-        Ok(count)
+        Ok(())
     }
 }
 

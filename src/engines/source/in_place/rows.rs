@@ -5,6 +5,7 @@
 //! another, or changes in a column that no UPDATE can set.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::EngineKind;
@@ -15,11 +16,11 @@ use pyql_types::Row;
 use pyql_types::encode::row_hash;
 
 use super::key_changes::passes_keys_on;
-use super::locate::{SCAN_ROWS_MIN, SEARCHED_MAX, addresses};
+use super::locate::{Bookmark, SEARCHED_MAX, addresses};
 use super::reinsert::reinsert;
 use crate::compare::key_text;
 use crate::engine::Queries;
-use crate::layout::{Assignment, Layout, PLAIN, is_keyless};
+use crate::layout::{Assignment, Layout, PLAIN, StoredColumn, is_keyless};
 use crate::statement::{Action, Statement, Target, Text, combined, expect_written};
 
 /// The changes of one table. No row is in more than one of them.
@@ -29,6 +30,18 @@ pub(super) struct RowChanges {
     /// The rows before and after.
     pub(super) updated: Vec<(Row, Row)>,
     pub(super) inserted: Vec<Row>,
+}
+
+impl RowChanges {
+    /// Whether a row is deleted or updated.
+    pub(super) fn has_old_rows(&self) -> bool {
+        !self.deleted.is_empty() || !self.updated.is_empty()
+    }
+
+    /// Whether an updated row changes in a column that only an INSERT can set.
+    pub(super) fn needs_insert(&self, layout: &Layout) -> bool {
+        self.updated.iter().any(|pair| needs_insert(layout, pair))
+    }
 }
 
 /// The updated rows before and after, by the positions of the columns that are set.
@@ -44,12 +57,11 @@ pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
     }
 }
 
-/// Limits a layout to its first `count` columns.
-fn first_columns(layout: &Layout, count: usize) -> Layout {
+pub(super) fn with_columns(layout: &Layout, columns: Arc<[StoredColumn]>) -> Layout {
     Layout {
         table: layout.table.clone(),
         name: layout.name.clone(),
-        columns: layout.columns.iter().take(count).cloned().collect(),
+        columns,
         shape: layout.shape,
         unknown_column: layout.unknown_column.clone(),
         has_transactions: layout.has_transactions,
@@ -102,7 +114,21 @@ pub(super) async fn write(
     layout: &Layout,
     changes: &RowChanges,
 ) -> Result<()> {
-    let mut writer = TableWriter { connection, layout };
+    write_from(connection, layout, changes, &mut Bookmark::default()).await
+}
+
+/// Like [`write()`], for rows that probably follow those of an earlier call in a table without a key.
+pub(super) async fn write_from(
+    connection: &mut dyn Queries,
+    layout: &Layout,
+    changes: &RowChanges,
+    bookmark: &mut Bookmark,
+) -> Result<()> {
+    let mut writer = TableWriter {
+        connection,
+        layout,
+        bookmark,
+    };
     let deleted = &changes.deleted;
     writer.send(&Action::Delete, deleted, deleted).await?;
     let pairs = changes.updated.iter().cloned();
@@ -137,6 +163,10 @@ pub(super) async fn write(
         }
         done => done?,
     }
+    // Each piece of a large transaction would otherwise add a level of savepoints.
+    if may_exchange && layout.has_transactions {
+        writer.connection.run("RELEASE SAVEPOINT exchange").await?;
+    }
     for rows in [&reinserted, &changes.inserted] {
         writer.send(&Action::Insert, rows, rows).await?;
     }
@@ -162,13 +192,15 @@ pub(super) async fn fill(
             insertions.inserted.push(new);
         }
     }
-    write(connection, &first_columns(layout, position), &changes).await?;
+    let first = layout.columns.iter().take(position).cloned().collect();
+    write(connection, &with_columns(layout, first), &changes).await?;
     write(connection, layout, &insertions).await
 }
 
 struct TableWriter<'a> {
     connection: &'a mut dyn Queries,
     layout: &'a Layout,
+    bookmark: &'a mut Bookmark,
 }
 
 impl TableWriter<'_> {
@@ -196,7 +228,7 @@ impl TableWriter<'_> {
         // A row keeps its address until it is written itself, so one scan can find them all.
         let is_located = !matches!(action, Action::Insert)
             && is_keyless(&self.layout.table)
-            && old.len() >= SCAN_ROWS_MIN;
+            && self.bookmark.is_scan_cheaper(old.len());
         let located = if is_located {
             Some(self.conditions(old).await?)
         } else {
@@ -285,7 +317,7 @@ impl TableWriter<'_> {
         let syntax = self.connection.syntax();
         let layout = self.layout;
         let found = if syntax.row_address(layout).is_some() && is_keyless(&layout.table) {
-            addresses(self.connection, layout, rows).await?
+            addresses(self.connection, layout, rows, self.bookmark).await?
         } else {
             vec![None; rows.len()]
         };
@@ -313,7 +345,8 @@ impl TableWriter<'_> {
         }
         // A row with a key was read in this transaction.
         if is_keyless(&layout.table) && !matches!(action, Action::Insert) {
-            let found = addresses(self.connection, layout, std::slice::from_ref(old)).await?;
+            let old = std::slice::from_ref(old);
+            let found = addresses(self.connection, layout, old, self.bookmark).await?;
             if found.iter().any(Option::is_none) {
                 return Ok(error);
             }

@@ -81,7 +81,7 @@ impl SequenceEntries {
     }
 
     /// Returns the rows that store these positions, which the caller must write.
-    pub(super) fn rows(&mut self, moved: &SequenceValues) -> Result<SequenceRows> {
+    pub(super) fn rows(&self, moved: &SequenceValues) -> Result<SequenceRows> {
         let mut rows = SequenceRows::default();
         for (id, value) in moved {
             let row = vec![
@@ -89,12 +89,17 @@ impl SequenceEntries {
                 Value::Int(id.0.into()),
                 Value::Bytes(pack(value)?.into()),
             ];
-            if self.0.insert(*id) {
-                rows.inserted.push(row);
-            } else {
+            if self.0.contains(id) {
                 rows.updated.push(row);
+            } else {
+                rows.inserted.push(row);
             }
         }
         Ok(rows)
+    }
+
+    /// Notes that the [rows](Self::rows) for these positions are committed.
+    pub(super) fn note_stored(&mut self, moved: &SequenceValues) {
+        self.0.extend(moved.keys());
     }
 }

@@ -20,7 +20,7 @@ use pyql_types::name::joined;
 use super::referenced::{VALUES_MAX, removed_values};
 use super::rows::RowChanges;
 use super::writer::Writer;
-use crate::layout::{Layout, PLAIN, StoredColumn};
+use crate::layout::{Layout, PLAIN, StoredColumn, filled};
 
 impl Writer {
     /// Fails with `foreign_key_violation` if changes remove a text to which such a row refers.
@@ -85,12 +85,12 @@ impl Writer {
         let selected = joined(
             columns
                 .iter()
-                .map(|column| column.selected.replace(PLAIN, &column.name)),
+                .map(|column| filled(column.selected, &column.name)),
         );
         let exact = joined(
             columns
                 .iter()
-                .map(|column| column.exact.replace(PLAIN, &column.name)),
+                .map(|column| filled(&column.exact, &column.name)),
         );
         let sql = format!(
             "SELECT {selected} FROM {} WHERE {condition} GROUP BY {selected}, {exact}",

@@ -15,7 +15,7 @@ use pyql_types::{Row, Type};
 use super::managed::Store;
 use crate::engine::Connection;
 use crate::keyless;
-use crate::layout::{Layout, Layouts, is_keyless, layout_of, stores_rows};
+use crate::layout::{KeyOrder, Layout, Layouts, is_keyless, layout_of, stores_rows};
 use crate::mirror::as_tables;
 use crate::state;
 use crate::statement::{Action, Statement};
@@ -196,6 +196,7 @@ impl Tables {
         table: &Table,
         after: Option<&Row>,
         limit: u64,
+        order: KeyOrder,
     ) -> Result<()> {
         if self.is_in_store(table.id) {
             let sql = self.store.ordered(table.id.0.into(), after, limit);
@@ -214,13 +215,13 @@ impl Tables {
         };
         let syntax = self.connection.syntax();
         let filter = after
-            .map(|key| syntax.after_key(&layout, key))
+            .map(|key| syntax.after_key(&layout, key, order))
             .transpose()?;
         let filter = filter.map_or_else(String::new, |condition| format!("WHERE {condition}"));
         let sql = format!(
             "{} {filter} ORDER BY {} LIMIT {limit}",
             layout.select(),
-            layout.key_order()
+            layout.key_order(order)
         );
         self.connection.open(&sql, &layout.columns).await
     }

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{Commit, Outcomes, Result, Schemas, TableSearch, WriteConnection};
+use pyql_db_server::connection::{
+    Commit, Outcomes, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
+};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
-use pyql_engine::partial::{self, TableChanges};
+use pyql_engine::partial::{self, Piece, TableChanges};
 use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::source::message::KeylessChange;
@@ -31,19 +33,17 @@ use super::migrating::Migrating;
 use super::mirrored::Mirroring;
 use super::rows::RowChanges;
 use super::sequences::SequenceEntries;
-use super::tables::{LayoutCache, Search, Tables, shapes};
+use super::tables::{LayoutCache, Search, Tables};
 use super::undo::UndoLog;
+use super::unlogged::Overwritable;
 use super::{read_back, referenced, repair, rows};
-use crate::arrival;
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
-use crate::fingerprint::{shape_statements, upgrade_shapes};
+use crate::fingerprint::upgrade_shapes;
 use crate::keyless;
-use crate::layout::{Layout, is_keyless, stores_rows};
-use crate::shard_tables;
+use crate::layout::{Assignment, Layout, is_keyless, stores_rows};
 use crate::state::{self, claim_of, entry};
 use crate::statement::{Action, Statement};
-use crate::suspend::unaltered;
 use crate::switch::run_each;
 
 pub(super) struct Writer {
@@ -53,7 +53,9 @@ pub(super) struct Writer {
     /// Whether [`Writer::finish_changes`] may have something to do.
     pub(super) is_unfinished: bool,
     pub(super) runtime: Runtime,
-    may_repair: Arc<AtomicBool>,
+    may_repair: Arc<Mutex<Overwritable>>,
+    /// Whether the [marker](super::unlogged) has lost its row.
+    pub(super) lacks_unlogged: bool,
     pub(super) altering: SchemaEntry,
     /// The oids of the objects that the open schema entry has defined.
     redefined: BTreeSet<u32>,
@@ -78,7 +80,7 @@ impl Writer {
     pub(super) fn new(
         connection: Box<dyn Connection>,
         database: uuid::Uuid,
-        may_repair: Arc<AtomicBool>,
+        may_repair: Arc<Mutex<Overwritable>>,
         reader_layouts: Arc<LayoutCache>,
         runtime: &Runtime,
     ) -> Writer {
@@ -90,6 +92,7 @@ impl Writer {
             is_unfinished: true,
             runtime: runtime.clone(),
             may_repair,
+            lacks_unlogged: false,
             altering: SchemaEntry::default(),
             redefined: BTreeSet::new(),
             shapes_due: runtime.now(),
@@ -133,7 +136,11 @@ impl Writer {
     }
 
     /// The statement for a search; `None` if the search needs several, or a scan.
-    async fn searching(&mut self, table: &Table, search: Search<'_>) -> Result<Option<Statement>> {
+    pub(super) async fn searching(
+        &mut self,
+        table: &Table,
+        search: Search<'_>,
+    ) -> Result<Option<Statement>> {
         if !is_keyless(table) || self.tables.is_in_store(table.id) {
             return self.tables.searching(table, search).await;
         }
@@ -215,6 +222,7 @@ impl Writer {
         let table = &changes.table;
         let store = &self.tables.store;
         let connection = &mut *self.tables.connection;
+        self.batch.verify(connection).await?;
         if changes.emptied {
             self.batch.flush(connection).await?;
             store.clear(connection, table.id).await?;
@@ -312,7 +320,7 @@ impl Writer {
         at_once: bool,
     ) -> Result<()> {
         let table = &changes.table;
-        let unfilled = self.altering.take_unfilled(table.id);
+        let unfilled = self.altering.unfilled_in(table.id);
         self.migrating.has_written |= unfilled.is_none() && !self.altering.has_created(table.id);
         invariant!(
             !changes.emptied || changes.old_keys().next().is_none(),
@@ -370,8 +378,7 @@ impl Writer {
         let changes_keys = self.pair_new_keys(changes, &mut paired).await?;
         self.check_spellings(&layout, &paired).await?;
         let exchanges_values = paired.updated.len() > changes.updated.len();
-        let mut updated = paired.updated.iter();
-        let replaces_rows = updated.any(|pair| rows::needs_insert(&layout, pair));
+        let replaces_rows = paired.needs_insert(&layout);
         let connection = &mut *self.tables.connection;
         let returned = read_back::take_returned(connection.syntax(), &layout, &mut paired);
         let doubtful = read_back::doubtful_rows(&layout, &paired);
@@ -382,6 +389,11 @@ impl Writer {
             || exchanges_values
             || replaces_rows
             || !returned.is_empty();
+
+        // The next two checks lock a table or rows, which they must do within the transaction.
+        if at_once || !self.outside_keys.is_empty() && paired.has_old_rows() {
+            self.batch.verify(connection).await?;
+        }
 
         // The owner may have replaced the table since the last check of the shapes.
         let is_fenced = !self.altering.has_created(table.id);
@@ -398,16 +410,16 @@ impl Writer {
         if at_once {
             self.batch.flush(connection).await?;
             if changes.emptied {
-                connection
-                    .run(&format!("DELETE FROM {}", layout.name))
-                    .await?;
+                let delete = format!("DELETE FROM {}", layout.name);
+                connection.run(&delete).await?;
             }
             if is_keyless(table)
                 && let Some(position) = unfilled
             {
                 rows::fill(connection, &layout, position, paired).await?;
             } else {
-                rows::write(connection, &layout, &paired).await?;
+                let bookmark = self.batch.bookmarks.entry(table.id).or_default();
+                rows::write_from(connection, &layout, &paired, bookmark).await?;
             }
             read_back::insert_returning(connection, &layout, &returned).await?;
         } else {
@@ -438,45 +450,6 @@ impl Writer {
         batch
             .queue(connection, target, Action::Insert, &changes.inserted)
             .await
-    }
-
-    /// The statements that store a schema, with the shapes that the tables have now.
-    pub(super) async fn storing(&mut self, schema: &Schema) -> Result<String> {
-        let database = self.tables.database;
-        if !self.tables.is_mirror {
-            shard_tables::follow(self.connection(), &arrival::held(schema, database)).await?;
-        }
-        let syntax = self.connection().syntax();
-        self.tables.use_schema(&Arc::new(schema.clone()));
-        let checked = unaltered(&mut *self.tables.connection, &self.tables.present).await?;
-        let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
-        for (id, lost) in std::mem::take(&mut self.lost_shapes) {
-            shapes.entry(id).and_modify(|shape| *shape = lost);
-        }
-        let shapes = shape_statements(syntax, &shapes)?;
-        Ok(format!(
-            "{}; {shapes}",
-            state::schema_statements(syntax, database, schema)?
-        ))
-    }
-
-    /// Makes the readable tables follow the schema, as far as the open transaction can.
-    pub(super) async fn update_readable(&mut self) -> Result<()> {
-        let Tables {
-            connection,
-            schema,
-            database,
-            store,
-            ..
-        } = &mut self.tables;
-        let syntax = connection.syntax();
-        self.readable.want(syntax, schema, *database);
-        self.is_unfinished = true;
-        match (self.readable.is_due(), syntax.has_transactional_ddl) {
-            (false, _) => Ok(()),
-            (true, true) => self.readable.refresh(&mut **connection, store).await,
-            (true, false) => self.readable.remember(&mut **connection).await,
-        }
     }
 
     pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
@@ -525,6 +498,7 @@ impl WriteConnection for Writer {
         self.readable
             .want(syntax, &self.tables.schema, self.tables.database);
         self.is_unfinished = true;
+        self.follow_marker().await?;
         self.survey(false).await?;
         self.redefined.clear();
         self.record_versions().await?;
@@ -614,7 +588,7 @@ impl WriteConnection for Writer {
         Ok(())
     }
 
-    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
+    async fn search(&mut self, all: &[TableSearch<'_>], bytes_max: usize) -> Result<Vec<Vec<Row>>> {
         // Searches that are a single statement wait for one common round trip. Any other search
         // bypasses the batch, so the queued writes must go first.
         let mut found: Vec<Vec<Row>> = vec![Vec::new(); all.len()];
@@ -644,7 +618,7 @@ impl WriteConnection for Writer {
 
         let results = self
             .batch
-            .send(&mut *self.tables.connection, statements)
+            .send_within(&mut *self.tables.connection, statements, bytes_max)
             .await?;
         for (number, rows) in numbers.into_iter().zip(results) {
             found[number] = if is_keyless(all[number].table) {
@@ -660,9 +634,13 @@ impl WriteConnection for Writer {
         // again.
         for (request, rows) in all.iter().zip(&mut found) {
             self.batch.remember(request.table, rows);
-            self.altering.hide_unfilled(request.table.id, rows);
+            self.altering.hide_unfilled(request.table, rows);
         }
         Ok(found)
+    }
+
+    async fn assume(&mut self, all: &[TableSearch<'_>], rows: &[Vec<Row>]) -> Result<bool> {
+        self.assume_rows(all, rows).await
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
@@ -677,6 +655,27 @@ impl WriteConnection for Writer {
         self.note_new_keys(schema, writes);
     }
 
+    /// Equal rows without a key are [filled](rows::fill) without regard to the new column. So a later
+    /// piece could take a row that is filled already, which matters unless the server computes it.
+    async fn needs_all_rows(&mut self) -> Result<bool> {
+        let Some((id, position)) = self.altering.unfilled else {
+            return Ok(false);
+        };
+        let table = self.tables.schema.table(id);
+        let Some(table) = table.filter(|table| is_keyless(table)).cloned() else {
+            return Ok(false);
+        };
+        let layout = self.tables.layout(&table).await?;
+        let column = layout.as_ref().and_then(|own| own.columns.get(position));
+        Ok(column.is_some_and(|column| column.assignment != Assignment::Never))
+    }
+
+    async fn begin_piece(&mut self, piece: &Piece<'_>) -> Result<()> {
+        self.batch.forget_old();
+        self.altering.begin_piece(piece);
+        Ok(())
+    }
+
     async fn check_writes(&mut self) -> Result<()> {
         self.flush().await?;
         self.connection().check_deferred().await
@@ -684,6 +683,14 @@ impl WriteConnection for Writer {
 
     fn may_refuse(&self) -> bool {
         true
+    }
+
+    fn lost_tables(&self) -> Option<BTreeSet<TableId>> {
+        self.lacks_unlogged.then(|| self.unlogged_tables())
+    }
+
+    async fn end_loss(&mut self) -> Result<()> {
+        self.fill_marker().await
     }
 
     fn shows_changes_at_once(&self) -> bool {
@@ -744,7 +751,7 @@ impl WriteConnection for Writer {
         self.mirroring.is_careful
     }
 
-    async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>> {
         let syntax = self.connection().syntax();
         self.queue_outcomes(commit.outcomes).await?;
         // What a table has lost for a refused row may have changed its shape.
@@ -794,9 +801,11 @@ impl WriteConnection for Writer {
         last.push(Statement::Fixed("COMMIT".to_owned()));
 
         // The queued rows and the COMMIT share one round trip.
-        std::mem::take(&mut self.batch)
-            .send(self.connection(), last)
+        let may_overlap = commit.may_overlap && schema.is_none();
+        let pending = std::mem::take(&mut self.batch)
+            .commit(self.connection(), last, may_overlap)
             .await?;
+        self.sequences.note_stored(commit.sequences);
         self.undo = UndoLog::default();
         self.mirroring.is_careful = false;
 
@@ -808,17 +817,12 @@ impl WriteConnection for Writer {
                 tracing::debug!(%error, "a schema change is not finished");
             }
         }
-        Ok(())
+        Ok(pending)
     }
 
-    async fn replace(
-        &mut self,
-        _: Option<&Schema>,
-        copy: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()> {
-        let may_overwrite = self.may_repair.swap(false, Ordering::Relaxed);
-        self.take_copy(copy, may_overwrite, on_progress).await
+    async fn replace(&mut self, _: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
+        let allowed = std::mem::take(&mut *self.may_repair.lock());
+        self.take_copy(copy, &allowed).await
     }
 
     async fn load_sequences(&mut self) -> Result<SequenceValues> {
@@ -834,7 +838,7 @@ impl WriteConnection for Writer {
         Err(StorageError::failed("a source is released by its service"))
     }
 
-    async fn lock_holders(&mut self) -> Result<Vec<String>> {
-        Ok(Vec::new())
+    async fn set_lock_wait(&mut self, wait: pyql_db_server::connection::LockWait) -> Result<()> {
+        self.connection().set_lock_wait(wait).await
     }
 }
