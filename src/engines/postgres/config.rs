@@ -1,11 +1,16 @@
 //! The address of a database, and how its connections are protected.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
+use pyql_source::large_entries::LargeEntries;
 use pyql_source::shard::Shard;
+use pyql_types::id::Term;
 use tokio_postgres::config::Host;
+
+use crate::source::layouts::KnownColumns;
 
 /// The parameters of a URL that the driver reads.
 const OF_DRIVER: &[&str] = &[
@@ -36,10 +41,15 @@ pub struct Config {
     pub driver: tokio_postgres::Config,
     /// The part of a source that connections work with.
     pub shard: Shard,
+    /// The [term](pyql_db_server::term) with which each session claims the database, if any.
+    pub term: Option<Term>,
     /// Whether a mirror gets the functions of the data cluster's owner. The server runs them with the
     /// privileges of this user, for checks, indexes and generated columns.
     pub trusts_functions: bool,
     pub(super) tls: ClientTls,
+    /// What all connections have read, and need not read again unless it changes.
+    pub(super) large_entries: Arc<LargeEntries>,
+    pub(super) columns: Arc<KnownColumns>,
 }
 
 impl Config {
@@ -67,8 +77,11 @@ impl Config {
         Ok(Config {
             driver,
             shard: Shard::FIRST,
+            term: None,
             trusts_functions: false,
             tls,
+            large_entries: Arc::default(),
+            columns: Arc::default(),
         })
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_db_server::pooler::{PROBE_MAX, PROBE_TIMED_OUT};
+use pyql_db_server::pooler::PROBE_TIMED_OUT;
 use pyql_engine::StorageError;
 use pyql_engine::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
@@ -77,8 +77,8 @@ pub struct PostgresDatabase {
     idle: Arc<Mutex<Vec<Connection>>>,
     /// The connection that reads the schema, with different settings than the others.
     schema: tokio::sync::Mutex<Option<Session>>,
-    /// Set once connections are known to keep their sessions.
-    probed: OnceCell<()>,
+    /// Set once connections are known to keep their sessions, to the duration of that check.
+    probed: OnceCell<Duration>,
     /// Set once the database has had its identity.
     was_identified: OnceCell<()>,
 }
@@ -111,12 +111,19 @@ impl PostgresDatabase {
         Ok((database, name))
     }
 
-    /// Fails with 0A000 if connections share the sessions of the server.
-    async fn refuse_pooler(&self) -> Result<()> {
-        let probing = pooler::probe(&self.config, &self.runtime);
-        let probed = self.runtime.timeout(PROBE_MAX, probing).await;
-        let probed = probed.map_err(|_| Error::unavailable(PROBE_TIMED_OUT))?;
-        probed.map_err(not_connected)?.check_at_start()
+    /// Fails with 0A000 if connections share the sessions of the server. Returns the time of the check.
+    async fn refuse_pooler(&self) -> Result<Duration> {
+        let began = self.runtime.now();
+        let probed = pooler::probe(&self.config, &self.runtime).await;
+        let seen = probed.map_err(not_connected)?;
+        seen.ok_or_else(|| Error::unavailable(PROBE_TIMED_OUT))?
+            .check_at_start()?;
+        Ok(self.runtime.now().since(began))
+    }
+
+    /// Gives a distant server more time: the check for a pooler takes more round trips than a login.
+    fn connect_timeout(&self) -> Duration {
+        CONNECT_MAX + self.probed.get().copied().unwrap_or_default()
     }
 
     /// Returns an idle connection, or opens one.
@@ -130,7 +137,10 @@ impl PostgresDatabase {
                 None => break,
             }
         }
-        let connected = self.runtime.timeout(CONNECT_MAX, self.connect()).await;
+        let connected = self
+            .runtime
+            .timeout(self.connect_timeout(), self.connect())
+            .await;
         let connected = connected.map_err(|_| Error::unavailable(NO_ANSWER));
         let connection = connected??;
         Ok(PooledConnection { connection, slot })
@@ -235,7 +245,7 @@ impl Database for PostgresDatabase {
             let found = existing::read(&mut session).await?;
             Ok::<_, StorageError>((session, found))
         };
-        let read = self.runtime.timeout(2 * CONNECT_MAX, read).await;
+        let read = self.runtime.timeout(2 * self.connect_timeout(), read).await;
         let (session, found) = read
             .map_err(|_| unreadable("no answer"))?
             .map_err(unreadable)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_binder::constant_context;
-use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
 use pyql_engine::index_build::PlannedChange;
@@ -150,7 +150,16 @@ impl ConcurrentBuilder {
         // Only the mirror's writer knows whether a function of this name is pyql's.
         let has_calls = index.computed_expressions().any(|sql| sql.has_calls());
         let is_view = schema.views.contains_key(&planned.table.id);
-        if index.constraint && !is_attachable(schema, &planned.table, index)
+        // The server gets a new column only with the entry.
+        let is_used = |id: ColumnId| {
+            index
+                .columns
+                .iter()
+                .any(|own| own.key == IndexKey::Column(id))
+                || index.computed_expressions().any(|sql| sql.uses_column(id))
+        };
+        if planned.fills.iter().any(|(id, _)| is_used(*id))
+            || index.constraint && !is_attachable(schema, &planned.table, index)
             || if self.is_source { is_view } else { has_calls }
         {
             return None;
@@ -175,7 +184,7 @@ impl IndexBuilder for ConcurrentBuilder {
             return Ok(None);
         };
         let mut session = self.connect(runtime).await?;
-        ownership::queue_proof(&mut session, &planned.table).await?;
+        ownership::queue_proof(&mut session, &planned.table);
         let sql = format!(
             "SELECT greatest(reltuples, 1)::int8 FROM pg_class WHERE oid = to_regclass($1::text) AND pg_table_size(oid) > {SMALL_BYTES}"
         );
@@ -201,7 +210,7 @@ impl IndexBuilder for ConcurrentBuilder {
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {
         let mut session = self.connect(runtime).await?;
         let kept = Parameter::bytes(names.join(" ").into_bytes());
-        session.queue(END_BUILDS, vec![kept]).await?;
+        session.queue(END_BUILDS, vec![kept]);
         let found = session
             .fetch(&provisional(self.config.shard), Vec::new())
             .await?;

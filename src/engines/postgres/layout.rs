@@ -129,7 +129,7 @@ pub(crate) async fn load(session: &mut Session, mut tables: Vec<&Table>) -> Resu
     for table in &tables {
         for sql in [TABLE, COLUMNS] {
             let name = Parameter::bytes(table.qualified().into_bytes());
-            session.queue(sql, vec![name]).await?;
+            session.queue(sql, vec![name]);
         }
     }
     let results = session.send().await?;

@@ -39,6 +39,7 @@ mod source;
 mod statements;
 mod statistics;
 mod stored;
+mod term;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -94,6 +95,10 @@ impl Server for Config {
             "PostgreSQL database {database} at {}",
             self.server_address()
         )
+    }
+
+    fn term(&self) -> Option<pyql_types::id::Term> {
+        self.term
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {

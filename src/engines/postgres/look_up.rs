@@ -40,7 +40,7 @@ pub(super) async fn rows(
         session.restore_settings().await?;
     }
     for (sql, parameters) in statements {
-        session.queue(&sql, parameters).await?;
+        session.queue(&sql, parameters);
     }
     let results = session.send().await?;
     let mut found = Vec::with_capacity(all.len());

@@ -31,7 +31,7 @@ pub(super) async fn move_aside(
     names: &[ObjectName],
 ) -> Result<(), StorageError> {
     for object in names {
-        privileges::save(session, &object.schema, &object.name).await?;
+        privileges::save(session, &object.schema, &object.name);
         make_room(session, &object.schema, &object.name).await?;
     }
     Ok(())

@@ -275,9 +275,7 @@ pub(crate) fn proving(table: &str) -> String {
 }
 
 /// Queues [`proof`] as a prepared statement, which costs no round trip.
-pub(crate) async fn queue_proof(session: &mut Session, table: &Table) -> Result<()> {
+pub(crate) fn queue_proof(session: &mut Session, table: &Table) {
     let name = Parameter::bytes(table.qualified().into_bytes());
-    session
-        .queue("SELECT pyql.expect_own($1)", vec![name])
-        .await
+    session.queue("SELECT pyql.expect_own($1)", vec![name]);
 }

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -42,25 +42,25 @@ pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Whether a connection may form pipelines now.
+/// Counts the scopes in which a connection may form pipelines.
 #[derive(Clone, Default)]
-pub(super) struct Pipelining(Arc<AtomicBool>);
+pub(super) struct Pipelining(Arc<AtomicUsize>);
 
 /// Allows pipelines until it is dropped.
-pub(super) struct PipelineScope(Arc<AtomicBool>);
+pub(super) struct PipelineScope(Arc<AtomicUsize>);
 
 impl Pipelining {
     /// The caller must work with and without a pipeline. In a pipeline, statements share their implicit
     /// transaction, and those after an error fail without being run, even COMMIT.
     pub(super) fn allow(&self) -> PipelineScope {
-        self.0.store(true, Ordering::Release);
+        self.0.fetch_add(1, Ordering::Release);
         PipelineScope(self.0.clone())
     }
 }
 
 impl Drop for PipelineScope {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
+        self.0.fetch_sub(1, Ordering::Release);
     }
 }
 
@@ -249,7 +249,7 @@ impl AsyncWrite for PipelineStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         ready!(this.poll_unsent(context))?;
-        if this.pipelining.0.load(Ordering::Acquire)
+        if this.pipelining.0.load(Ordering::Acquire) > 0
             && !this.is_within_request
             && bytes.len() <= PIPELINE_BYTES_MAX
             && this.rewriter.join(bytes, &mut this.unsent)

@@ -15,27 +15,38 @@ const SESSION: &str = "SELECT pg_catalog.concat(pg_catalog.pg_backend_pid(), ' '
 
 /// Fails if connections share the sessions of the server.
 pub async fn refuse_pooler(config: &Config, runtime: &Runtime) -> Result<(), StorageError> {
-    let probed = runtime.timeout(PROBE_MAX, probe(config, runtime)).await;
-    let probed = probed.map_err(|_| StorageError::failed(PROBE_TIMED_OUT))?;
-    probed.map_err(storage_error)?.check()
+    let seen = probe(config, runtime).await.map_err(storage_error)?;
+    seen.ok_or_else(|| StorageError::failed(PROBE_TIMED_OUT))?
+        .check()
 }
 
+/// Returns `None` after a timeout.
 pub(super) async fn probe(
     config: &Config,
     runtime: &Runtime,
-) -> Result<SessionsSeen, tokio_postgres::Error> {
-    let connections = [
-        Connection::open(config, runtime).await?,
-        Connection::open(config, runtime).await?,
-    ];
+) -> Result<Option<SessionsSeen>, tokio_postgres::Error> {
+    let mut connections = Vec::new();
+    for _ in 0..2 {
+        let Ok(opened) = runtime
+            .timeout(PROBE_MAX, Connection::open(config, runtime))
+            .await
+        else {
+            return Ok(None);
+        };
+        connections.push(opened?);
+    }
     let mut seen = SessionsSeen::default();
     for turn in turns() {
         // A prepared statement would stay in a pooled session.
-        for message in connections[turn].client.simple_query(SESSION).await? {
+        let asked = connections[turn].client.simple_query(SESSION);
+        let Ok(messages) = runtime.timeout(PROBE_MAX, asked).await else {
+            return Ok(None);
+        };
+        for message in messages? {
             if let SimpleQueryMessage::Row(row) = message {
                 seen.add(turn, row.try_get(0)?.unwrap_or_default().to_owned());
             }
         }
     }
-    Ok(seen)
+    Ok(Some(seen))
 }

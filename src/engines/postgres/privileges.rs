@@ -58,20 +58,14 @@ BEGIN
 END";
 
 /// Stores the privileges on a table and its sequences.
-pub(super) async fn save(
-    session: &mut Session,
-    schema: &str,
-    table: &str,
-) -> Result<(), StorageError> {
-    session
-        .queue(
-            SAVE,
-            vec![
-                Parameter::bytes(table.into()),
-                Parameter::bytes(schema.into()),
-            ],
-        )
-        .await
+pub(super) fn save(session: &mut Session, schema: &str, table: &str) {
+    session.queue(
+        SAVE,
+        vec![
+            Parameter::bytes(table.into()),
+            Parameter::bytes(schema.into()),
+        ],
+    );
 }
 
 /// The statement that gives a table or sequence the stored privileges, if there are any.

@@ -40,6 +40,10 @@ SELECT pg_terminate_backend(pid) FROM own WHERE application_name = 'pyql reader'
     SELECT pg_catalog.unnest(pg_blocking_pids(pid)) FROM own
     WHERE application_name = 'pyql' AND (wait_event = 'relation' OR state IS NULL))";
 
+/// The sessions of pyql whose commit waits for a synchronous standby.
+const AWAITING_STANDBY: &str = "SELECT FROM pg_stat_activity WHERE datname = current_database() \
+    AND usename = session_user AND application_name LIKE 'pyql%' AND wait_event = 'SyncRep'";
+
 /// What a session needs after [`Session::become_reader`].
 #[derive(Default)]
 pub(super) struct ReaderState {
@@ -222,6 +226,10 @@ impl Pushdown for Session {
 
     async fn end_blocking_readers(&mut self) -> Result<(), StorageError> {
         self.fetch(END_BLOCKING, Vec::new()).await.map(drop)
+    }
+
+    async fn waits_for_standby(&mut self) -> Result<bool, StorageError> {
+        Ok(!self.fetch(AWAITING_STANDBY, Vec::new()).await?.is_empty())
     }
 }
 

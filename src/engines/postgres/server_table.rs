@@ -139,6 +139,32 @@ impl ServerTable {
         (sql, parameters)
     }
 
+    /// Turns a [search](Self::search) into a statement that fails unless it returns exactly these rows.
+    pub(crate) fn asserting(
+        &self,
+        (search, mut parameters): (String, Vec<Parameter>),
+        rows: &[Row],
+    ) -> (String, Vec<Parameter>) {
+        if rows.is_empty() {
+            return (assertion(&format!("NOT EXISTS ({search})")), parameters);
+        }
+
+        // Rows are compared as texts, since some types have no equality, and 1.0 is not 1.00.
+        let order = if rows.len() > 1 { " ORDER BY 1" } else { "" };
+        let texts = |fields: &str, from: &str| {
+            format!("ARRAY(SELECT ROW({fields})::text COLLATE \"C\" FROM {from}{order})")
+        };
+        let all: Vec<usize> = (0..self.columns.len()).collect();
+        let fields = self.columns.iter().zip(1..);
+        let expected = texts(
+            &joined(fields.map(|(column, number)| column.listed(number))),
+            &self.unnested(&all, parameters.len() + 1, rows),
+        );
+        let found = texts("f.*", &format!("({search}) AS f"));
+        parameters.extend(self.values(&all, rows));
+        (assertion(&format!("{found} = {expected}")), parameters)
+    }
+
     /// Decodes the result of [`ServerTable::search`].
     pub(crate) fn receive(&self, rows: &[tokio_postgres::Row]) -> Result<Vec<Row>> {
         let decoded = |row: &tokio_postgres::Row| -> Result<Row> {
@@ -151,7 +177,7 @@ impl ServerTable {
     }
 
     /// Queues the insertion of rows. This and the next methods return the number of statements.
-    pub(crate) async fn insert(&self, session: &mut Session, rows: &[Row]) -> Result<usize> {
+    pub(crate) fn insert(&self, session: &mut Session, rows: &[Row]) -> usize {
         queue(session, rows, |rows| {
             let name = &self.name;
             let set: Vec<_> = (0..self.columns.len())
@@ -179,17 +205,16 @@ impl ServerTable {
             );
             (sql, self.values(&set, rows))
         })
-        .await
     }
 
     /// Queues an update of the columns at `set`, in the rows that have the same values at `key`.
-    pub(crate) async fn update(
+    pub(crate) fn update(
         &self,
         session: &mut Session,
         key: &[usize],
         set: &[usize],
         rows: &[Row],
-    ) -> Result<usize> {
+    ) -> usize {
         queue(session, rows, |rows| {
             let assignments = set.iter().zip(key.len() + 1..).map(|(position, number)| {
                 let column = &self.columns[*position];
@@ -205,23 +230,16 @@ impl ServerTable {
             );
             (sql, self.values(&sent, rows))
         })
-        .await
     }
 
     /// Queues the deletion of the rows that have one of these lists of values at `key`.
-    pub(crate) async fn delete(
-        &self,
-        session: &mut Session,
-        key: &[usize],
-        lists: &[Row],
-    ) -> Result<usize> {
+    pub(crate) fn delete(&self, session: &mut Session, key: &[usize], lists: &[Row]) -> usize {
         queue(session, lists, |lists| {
             let using = self.unnested(key, 1, lists);
             let filter = self.joined_by(key, lists);
             let sql = format!("DELETE FROM {} AS t USING {using}{filter}", self.name);
             (sql, self.keys(key, lists))
         })
-        .await
     }
 
     /// The relation `k` with the values for these columns, from the parameter `first` on.
@@ -291,16 +309,25 @@ impl ServerTable {
     }
 }
 
+/// A query that fails unless a condition is true. SQL cannot raise an error, but a cast can, and its
+/// message explains itself in the server's log.
+pub(crate) fn assertion(condition: &str) -> String {
+    format!(
+        "SELECT (CASE WHEN {condition} THEN '0' \
+         ELSE 'pyql has expected other rows, and repeats this transaction' END)::int8"
+    )
+}
+
 /// Queues a statement for each batch of rows, and returns their number.
-async fn queue(
+fn queue(
     session: &mut Session,
     rows: &[Row],
     statement: impl Fn(&[Row]) -> (String, Vec<Parameter>),
-) -> Result<usize> {
+) -> usize {
     let parts = batches(rows);
     for rows in &parts {
         let (sql, parameters) = statement(rows);
-        session.queue(&sql, parameters).await?;
+        session.queue(&sql, parameters);
     }
-    Ok(parts.len())
+    parts.len()
 }

@@ -4,15 +4,19 @@
 //! trips: one that begins the transaction and fetches rows, and one that writes
 //! and commits.
 
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use futures::future::{BoxFuture, FutureExt, maybe_done};
+use futures::future::{BoxFuture, FutureExt, join_all, maybe_done};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::native::ServerProfile;
+use pyql_db_server::connection::PendingCommit;
+use pyql_db_server::pages::AnswerRoom;
 use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
 use tokio_postgres::{Client, Row, SimpleQueryMessage, SimpleQueryStream, Statement};
@@ -83,7 +87,7 @@ const SOCKET_BYTES: usize = 1 << 20;
 
 /// A connection with its prepared and queued statements.
 pub struct Session {
-    pub(super) connection: WatchedConnection,
+    pub(super) connection: Arc<WatchedConnection>,
     profile: ServerProfile,
     /// Whether `temp_file_limit` is set for each query: the user may, and the owner has not set it.
     pub(super) limits_files: bool,
@@ -92,9 +96,14 @@ pub struct Session {
     queue: Vec<QueuedStatement>,
 }
 
-struct QueuedStatement {
-    statement: Statement,
+struct QueuedStatement<S = QueuedText> {
+    statement: S,
     parameters: Vec<Parameter>,
+}
+
+enum QueuedText {
+    Prepared(Statement),
+    New(String),
 }
 
 impl Session {
@@ -109,9 +118,9 @@ impl Session {
             let opened = runtime
                 .timeout(CONNECT_MAX, WatchedConnection::open(config, runtime))
                 .await;
+            let silent = |_| StorageError::failed("PostgreSQL does not answer");
             let mut session = Session {
-                connection: opened
-                    .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
+                connection: Arc::new(opened.map_err(silent)??),
                 profile: ServerProfile::default(),
                 limits_files: false,
                 statements: Statements::new(STATEMENTS_MAX),
@@ -135,6 +144,9 @@ impl Session {
                 )));
             }
             session.limits_files = found.field(2)?;
+            if let Some(term) = session.connection.config.term {
+                pyql_db_server::term::claim(&mut session, term, runtime).await?;
+            }
             session.profile.version = version / 10_000;
             session.profile = super::profile::read(&mut session).await?;
             Ok(session)
@@ -157,10 +169,11 @@ impl Session {
     pub(super) async fn open_snapshot(&mut self) -> Result<(), StorageError> {
         self.restore_settings().await?;
         let lock = format!("SELECT pg_advisory_lock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK})");
-        self.queue(&lock, Vec::new()).await?;
+        self.queue(&lock, Vec::new());
         // The snapshot is taken by the next statement after it.
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY";
-        self.queue(begin, Vec::new()).await
+        self.queue(begin, Vec::new());
+        Ok(())
     }
 
     /// Returns the name by which other sessions can open the same snapshot.
@@ -184,9 +197,8 @@ impl Session {
 
     /// Ends the snapshot.
     pub(super) async fn close_snapshot(&mut self) -> Result<(), StorageError> {
-        self.queue("COMMIT", Vec::new()).await?;
-        self.queue("SELECT pg_advisory_unlock_all()", Vec::new())
-            .await?;
+        self.queue("COMMIT", Vec::new());
+        self.queue("SELECT pg_advisory_unlock_all()", Vec::new());
         self.send().await.map(drop)
     }
 
@@ -244,52 +256,98 @@ impl Session {
     }
 
     /// Adds a statement to those that are sent together.
-    pub(super) async fn queue(
-        &mut self,
-        sql: &str,
-        parameters: Vec<Parameter>,
-    ) -> Result<(), StorageError> {
-        let statement = self.prepared(sql).await?;
+    pub(super) fn queue(&mut self, sql: &str, parameters: Vec<Parameter>) {
+        let statement = match self.statements.get(sql) {
+            Some(Some(statement)) => QueuedText::Prepared(statement),
+            _ => QueuedText::New(sql.to_owned()),
+        };
         self.queue.push(QueuedStatement {
             statement,
             parameters,
         });
-        Ok(())
+    }
+
+    /// Empties the queue, and prepares its new statements in one round trip.
+    async fn take_queue(&mut self) -> Result<Vec<QueuedStatement<Statement>>, StorageError> {
+        let queue = std::mem::take(&mut self.queue);
+        let mut texts: Vec<String> = Vec::new();
+        for queued in &queue {
+            if let QueuedText::New(sql) = &queued.statement
+                && !texts.contains(sql)
+            {
+                texts.push(sql.clone());
+            }
+        }
+
+        let mut prepared = HashMap::new();
+        if !texts.is_empty() {
+            let client = self.connection.client();
+            let all = join_all(texts.iter().map(|sql| client.prepare(sql)));
+            let bytes = texts.iter().map(String::len).sum();
+            let results = Box::pin(self.connection.wait(bytes, all)).await?;
+            for (sql, statement) in texts.into_iter().zip(results) {
+                let statement = statement.map_err(storage_error)?;
+                self.statements.insert(&sql, Some(statement.clone()));
+                prepared.insert(sql, statement);
+            }
+        }
+
+        let resolve = |queued: QueuedStatement| {
+            let statement = match queued.statement {
+                QueuedText::Prepared(statement) => Some(statement),
+                QueuedText::New(sql) => prepared.get(&sql).cloned(),
+            };
+            Ok(QueuedStatement {
+                statement: statement.ok_or_else(|| gone("a statement"))?,
+                parameters: queued.parameters,
+            })
+        };
+        queue.into_iter().map(resolve).collect()
     }
 
     /// Runs the queued statements, and returns the rows of each.
     pub(super) async fn send(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
-        let commands = std::mem::take(&mut self.queue);
-        let client = self.connection.client();
-        let sent = commands.iter().map(|command| async move {
-            let rows = client.query_raw(&command.statement, &command.parameters);
-            rows.await?.try_collect::<Vec<Row>>().await
-        });
-        let mut running: Vec<_> = sent.map(|future| maybe_done(future.boxed())).collect();
-        // A statement is sent when it is first polled, so the order of the
-        // statements is that of the polls.
-        let answered = poll_fn(|context| {
-            let mut done = true;
-            for statement in &mut running {
-                done &= statement.poll_unpin(context).is_ready();
-            }
-            if done { Poll::Ready(()) } else { Poll::Pending }
-        });
-        let parameters = commands.iter().flat_map(|command| &command.parameters);
-        let bytes = parameters.map(Parameter::size).sum();
-        self.connection.wait(bytes, answered).await?;
-        let results = running.iter_mut().filter_map(|future| {
-            let result = Pin::new(future).take_output();
-            result.map(|result| result.map_err(storage_error))
-        });
-        results.collect()
+        self.send_within(usize::MAX).await
+    }
+
+    async fn send_within(&mut self, bytes_max: usize) -> Result<Vec<Vec<Row>>, StorageError> {
+        let commands = self.take_queue().await?;
+        let answers = execute(self.connection.client(), &commands, bytes_max);
+        self.connection
+            .wait(size_of_all(&commands), answers)
+            .await?
     }
 
     /// Like [`Session::send`] for the statements of a transaction, which the server answers at once.
     /// After an error the caller must roll back, even if COMMIT was queued.
-    pub(super) async fn send_pipeline(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
+    /// Fails instead of keeping rows of over `bytes_max`.
+    pub(super) async fn send_pipeline(
+        &mut self,
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Row>>, StorageError> {
         let _pipeline = self.connection.allow_pipeline();
-        self.send().await
+        self.send_within(bytes_max).await
+    }
+
+    /// Like [`Session::send_pipeline`], but does not wait for the answer. Later statements follow these
+    /// on the connection, and are answered only while the result is polled.
+    pub(super) async fn start_pipeline(&mut self) -> Result<PendingCommit, StorageError> {
+        let commands = self.take_queue().await?;
+        let bytes = size_of_all(&commands);
+        let connection = self.connection.clone();
+        let mut answers = Box::pin(async move {
+            let _pipeline = connection.allow_pipeline();
+            execute(connection.client(), &commands, usize::MAX)
+                .await
+                .map(drop)
+        });
+        if let Some(done) = answers.as_mut().now_or_never() {
+            return Ok(Box::pin(std::future::ready(done)));
+        }
+        let connection = self.connection.clone();
+        Ok(Box::pin(
+            async move { connection.wait(bytes, answers).await? },
+        ))
     }
 
     /// Runs a query after the queued statements, and returns its rows.
@@ -298,7 +356,7 @@ impl Session {
         sql: &str,
         parameters: Vec<Parameter>,
     ) -> Result<Vec<Row>, StorageError> {
-        self.queue(sql, parameters).await?;
+        self.queue(sql, parameters);
         let mut results = self.send().await?;
         results.pop().ok_or_else(|| gone("a result"))
     }
@@ -355,6 +413,46 @@ impl Session {
     pub(super) fn clear_queue(&mut self) {
         self.queue.clear();
     }
+}
+
+/// Sends all statements when it is first polled, and returns the rows of each.
+async fn execute(
+    client: &Client,
+    commands: &[QueuedStatement<Statement>],
+    bytes_max: usize,
+) -> Result<Vec<Vec<Row>>, StorageError> {
+    let room = &AnswerRoom::of(bytes_max);
+    let sent = commands.iter().map(|command| async move {
+        let rows = client.query_raw(&command.statement, &command.parameters);
+        let has_room = |row: &Row| std::future::ready(room.take(row.raw_size_bytes()));
+        rows.await?
+            .try_filter(has_room)
+            .try_collect::<Vec<Row>>()
+            .await
+    });
+    let mut running: Vec<_> = sent.map(|future| maybe_done(future.boxed())).collect();
+    // A statement is sent when it is first polled, so the order of the
+    // statements is that of the polls.
+    let answered = poll_fn(|context| {
+        let mut done = true;
+        for statement in &mut running {
+            done &= statement.poll_unpin(context).is_ready();
+        }
+        if done { Poll::Ready(()) } else { Poll::Pending }
+    });
+    answered.await;
+    let results = running.iter_mut().filter_map(|future| {
+        let result = Pin::new(future).take_output();
+        result.map(|result| result.map_err(storage_error))
+    });
+    let results = results.collect::<Result<_, _>>()?;
+    room.check().map(|()| results)
+}
+
+/// The size of the statements' parameters in bytes.
+fn size_of_all(commands: &[QueuedStatement<Statement>]) -> usize {
+    let parameters = commands.iter().flat_map(|command| &command.parameters);
+    parameters.map(Parameter::size).sum()
 }
 
 fn gone(what: &str) -> StorageError {

@@ -44,6 +44,12 @@ impl TestServer for Server {
         shared(&RUNNING, Server::start)
     }
 
+    fn in_term(config: &Config, term: pyql_types::id::Term) -> Config {
+        let mut config = config.clone();
+        config.term = Some(term);
+        config
+    }
+
     async fn run(&self, config: &Config, sql: &str) {
         let (client, connection) = config.driver.connect(NoTls).await.unwrap();
         let _connection = Runtime::real().spawn("test", async move {

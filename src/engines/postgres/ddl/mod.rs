@@ -465,6 +465,12 @@ pub(crate) fn block(body: &str) -> String {
     format!("DO {}", quote_literal(&format!("BEGIN {body} END")))
 }
 
+/// The position of the first keywords that are not within a quoted name. No string may precede them.
+pub(crate) fn find_keywords(sql: &str, keywords: &str) -> Option<usize> {
+    let mut positions = sql.match_indices(keywords).map(|(at, _)| at);
+    positions.find(|at| sql[..*at].matches('"').count().is_multiple_of(2))
+}
+
 /// The options of a sequence, apart from its type.
 fn sequence_options(sequence: &Sequence) -> String {
     format!(

@@ -221,9 +221,12 @@ fn add_index(table: &Table, index: &Index, context: &Context) -> String {
     if index.constraint {
         return add_constraint(table, index.id, context);
     }
-    definitions::index(context, index.id)
-        .unwrap_or_default()
-        .replacen(" ON ONLY ", " ON ", 1)
+    let sql = definitions::index(context, index.id).unwrap_or_default();
+    let (name, rest) = sql.split_at(super::find_keywords(&sql, " ON ").unwrap_or(0));
+    match rest.strip_prefix(" ON ONLY ") {
+        Some(table) => format!("{name} ON {table}"),
+        None => sql,
+    }
 }
 
 /// The oids and names of a table's indexes, checks and foreign keys.
@@ -268,11 +271,13 @@ pub(super) fn drop_part(table: &Table, id: ObjectId) -> String {
     )
 }
 
-/// Adds a column that has `fill` in all rows, unless the server computes it.
+/// Adds a column that has `fill` in all rows, unless the server computes it. If it `is_required`, a
+/// column with a value is NOT NULL at once, which saves the server a scan of the table.
 pub(crate) fn add_filled(
     table: &Table,
     column: &Column,
     fill: &Value,
+    is_required: bool,
     context: &Context,
 ) -> Vec<String> {
     let alter = format!("ALTER TABLE {}", table.qualified());
@@ -287,9 +292,14 @@ pub(crate) fn add_filled(
             Io::stored(),
         ))),
     };
+    let not_null = if is_required && !fill.is_null() {
+        " NOT NULL"
+    } else {
+        ""
+    };
     match literal {
         Some(literal) => vec![
-            format!("{add} DEFAULT {literal}"),
+            format!("{add}{not_null} DEFAULT {literal}"),
             format!("{alter} ALTER {} DROP DEFAULT", quote(&column.name)),
         ],
         None => vec![add],
@@ -625,9 +635,13 @@ impl TableChange<'_> {
                 Some(format!("TYPE {}{collate}", column.declared()))
             });
         } else {
-            self.out
-                .now
-                .extend(add_filled(self.new, column, fill, self.context));
+            self.out.now.extend(add_filled(
+                self.new,
+                column,
+                fill,
+                column.not_null,
+                self.context,
+            ));
         }
         if let Some(default) = definitions::default(self.context, column) {
             self.alter(&format!("ALTER {name} SET DEFAULT {default}"));

@@ -8,12 +8,14 @@ use pyql_catalog::collation::Definition;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_source::engine::Queries;
+use pyql_source::layout::Syntax;
 use pyql_source::mirror::as_tables;
 use pyql_source::state;
 use pyql_types::id::UserId;
 use pyql_types::name::joined;
 use serde::{Deserialize, Serialize};
 
+use super::pieces::Pieces;
 use crate::ddl::creation::describe;
 use crate::ddl::parts::{self, Part};
 use crate::ddl::roles::ServerRoles;
@@ -42,6 +44,8 @@ pub(crate) struct Account {
     pub(super) is_released: bool,
     /// The uuid of a source, with the objects that it has adopted.
     source: Option<(uuid::Uuid, Share)>,
+    /// Exists while a mirror takes a copy.
+    pub(super) pieces: Option<Pieces>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -52,6 +56,9 @@ struct Stored {
     borrowed: BTreeSet<Part>,
     /// The server's names of the roles. They outlive the source, since revocations must go on.
     role_names: BTreeMap<UserId, String>,
+    /// The parts that an unfinished copy has dropped, or has not created yet.
+    #[serde(default)]
+    due: BTreeSet<Part>,
 }
 
 /// What the server and its owner permit.
@@ -80,7 +87,7 @@ pub(super) enum Retry {
 impl Account {
     pub(super) async fn read(connection: &mut SourceConnection) -> Result<Account> {
         let stored = unless_damaged(state::get::<Stored>(connection, ENTRY).await)?;
-        let stored = stored.flatten().unwrap_or_default().1;
+        let mut stored = stored.flatten().unwrap_or_default().1;
         let sql = "SELECT current_setting('session_replication_role'), to_regclass('pyql.may_replace') IS NOT NULL";
         let [role, may_replace] = connection.texts(sql).await?.pop().unwrap_or_default();
         let mut roles = ServerRoles::read(connection).await?;
@@ -93,8 +100,9 @@ impl Account {
                 may_replace: may_replace == "t",
             },
             original: stored.clone(),
+            due: std::mem::take(&mut stored.due),
             stored,
-            due: BTreeSet::new(),
+            pieces: None,
             retried: BTreeMap::new(),
             leftovers: Vec::new(),
             follows_server: false,
@@ -251,6 +259,15 @@ impl Account {
         stored.borrowed.retain(|part| kept.contains(part));
     }
 
+    /// The statements that store the account in the middle of a copy.
+    pub(super) fn storing_with_due(&self, syntax: &Syntax) -> Result<String> {
+        let stored = Stored {
+            due: self.due.clone(),
+            ..self.stored.clone()
+        };
+        state::put_statements(syntax, ENTRY, 0, &stored)
+    }
+
     /// Writes the account, and the list for operators, in the open transaction.
     pub(super) async fn store(
         mut self: Box<Self>,
@@ -258,7 +275,7 @@ impl Account {
         schema: &Schema,
     ) -> Result<()> {
         self.prune(schema);
-        if self.stored == self.original && self.stored.pending.is_empty() {
+        if self.stored == self.original && self.stored.pending.is_empty() && self.pieces.is_none() {
             return Ok(());
         }
         let mut rows = Vec::new();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_base::error::SqlState;
 use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::ObjectChange;
@@ -12,7 +13,9 @@ use pyql_catalog::user_type::{DomainCheck, UserType};
 use pyql_db_server::connection::{Result, table_of};
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::Footprint;
+use pyql_engine::{ErrorCode, StorageError};
 use pyql_source::engine::{Catalog, SchemaStep};
+use pyql_source::name_is_taken;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
 
@@ -44,11 +47,23 @@ pub(super) async fn check_ownership(
     let in_the_way = inventory.check_changes(&footprint)?;
     for table in before.tables.values() {
         if footprint.tables.contains(&footprint.kind.table_name(table)) {
-            ownership::queue_proof(session, table).await?;
+            ownership::queue_proof(session, table);
         }
     }
     session.send().await?;
     move_aside(session, &in_the_way).await
+}
+
+/// Tells the owner what to do if a managed table of a source cannot get its name.
+fn with_advice(error: StorageError, step: SchemaStep<'_>) -> StorageError {
+    let (SchemaChange::CreateTable(_) | SchemaChange::RenameTable { .. }) = step.change else {
+        return error;
+    };
+    let is_taken = error.code() == Some(ErrorCode::Postgres(SqlState::DUPLICATE_TABLE));
+    match step.change.table().and_then(|id| step.after.table(id)) {
+        Some(table) if is_taken => name_is_taken(ownership::MIRROR.table_name(table)),
+        _ => error,
+    }
 }
 
 /// The parts of the objects that a change concerns.
@@ -115,7 +130,10 @@ impl Editor<'_> {
         {
             self.account.set_due(*part);
         }
-        self.alter(step, &old).await
+        match self.alter(step, &old).await {
+            Err(error) if self.account.is_source() => Err(with_advice(error, step)),
+            altered => altered,
+        }
     }
 
     /// Makes the privileges on the mirrored objects due, since the server may have more of their roles.

@@ -52,6 +52,9 @@ impl Editor<'_> {
         self.create_types(after, step.last).await?;
         let table = table_of(after, id)?;
         let context = constant_context(after);
+        // Only a part that the step leaves is entered into the account, and can be dropped again.
+        let last = step.last.table(id).and_then(|own| own.column(column.id));
+        let is_required = column.not_null && last.is_some_and(|own| own.not_null);
         let mut refusal = String::new();
         for plainness in [Plainness::Declared, Plainness::Computed, Plainness::Bare] {
             let mut omissions = Omissions::new();
@@ -60,7 +63,7 @@ impl Editor<'_> {
                 .stored_column(table, column, after, form, &mut omissions)
                 .await?;
             let fill = stored_fill(fill, column, &stored);
-            let sql = table::add_filled(table, &stored, &fill, &context).join("; ");
+            let sql = table::add_filled(table, &stored, &fill, is_required, &context).join("; ");
             let Err(error) = self.attempt(&sql, after).await? else {
                 self.note_omissions(table, column.id, &omissions);
                 // A domain refuses NULL only until the rows have filled the column.

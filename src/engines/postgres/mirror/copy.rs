@@ -24,9 +24,9 @@ impl Editor<'_> {
         old: Option<&Schema>,
         logged: &Arc<Schema>,
     ) -> Result<()> {
-        let old = &self
-            .account
-            .view(&Arc::new(old.cloned().unwrap_or_default()));
+        let old = &Arc::new(old.cloned().unwrap_or_default());
+        self.begin_pieces(old).await?;
+        let old = &self.account.view(old);
         let new = &self.account.view(logged);
 
         // The database may have tables of other programs, so all names are checked before anything is
@@ -46,19 +46,21 @@ impl Editor<'_> {
         self.note_lost_tables(old, &found);
         for table in old.tables.values() {
             self.discard(Part::Access(table.id.0), old).await?;
+            self.end_step().await?;
         }
         let session = self.connection.idle_session();
         for table in new.tables.values() {
             // A table that was dropped and made again in the meantime inherits no privileges.
             let earlier = old.table_named(table.namespace, &table.name);
             if earlier.is_none_or(|earlier| earlier.id == table.id) {
-                privileges::save(session, table.namespace.name(), &table.name).await?;
+                privileges::save(session, table.namespace.name(), &table.name);
             }
         }
         session.send().await?;
         self.discard_objects(old, &Schema::empty()).await?;
         for object in &in_the_way {
             make_room(self.connection.idle_session(), &object.schema, &object.name).await?;
+            self.end_step().await?;
         }
 
         // Indexes and constraints follow the rows, since building is faster than maintaining them.
@@ -67,6 +69,7 @@ impl Editor<'_> {
         for part in parts::all(new) {
             self.account.set_due(part);
         }
+        self.begin_pieces(logged).await?;
         self.create_tables(new).await
     }
 
@@ -77,6 +80,7 @@ impl Editor<'_> {
         for table in schema.tables.values() {
             if self.account.is_due(Part::Table(table.id)) {
                 self.create_table(table, schema, schema).await?;
+                self.end_step().await?;
             }
         }
         self.create_due(schema, |part| part.phase(schema) == Phase::Columns)
@@ -86,7 +90,9 @@ impl Editor<'_> {
     /// Keeps pyql away from the tables that their owner has dropped or replaced.
     fn note_lost_tables(&mut self, schema: &Schema, found: &Inventory) {
         for table in schema.tables.values() {
-            if !found.owns(&MIRROR.table_name(table)) {
+            // An interrupted copy has not created all its tables.
+            if !self.account.is_due(Part::Table(table.id)) && !found.owns(&MIRROR.table_name(table))
+            {
                 let reason = "another program has dropped or replaced it".to_owned();
                 self.account
                     .set_pending(Part::Table(table.id), reason, Retry::Never);
@@ -110,6 +116,7 @@ impl Editor<'_> {
             if is_object && parts::main_part(oid, kept).is_none() {
                 // A schema or an extension stays if the owner uses it.
                 self.discard(part, schema).await?;
+                self.end_step().await?;
             }
         }
         Ok(())

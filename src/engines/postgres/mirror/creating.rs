@@ -68,6 +68,7 @@ impl Editor<'_> {
                         None => has_progress = true,
                         Some((reason, retry)) => self.account.set_pending(part, reason, retry),
                     }
+                    self.end_step().await?;
                 }
             }
         }
@@ -102,8 +103,14 @@ impl Editor<'_> {
                 .table(table)
                 .is_some_and(|own| own.indexes.iter().all(|index| index.id != id))
             && !schema.is_partitioned(table)
+            && !self.account.is_released
         {
-            self.discard(Part::RowIdentity(table), schema).await?;
+            // It may count as due although the server has it, because another index was dropped.
+            let identity = Part::RowIdentity(table);
+            let reset = self.removal(identity, schema);
+            if self.attempt(&reset, schema).await?.is_ok() {
+                self.account.set_due(identity);
+            }
         }
         let mut done = self.attempt(&sql, schema).await?;
         if done.as_ref().is_err_and(is_duplicate) {

@@ -20,6 +20,7 @@ mod generated;
 mod imported;
 mod keys;
 mod own_tables;
+mod pieces;
 mod rebuild;
 mod refusal;
 mod release;
@@ -205,6 +206,13 @@ impl Mirror for SourceConnection {
         Ok(())
     }
 
+    async fn end_step_of_copy(&mut self) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.end_step().await?;
+        editor.suspend();
+        Ok(())
+    }
+
     async fn give_way(
         &mut self,
         table: &Table,
@@ -248,7 +256,7 @@ impl Mirror for SourceConnection {
         for table in tables {
             let name = Parameter::bytes(table.qualified().into_bytes());
             let parameters = vec![name, Parameter::integer(SMALL_BYTES)];
-            session.queue(sql, parameters).await?;
+            session.queue(sql, parameters);
         }
         let results = session.send().await?;
         Ok(results.iter().map(|rows| !rows.is_empty()).collect())

@@ -153,7 +153,7 @@ impl Editor<'_> {
     pub(super) async fn strip(&mut self, table: &Table, schema: &Arc<Schema>) -> Result<()> {
         self.discard(Part::Access(table.id.0), schema).await?;
         let session = self.connection.idle_session();
-        privileges::save(session, table.namespace.name(), &table.name).await?;
+        privileges::save(session, table.namespace.name(), &table.name);
         session.send().await?;
         self.discard_dependents(Part::Table(table.id), schema).await
     }

@@ -11,6 +11,7 @@ use pyql_engine::ownership::{Inventory, ObjectName, releasable};
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_expression::function::partition::key_text;
 use pyql_source::engine::Queries;
+use pyql_source::mirror::has_unfinished_copy;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
@@ -66,6 +67,10 @@ impl Editor<'_> {
         };
         self.discard_objects(stored, &visible).await?;
         let mut losses = Losses::default();
+        if has_unfinished_copy(self.connection).await? {
+            let text = "its copy was interrupted, so tables, rows and indexes are missing";
+            losses.add(SET_ASIDE, "", text.to_owned());
+        }
         let own = releasable(&visible, is_own);
         losses.note_missing_tables(&visible, &own);
         let whole = &Arc::new(self.avoid_clashes(own, &found, &mut losses));

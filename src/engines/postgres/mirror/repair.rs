@@ -265,7 +265,13 @@ impl Editor<'_> {
             }
         }
         for (_, column) in has.visible().filter(|own| had.column(own.1.id).is_none()) {
-            last.extend(table::add_filled(had, column, &Value::Null, &context));
+            last.extend(table::add_filled(
+                had,
+                column,
+                &Value::Null,
+                false,
+                &context,
+            ));
         }
         let keeps_parent = old.partition_parent(had.id) == new.partition_parent(had.id);
         let is_inherited = keeps_parent && self.is_attached(had.id, old);

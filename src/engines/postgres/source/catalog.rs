@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -16,6 +17,7 @@ use pyql_source::engine::{
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use pyql_source::mirror::Mirror;
+use pyql_source::restore::Restore;
 use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -197,6 +199,10 @@ impl Catalog for SourceConnection {
     async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
         let roles = ServerRoles::read(self).await?;
         Ok(ddl::creation::creation(schema, &roles))
+    }
+
+    async fn restore_losses(&mut self, restore: Restore<'_>) -> Result<Translation<Vec<Finding>>> {
+        super::restore::losses(self, restore).await.map(Ok)
     }
 
     fn mirror(&mut self) -> Option<&mut dyn Mirror> {

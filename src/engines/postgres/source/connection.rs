@@ -6,10 +6,11 @@ use std::sync::{Arc, LazyLock};
 use futures::StreamExt;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{LockWait, PendingCommit, Result};
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
+use pyql_source::large_entries::LargeEntries;
 use pyql_source::layout::{StoredColumn, Syntax};
 use pyql_source::shard::Shard;
 use pyql_source::statement::Statement;
@@ -199,6 +200,15 @@ impl SourceConnection {
         &mut self.session
     }
 
+    async fn begin_exchange(&mut self) -> Result<()> {
+        self.idle_session().clear_queue();
+        self.exchanges += 1;
+        if self.exchanges.is_multiple_of(exchange::REPLAN_EVERY) {
+            self.run("DISCARD PLANS").await?;
+        }
+        Ok(())
+    }
+
     /// Runs a query with one column.
     pub(crate) async fn list(&mut self, sql: &str) -> Result<Vec<String>> {
         Ok(self
@@ -251,6 +261,10 @@ impl Queries for SourceConnection {
         self.session.is_closed()
     }
 
+    fn large_entries(&self) -> Option<&LargeEntries> {
+        Some(&self.config.large_entries)
+    }
+
     async fn run(&mut self, sql: &str) -> Result<u64> {
         self.query = None;
         // An exchange that has failed or was abandoned may have left statements.
@@ -258,18 +272,32 @@ impl Queries for SourceConnection {
         self.session.write(sql).await
     }
 
-    async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
-        self.query = None;
-        self.session.clear_queue();
-        self.exchanges += 1;
-        if self.exchanges.is_multiple_of(exchange::REPLAN_EVERY) {
-            self.run("DISCARD PLANS").await?;
-        }
-        exchange::run(&mut self.session, &mut self.types, statements).await
+    async fn exchange_within(
+        &mut self,
+        statements: &[Statement],
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Row>>> {
+        self.begin_exchange().await?;
+        exchange::run(&mut self.session, &mut self.types, statements, bytes_max).await
+    }
+
+    async fn start_commit(&mut self, statements: &[Statement]) -> Result<Option<PendingCommit>> {
+        self.begin_exchange().await?;
+        exchange::queue_all(&mut self.session, &mut self.types, statements).await?;
+        self.session.start_pipeline().await.map(Some)
     }
 
     async fn plan_for_scans(&mut self) -> Result<()> {
         self.run(exchange::FOR_SCANS).await.map(drop)
+    }
+
+    async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()> {
+        let sql = match wait {
+            LockWait::Usual => "SET lock_timeout = '2s'",
+            LockWait::Brief => "SET lock_timeout = '300ms'",
+            LockWait::Minimal => "SET lock_timeout = '50ms'",
+        };
+        self.run(sql).await.map(drop)
     }
 
     async fn check_deferred(&mut self) -> Result<()> {
@@ -279,10 +307,12 @@ impl Queries for SourceConnection {
 
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {
         // The weaker lock, which lets writers pass, is the one for which autovacuum gives way.
-        let (first, sql) = sql.split_at(
-            sql.find(WAIT_MARK)
-                .map_or(0, |position| position + WAIT_MARK.len()),
-        );
+        let mark = if sql.starts_with(LOCK) {
+            crate::ddl::find_keywords(sql, WAIT_MARK)
+        } else {
+            None
+        };
+        let (first, sql) = sql.split_at(mark.map_or(0, |position| position + WAIT_MARK.len()));
         let done = self
             .run(&format!(
                 "BEGIN; {first}SET LOCAL lock_timeout = '{BRIEF_WAIT}'; {sql}; COMMIT"
@@ -315,10 +345,11 @@ impl Queries for SourceConnection {
     }
 }
 
-/// Ends the part of a statement for [`Queries::run_briefly`] that may wait for long.
+/// Begin and end the part of a statement for [`Queries::run_briefly`] that may wait for long.
+const LOCK: &str = "LOCK TABLE ONLY ";
 const WAIT_MARK: &str = " IN SHARE UPDATE EXCLUSIVE MODE; ";
 
 /// Makes a statement that needs a strong lock on a table fit for [`Queries::run_briefly`].
 pub(super) fn locking(table: &str, sql: &str) -> String {
-    format!("LOCK TABLE ONLY {table}{WAIT_MARK}{sql}")
+    format!("{LOCK}{table}{WAIT_MARK}{sql}")
 }

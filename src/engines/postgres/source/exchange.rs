@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use pyql_db_server::connection::Result;
+use pyql_engine::StorageError;
 use pyql_source::layout::{Assignment, StoredColumn};
 use pyql_source::statement::{Action, Statement, Target};
 use pyql_types::name::joined;
@@ -11,9 +12,9 @@ use pyql_types::{Row, Type};
 
 use super::layouts::EQUALITY;
 use crate::errors::RowFields;
-use crate::server_table::{ServerColumn, ServerTable, ServerType};
+use crate::server_table::{ServerColumn, ServerTable, ServerType, assertion};
 use crate::session::Session;
-use crate::values::receive;
+use crate::values::{Parameter, receive};
 
 /// Settings of the optimizer for the writer, which looks all rows up by index.
 pub(super) const FOR_ROWS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
@@ -130,28 +131,41 @@ fn is_binary(ty: &Type) -> bool {
         )
 }
 
+/// Queues statements. Returns the table of each, and the number of the server's statements for it.
+pub(super) async fn queue_all(
+    session: &mut Session,
+    types: &mut KnownTypes,
+    statements: &[Statement],
+) -> Result<Vec<(Option<ServerTable>, usize)>> {
+    let mut tables = Vec::new();
+    for statement in statements {
+        tables.push(match target_of(statement) {
+            Some(target) => Some(types.table(session, target).await?),
+            None => None,
+        });
+    }
+    let mut queued = Vec::new();
+    for (statement, table) in statements.iter().zip(tables) {
+        let count = queue(session, statement, table.as_ref())?;
+        queued.push((table, count));
+    }
+    Ok(queued)
+}
+
 /// See [`pyql_source::engine::Queries::exchange`].
 pub(super) async fn run(
     session: &mut Session,
     types: &mut KnownTypes,
     statements: &[Statement],
+    bytes_max: usize,
 ) -> Result<Vec<Vec<Row>>> {
-    let mut tables = Vec::new();
-    for statement in statements {
-        tables.push(match statement {
-            Statement::Rows(target, ..) => Some(types.table(session, target).await?),
-            Statement::Fixed(_) | Statement::Number(_) => None,
-        });
-    }
-    let mut counts = Vec::new();
-    for (statement, table) in statements.iter().zip(&tables) {
-        counts.push(queue(session, statement, table.as_ref()).await?);
-    }
-    let mut answers = session.send_pipeline().await?.into_iter();
+    let queued = queue_all(session, types, statements).await?;
+    let mut answers = session.send_pipeline(bytes_max).await?.into_iter();
     let mut results = Vec::new();
-    for (count, table) in counts.into_iter().zip(tables) {
+    for ((table, count), statement) in queued.into_iter().zip(statements) {
         let rows: Vec<_> = answers.by_ref().take(count).flatten().collect();
         results.push(match (table, rows.first()) {
+            _ if matches!(statement, Statement::Assert(..)) => Vec::new(),
             (Some(table), _) => table.receive(&rows)?,
             (None, Some(row)) => vec![vec![receive(row, 0, &Type::Int8)?]],
             (None, None) => Vec::new(),
@@ -160,8 +174,44 @@ pub(super) async fn run(
     Ok(results)
 }
 
+fn target_of(statement: &Statement) -> Option<&Target> {
+    match statement {
+        Statement::Rows(target, ..) => Some(target),
+        Statement::Assert(query, _) => target_of(query),
+        Statement::Fixed(_) | Statement::Number(_) => None,
+    }
+}
+
+/// The server's statement for a [`Statement::Assert`].
+fn asserting(
+    query: &Statement,
+    expected: &[Row],
+    table: Option<&ServerTable>,
+) -> Option<(String, Vec<Parameter>)> {
+    match query {
+        Statement::Number(sql) => {
+            let number = expected.first()?.first()?;
+            let parameters = vec![Parameter::value(number, &Type::Int8)];
+            Some((assertion(&format!("({sql}) = $1::int8")), parameters))
+        }
+        Statement::Rows(
+            _,
+            Action::Search {
+                positions,
+                nulls,
+                limit,
+            },
+            lists,
+        ) => {
+            let search = table?.search(positions, nulls, lists, *limit);
+            Some(table?.asserting(search, expected))
+        }
+        _ => None,
+    }
+}
+
 /// Returns the number of the server's statements that were queued.
-async fn queue(
+fn queue(
     session: &mut Session,
     statement: &Statement,
     table: Option<&ServerTable>,
@@ -169,10 +219,17 @@ async fn queue(
     let (key, action, rows, table) = match (statement, table) {
         (Statement::Rows(target, action, rows), Some(table)) => (&target.key, action, rows, table),
         (Statement::Rows(..), None) => {
-            return Err(pyql_engine::StorageError::failed("rows without a table"));
+            return Err(StorageError::failed("rows without a table"));
+        }
+        (Statement::Assert(query, expected), _) => {
+            let (sql, parameters) = asserting(query, expected, table)
+                .ok_or_else(|| StorageError::failed("an assertion without a query"))?;
+            session.queue(&sql, parameters);
+            return Ok(1);
         }
         (Statement::Fixed(sql) | Statement::Number(sql), _) => {
-            return session.queue(sql, Vec::new()).await.map(|()| 1);
+            session.queue(sql, Vec::new());
+            return Ok(1);
         }
     };
     match action {
@@ -182,10 +239,11 @@ async fn queue(
             limit,
         } => {
             let (sql, parameters) = table.search(positions, nulls, rows, *limit);
-            session.queue(&sql, parameters).await.map(|()| 1)
+            session.queue(&sql, parameters);
+            Ok(1)
         }
-        Action::Insert => table.insert(session, rows).await,
-        Action::Update(set) => table.update(session, key, set, rows).await,
+        Action::Insert => Ok(table.insert(session, rows)),
+        Action::Update(set) => Ok(table.update(session, key, set, rows)),
         Action::Delete => {
             let keys: Vec<_> = rows
                 .iter()
@@ -195,7 +253,7 @@ async fn queue(
                         .collect::<Row>()
                 })
                 .collect();
-            table.delete(session, key, &keys).await
+            Ok(table.delete(session, key, &keys))
         }
     }
 }

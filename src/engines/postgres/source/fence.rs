@@ -217,9 +217,9 @@ impl WriteFence for SourceConnection {
             let tables = self.list(&sql).await?;
             // The index of an identity may have been dropped since.
             let restore = |table: &String| {
-                format!(
-                    "DO $pyql$ BEGIN ALTER TABLE {table} REPLICA IDENTITY {identity}; EXCEPTION WHEN undefined_object THEN END $pyql$"
-                )
+                crate::ddl::block(&format!(
+                    "ALTER TABLE {table} REPLICA IDENTITY {identity}; EXCEPTION WHEN undefined_object THEN"
+                ))
             };
             statements.extend(tables.iter().map(|table| locking(table, &restore(table))));
         }
@@ -261,9 +261,13 @@ impl WriteFence for SourceConnection {
         if is_silent || self.is_mirror {
             return Ok(());
         }
+        // A foreign key of the owner's own table concerns only the referenced table, each write to which
+        // proves that it does not cascade.
         let sql = format!(
-            "SELECT tgrelid::regclass FROM pg_trigger WHERE tgenabled = 'O' \
-             AND tgrelid IN (SELECT tgrelid FROM pg_trigger WHERE {is_own}) LIMIT 1"
+            "WITH own AS (SELECT tgrelid FROM pg_trigger WHERE {is_own}) \
+             SELECT tgrelid::regclass FROM pg_trigger WHERE tgenabled = 'O' AND tgrelid IN (TABLE own) \
+             AND NOT EXISTS (SELECT FROM pg_constraint c WHERE c.oid = tgconstraint AND contype = 'f' \
+             AND conrelid NOT IN (TABLE own) AND pg_catalog.pg_partition_root(conrelid) IS NULL) LIMIT 1"
         );
         match self.list(&sql).await?.pop() {
             None => Ok(()),

@@ -3,19 +3,31 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pyql_catalog::schema::{Column, Schema};
 use pyql_db_server::connection::Result;
 use pyql_source::layout::{
     ANY_VALUE, Assignment, Layout, Layouts, PLAIN, SEARCHED, StoredColumn, stores_rows,
 };
 use pyql_types::Type;
+use pyql_types::name::joined;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::connection::SourceConnection;
+use super::connection::{SourceConnection, text};
 use crate::mirror::staging;
+
+/// The number of groups into which the tables are divided. A schema change is read again with its group.
+const GROUPS: u32 = 32;
+
+/// The columns that were read last, in groups of tables by the digest of each group.
+#[derive(Default)]
+pub(crate) struct KnownColumns(Mutex<Groups>);
+
+type Groups = HashMap<String, Arc<Vec<ListedColumn>>>;
 
 /// The columns of all tables: with the type, the category of its base type, and whether texts sort by
 /// their bytes. A domain's base type stands for it, since old rows may violate a NOT VALID check.
+/// Each ends with its number and the group of its table.
 fn columns_query(is_mirror: bool) -> String {
     // A mirror goes on after the restore of a dump, in which the user's types have other oids.
     let ty = if is_mirror {
@@ -28,11 +40,11 @@ fn columns_query(is_mirror: bool) -> String {
         CASE typtype WHEN 'd' THEN format_type(typbasetype, typtypmod) ELSE format_type(atttypid, atttypmod) END,
         typcategory, attgenerated,
         attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, {ty}, atttypmod, attgenerated),
-        attidentity, {EQUALITY}
+        attidentity, {EQUALITY}, attnum, c.oid::int8 % {GROUPS}
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
-    WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum")
+    WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't'")
 }
 
 /// The equality of the type `t` if an extension defines it, and otherwise NULL. The search path may lack
@@ -42,11 +54,35 @@ pub(super) const EQUALITY: &str = "(SELECT 'OPERATOR(' || pronamespace::regnames
 
 type ListedColumn = [String; 10];
 
+/// Lists the columns of all tables. Of a group that is known, the server sends only one row.
+async fn list(connection: &mut SourceConnection) -> Result<Groups> {
+    let known = connection.config.columns.0.lock().clone();
+    let fields = "c1, c2, c3, c4, c5, c6, c7, c8, c9, c10";
+    let sql = format!(
+        "SELECT digest, {fields} FROM (SELECT *, pg_catalog.row_number() OVER same AS place, \
+         (pg_catalog.sum(pg_catalog.hashtextextended(listed::text, 0)) OVER same)::text AS digest \
+         FROM ({} OFFSET 0) AS listed ({fields}, number, part) WINDOW same AS (PARTITION BY part)) AS summed \
+         WHERE place = 1 OR digest <> ALL (ARRAY[{}]::text[]) ORDER BY number",
+        columns_query(connection.is_mirror),
+        joined(known.keys().map(|digest| text(digest)))
+    );
+    let mut read: HashMap<String, Vec<ListedColumn>> = HashMap::new();
+    for [digest, column @ ..] in connection.texts::<11>(&sql).await? {
+        read.entry(digest).or_default().push(column);
+    }
+    let complete = |(digest, columns)| {
+        let columns = known.get(&digest).cloned().unwrap_or(Arc::new(columns));
+        (digest, columns)
+    };
+    let groups: Groups = read.into_iter().map(complete).collect();
+    connection.config.columns.0.lock().clone_from(&groups);
+    Ok(groups)
+}
+
 pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
-    let is_mirror = connection.is_mirror;
-    let listed = connection.texts::<10>(&columns_query(is_mirror)).await?;
+    let groups = list(connection).await?;
     let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
-    for column in &listed {
+    for column in groups.values().flat_map(|group| group.iter()) {
         by_table
             .entry((&column[0], &column[1]))
             .or_default()
@@ -102,6 +138,7 @@ fn as_text(column: StoredColumn) -> StoredColumn {
         matched: (column.ty.is_citext())
             .then(|| format!("{} = {}", compared(PLAIN), compared(SEARCHED))),
         sorted: crate::stored::sorted(PLAIN, &column.ty),
+        has_own_order: false,
         ..column
     }
 }
@@ -144,6 +181,8 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
             (false, false) => "{} COLLATE \"C\"",
         }
         .to_owned(),
+        // An extension's `>` may be outside the search path, and would then disagree with ORDER BY.
+        has_own_order: !is_foreign && equality.is_empty() && !column.ty.is_citext(),
         // IS NULL also holds for a composite value whose fields are all NULL.
         is_null: if category == "C" {
             "pg_catalog.num_nulls({}) = 1"

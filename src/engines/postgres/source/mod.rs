@@ -14,7 +14,7 @@ mod exchange;
 pub(crate) mod fence;
 mod intervals;
 mod large_objects;
-mod layouts;
+pub(crate) mod layouts;
 mod opaque;
 mod other_users;
 mod outlines;
@@ -25,6 +25,7 @@ mod reading;
 mod remainder;
 mod replication;
 mod requirements;
+mod restore;
 mod settings;
 mod snapshot;
 mod stream;
@@ -59,6 +60,10 @@ impl Engine for Config {
             config: self.clone(),
             is_source: true,
         }))
+    }
+
+    fn term(&self) -> Option<pyql_types::id::Term> {
+        self.term
     }
 
     fn server_address(&self) -> String {

@@ -15,6 +15,9 @@ use crate::stored::{compared, server_type};
 /// The maximum size of all copies of the operands of simple CASEs, which multiply when nested.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
 
+/// The only volatile function that is sent, and only as a sort key.
+pub(super) const RANDOM: &str = "pg_catalog.random()";
+
 impl Translator<'_> {
     pub(super) fn expression(&mut self, expression: &Expression) -> Translated {
         if self.target.is_native {
@@ -91,6 +94,9 @@ impl Translator<'_> {
     pub(super) fn sort_key(&mut self, key: &Expression) -> Translated {
         if self.target.is_native {
             return self.native_sort_key(key);
+        }
+        if key.is_random() {
+            return Ok(RANDOM.to_owned());
         }
         require_order(&key.ty)?;
         self.expression(key)

@@ -150,10 +150,10 @@ impl Translator<'_> {
         let mut keys = Vec::with_capacity(query.order_by.len());
         for key in &query.order_by {
             let (sql, ty) = match &key.by {
-                SortBy::Expression(by) => (self.expression(by)?, &by.ty),
+                SortBy::Expression(by) => (self.sort_key(by)?, &by.ty),
                 SortBy::Column(at) => match (query.columns.get(*at), projection.get(*at)) {
                     (Some(column), _) => ((at + 1).to_string(), &column.ty),
-                    (None, Some(by)) => (self.expression(by)?, &by.ty),
+                    (None, Some(by)) => (self.sort_key(by)?, &by.ty),
                     (None, None) => return refuse("a sort key outside of the select list"),
                 },
             };

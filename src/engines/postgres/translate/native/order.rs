@@ -21,6 +21,7 @@ use crate::layout::Form;
 use crate::stored;
 use crate::translate::Translator;
 use crate::translate::call::order_by;
+use crate::translate::expression::RANDOM;
 use crate::translate::query::column_names;
 use crate::translate::types::{Translated, is_built_in, is_collatable, refuse};
 
@@ -121,6 +122,9 @@ impl Translator<'_> {
     }
 
     pub(in crate::translate) fn native_sort_key(&mut self, key: &Expression) -> Translated {
+        if key.is_random() {
+            return Ok(RANDOM.to_owned());
+        }
         if let Some((relation, stored)) = self.stored(key)
             && matches!(stored.form, Form::Enum(_))
         {
