@@ -11,6 +11,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::tls::client::Verification;
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
 use pyql_source::shard::Shard;
+use pyql_types::id::Term;
 use tokio::sync::RwLock;
 
 /// The time without traffic after which TCP checks a connection.
@@ -46,6 +47,8 @@ pub struct Config {
     pub(super) options: Opts,
     /// The part of a source that connections work with.
     pub shard: Shard,
+    /// The [term](pyql_db_server::term) with which each session claims the database, if any.
+    pub term: Option<Term>,
     tls: ClientTls,
     pub(super) shared: Arc<SessionDirectory>,
 }
@@ -122,6 +125,7 @@ impl Config {
         Ok(Config {
             options: options.into(),
             shard: Shard::FIRST,
+            term: None,
             tls,
             shared: Arc::default(),
         })

@@ -28,7 +28,6 @@ pub(super) async fn replace(
     session: &mut Session,
     old: Option<&Schema>,
     source: &mut dyn CopyReader,
-    on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<()> {
     let schema = Arc::clone(source.schema());
 
@@ -46,13 +45,8 @@ pub(super) async fn replace(
         dropped,
     };
     let mut loaded = Vec::new();
-    let mut copied = 0;
     for table in schema.tables.values() {
-        let mut count = |rows: usize| {
-            copied += rows as u64;
-            on_progress(copied);
-        };
-        loaded.push(load(session, table, source, &mut count).await?);
+        loaded.push(load(session, table, source).await?);
     }
 
     // pyql's own tables are not exchanged. They change in the transaction that commits the switch.
@@ -94,7 +88,6 @@ async fn load(
     session: &mut Session,
     table: &Arc<Table>,
     source: &mut dyn CopyReader,
-    count: &mut (dyn FnMut(usize) + Send),
 ) -> Result<Layout> {
     let mut layout = Layout::of(table);
     let indexes = std::mem::take(&mut layout.indexes);
@@ -105,7 +98,6 @@ async fn load(
     let mut after = None;
     let page = Mutex::new(|| -> Result<Option<Inserts>> {
         let rows = source.rows(table, after.clone())?;
-        count(rows.len());
         let Some(last) = rows.last() else {
             return Ok(None);
         };

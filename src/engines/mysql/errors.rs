@@ -22,6 +22,10 @@ pub(super) const DENIED: [u16; 3] = [1044, 1142, 1419];
 /// The server's error for a missing index.
 pub(super) const NO_SUCH_INDEX: u16 = 1176;
 
+/// MySQL's errors for an ALTER TABLE that cannot be instant: because of its clauses, or because the
+/// table has too many row versions or columns, or too long rows.
+pub(super) const NOT_INSTANT: [u16; 5] = [1845, 1846, 4092, 4157, 4158];
+
 /// The errors of DDL that may go away: the server lacks memory or temporary space, shuts down, is
 /// read-only or has ended the statement, or an index that was built ahead is gone.
 pub(super) const TRANSIENT: [u16; 10] = [

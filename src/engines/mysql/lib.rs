@@ -42,6 +42,7 @@ mod source;
 mod stage;
 mod switch;
 mod table_cache;
+mod term;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -83,6 +84,10 @@ impl Server for Config {
 
     fn server_address(&self) -> String {
         self.address()
+    }
+
+    fn term(&self) -> Option<pyql_types::id::Term> {
+        self.term
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {

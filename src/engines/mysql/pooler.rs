@@ -18,21 +18,29 @@ pub async fn refuse_pooler(config: &Config, runtime: &Runtime) -> Result<()> {
 }
 
 pub(super) async fn probe(config: &Config, runtime: &Runtime) -> Result<SessionsSeen> {
-    let probing = Box::pin(async {
-        let mut connections = [config.connect().await?, config.connect().await?];
-        let mut seen = SessionsSeen::default();
-        for turn in turns() {
-            let row: Option<mysql_async::Row> = connections[turn].query_first(SESSION).await?;
-            let session = row.and_then(|row| row.get_opt::<String, _>(0)?.ok());
-            seen.add(turn, session.unwrap_or_default());
-        }
-        for connection in connections {
-            // The server would log a connection that just ends.
-            let _ = connection.disconnect().await;
-        }
-        mysql_async::Result::Ok(seen)
-    });
-    let probed = runtime.timeout(PROBE_MAX, probing).await;
-    let probed = probed.map_err(|_| StorageError::failed(PROBE_TIMED_OUT))?;
-    probed.map_err(storage_error)
+    let mut connections = [
+        step(runtime, config.connect()).await?,
+        step(runtime, config.connect()).await?,
+    ];
+    let mut seen = SessionsSeen::default();
+    for turn in turns() {
+        let asked = connections[turn].query_first(SESSION);
+        let row: Option<mysql_async::Row> = step(runtime, asked).await?;
+        let session = row.and_then(|row| row.get_opt::<String, _>(0)?.ok());
+        seen.add(turn, session.unwrap_or_default());
+    }
+    for connection in connections {
+        // The server would log a connection that just ends.
+        let _ = step(runtime, connection.disconnect()).await;
+    }
+    Ok(seen)
+}
+
+async fn step<T>(
+    runtime: &Runtime,
+    work: impl Future<Output = mysql_async::Result<T>>,
+) -> Result<T> {
+    let done = runtime.timeout(PROBE_MAX, Box::pin(work)).await;
+    done.map_err(|_| StorageError::failed(PROBE_TIMED_OUT))?
+        .map_err(storage_error)
 }

@@ -35,7 +35,8 @@ use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 pub(super) const SMALL_ROWS: u64 = 8192;
 
 /// The timeout in seconds is for the next rows of a query to be asked for.
-pub(super) const SETTINGS: &str = "SET net_write_timeout = 600; SET SESSION TRANSACTION READ ONLY";
+pub(super) const SETTINGS: &str = "SET net_write_timeout = 600, group_concat_max_len = 1048576; \
+    SET SESSION TRANSACTION READ ONLY";
 
 pub(super) const BEGIN_SNAPSHOT: &str = "START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT";
 
@@ -213,18 +214,6 @@ impl QueryConnection for MysqlReader {
         layout.nth_value(&mut self.session, search).await
     }
 
-    async fn page(
-        &mut self,
-        table: &Arc<Table>,
-        after: Option<&Row>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        self.layouts
-            .of(table)
-            .page(&mut self.session, ALL, after, limit)
-            .await
-    }
-
     async fn scan<'a>(
         &'a mut self,
         table: &'a Arc<Table>,
@@ -241,7 +230,10 @@ impl QueryConnection for MysqlReader {
                 Some(wanted) if left > 0 => wanted,
                 _ => return Ok(None),
             };
-            let rows = reader.page(table, after, limit.min(left)).await?;
+            let layout = reader.layouts.of(table);
+            let rows = layout
+                .page(&mut reader.session, ALL, after, limit.min(left))
+                .await?;
             pages.advance(table, &rows);
             let left = left.saturating_sub(rows.len());
             Ok(Some((rows, (reader, pages, left))))

@@ -28,6 +28,7 @@ use super::errors::{LOCKED, error_number};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::{NAME_CHARACTERS_MAX, folded, table_name};
+use super::ordinary::read_back::{self, Accepted, Constraint};
 use super::ordinary::{OTHERS, Ordinary, OrdinaryColumn, TableProfile};
 use super::rows::Inserts;
 use super::session::Session;
@@ -66,6 +67,7 @@ struct Clause {
     object: String,
     /// Whether the table accepts other rows without it, or fills them in another way.
     is_rule: bool,
+    constraint: Option<Constraint>,
 }
 
 /// Builds the ordinary tables.
@@ -75,6 +77,7 @@ struct Builder<'a> {
     stored: &'a Schema,
     names: ConstraintNames,
     losses: Losses,
+    accepted: Accepted,
 }
 
 /// Ends the replica in a database. Foreign keys must not be checked in the session.
@@ -94,11 +97,16 @@ pub(super) async fn release(
         &stored.without_imports(),
     )));
     let tables = choose_types(session, &stored, &schema).await?;
+    // Otherwise the server may give a TIMESTAMP a default and ON UPDATE.
+    session
+        .run("SET explicit_defaults_for_timestamp = 1")
+        .await?;
     let mut builder = Builder {
         names: ConstraintNames::load(session).await?,
         session,
         stored: &stored,
         losses: Losses::default(),
+        accepted: Accepted::default(),
     };
     builder.losses.note_missing_tables(&logged, &stored);
     builder.losses.note_partitions(&stored);
@@ -113,6 +121,9 @@ pub(super) async fn release(
         builder.alter(table, &clauses).await?;
     }
     let mut losses = builder.losses;
+    for table in tables.values() {
+        read_back::check(builder.session, table, &draft(table), &builder.accepted).await?;
+    }
     report(&tables, &schema, &mut losses);
     if mode == ReleaseMode::Rehearsal {
         drop_drafts(session).await?;
@@ -233,6 +244,7 @@ impl Builder<'_> {
                 sql: clause.map_or_else(String::new, |clause| format!("ADD {clause}")),
                 object,
                 is_rule: (index.unique || index.is_exclusion()) && !is_generated(&index.name),
+                constraint: index.unique.then_some(Constraint::Unique),
             };
             if added.sql.is_empty() {
                 self.leave_out(table, &added, UNKNOWN);
@@ -280,6 +292,8 @@ impl Builder<'_> {
     fn note_key(&mut self, table: &Ordinary, key: Option<&str>, reason: &str) {
         let name = table.table.flat_name();
         let is_surrogate = key.is_some_and(|key| [ROW_NUMBER, ROW_UUID].contains(&key));
+        let primary = (key.is_some() && !is_surrogate).then_some(Constraint::Primary);
+        self.accepted.add(table, primary);
         if table.table.primary_key().is_some() && (key.is_none() || is_surrogate) {
             let text = format!("the primary key of table {name} is left out: {reason}");
             self.losses.add("primary-key", &name, text);
@@ -357,6 +371,7 @@ impl Builder<'_> {
                 sql: format!("ADD CONSTRAINT {} {sql}", self.names.take(&check.name)),
                 object: format!("check {}", check.name),
                 is_rule: !is_imported_limit(check),
+                constraint: Some(Constraint::Check),
             });
         }
         if let Some((_, sequence)) = table.counted() {
@@ -377,6 +392,7 @@ impl Builder<'_> {
             sql: format!("COMMENT {}", Literal::text(text)),
             object: "the comment".to_owned(),
             is_rule: false,
+            constraint: None,
         }));
         clauses
     }
@@ -397,7 +413,10 @@ impl Builder<'_> {
                 continue;
             };
             let name = self.names.take(&key.name);
-            let clause = Clause::rule(format!("ADD CONSTRAINT {name} {sql}"), object);
+            let clause = Clause {
+                constraint: Some(Constraint::Foreign),
+                ..Clause::rule(format!("ADD CONSTRAINT {name} {sql}"), object)
+            };
             if self.has_new_orphans(table, key, parent).await? {
                 let reason = "MySQL finds no parent for some rows that spell their key differently";
                 self.leave_out(table, &clause, reason);
@@ -449,6 +468,9 @@ impl Builder<'_> {
         let statement = |clause: &str| format!("ALTER TABLE {} {clause}", draft(table));
         let all = statement(&joined(clauses.iter().map(|clause| clause.sql.clone())));
         if clauses.len() > 1 && refusal(self.session, &all).await?.is_none() {
+            for clause in clauses {
+                self.accepted.add(table, clause.constraint);
+            }
             return Ok(());
         }
         for clause in clauses {
@@ -457,7 +479,7 @@ impl Builder<'_> {
                     self.leave_out(table, clause, EQUAL_VALUES);
                 }
                 Some(error) => self.leave_out(table, clause, &error.to_string()),
-                None => {}
+                None => self.accepted.add(table, clause.constraint),
             }
         }
         Ok(())
@@ -479,6 +501,7 @@ impl Clause {
             sql,
             object,
             is_rule: true,
+            constraint: None,
         }
     }
 }
@@ -561,9 +584,10 @@ async fn exchange(session: &mut Session, old: Vec<String>, tables: &Tables) -> R
         .map(|name| (name.clone(), switch::spare_name(session)))
         .collect();
     for table in tables.values() {
-        // A table that was stored under its id gets a new name, which the owner may be using.
+        // A table that was stored under its id gets a new name, which another table may have.
         let mut name = table.name.clone();
-        while !old.contains(&name) && taken.contains(&name) {
+        let is_new = name != table_name(&table.table);
+        while is_new && taken.iter().any(|other| folded(other) == folded(&name)) {
             name.push('_');
         }
         pairs.push((draft(table), name));

@@ -17,7 +17,8 @@ use mysql_async::{Conn, Value};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::Runtime;
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{LockWait, Result};
+use pyql_db_server::pages::AnswerRoom;
 use pyql_engine::StorageError;
 use tokio::sync::mpsc;
 
@@ -72,7 +73,7 @@ pub(super) const SHORT_IDLE: &str = "SET wait_timeout = 120";
 pub(super) const LONG_IDLE: &str = "SET wait_timeout = 28800";
 
 /// The server's error for a session that has ended.
-const NO_SUCH_SESSION: u16 = 1094;
+pub(super) const NO_SUCH_SESSION: u16 = 1094;
 
 /// A connection with its queued statements.
 pub struct Session {
@@ -87,6 +88,8 @@ pub struct Session {
     queue: String,
     /// The rows of queued queries that had to be sent early.
     results: Vec<Vec<Record>>,
+    /// For the rows of the queued queries.
+    room: AnswerRoom,
 }
 
 /// A row of a result. All values are text or bytes.
@@ -100,7 +103,7 @@ impl Session {
             let opened = runtime.timeout(CONNECT_MAX, open(config, name)).await;
             let (connection, is_mariadb, packet_bytes_max) =
                 opened.map_err(|_| StorageError::failed("MySQL does not answer"))??;
-            Ok(Session {
+            let mut session = Session {
                 connection: Some(connection),
                 config: config.clone(),
                 runtime: runtime.clone(),
@@ -109,7 +112,12 @@ impl Session {
                 packet_bytes_max,
                 queue: String::new(),
                 results: Vec::new(),
-            })
+                room: AnswerRoom::unlimited(),
+            };
+            if let Some(term) = config.term {
+                pyql_db_server::term::claim(&mut session, term, runtime).await?;
+            }
+            Ok(session)
         })
     }
 
@@ -151,7 +159,7 @@ impl Session {
     /// Adds statements to those that are sent together.
     pub(super) async fn queue(&mut self, sql: &str) -> Result<()> {
         if self.queue.len() >= QUEUE_BYTES || !self.fits(self.queue.len() + sql.len()) {
-            self.results = self.send().await?;
+            (self.results, self.room) = self.send_part().await?;
         }
         if !self.queue.is_empty() {
             self.queue.push(';');
@@ -160,15 +168,26 @@ impl Session {
         Ok(())
     }
 
+    /// Makes the next [`Session::send`] fail instead of keeping rows of over `bytes_max`.
+    pub(super) fn limit_answer(&mut self, bytes_max: usize) {
+        self.room = AnswerRoom::of(bytes_max);
+    }
+
     /// Runs the queued statements, and returns the rows of each query among them.
     pub(super) async fn send(&mut self) -> Result<Vec<Vec<Record>>> {
+        Ok(self.send_part().await?.0)
+    }
+
+    /// Like [`Session::send`], and also returns the room that is left for more rows.
+    async fn send_part(&mut self) -> Result<(Vec<Vec<Record>>, AnswerRoom)> {
+        let room = std::mem::replace(&mut self.room, AnswerRoom::unlimited());
         let sql = std::mem::take(&mut self.queue);
         let mut results = std::mem::take(&mut self.results);
         if !sql.is_empty() {
             self.expect_fit(&sql)?;
             let mut connection = self.connection.take().ok_or_else(closed)?;
             let answer = self
-                .wait(sql.len(), query(&mut connection, &sql, &mut results))
+                .wait(sql.len(), query(&mut connection, &sql, &mut results, &room))
                 .await?;
             let has_warnings = connection.get_warnings() > 0;
             self.keep(connection, answer)?;
@@ -176,7 +195,7 @@ impl Session {
                 Box::pin(self.check_no_table_was_skipped()).await?;
             }
         }
-        Ok(results)
+        room.check().map(|()| (results, room))
     }
 
     fn fits(&self, bytes: usize) -> bool {
@@ -205,7 +224,8 @@ impl Session {
     async fn check_no_table_was_skipped(&mut self) -> Result<()> {
         let mut connection = self.lend()?;
         let mut results = Vec::new();
-        let asked = query(&mut connection, "SHOW WARNINGS", &mut results);
+        let room = AnswerRoom::unlimited();
+        let asked = query(&mut connection, "SHOW WARNINGS", &mut results, &room);
         let answer = self.wait(0, asked).await?;
         self.keep(connection, answer)?;
         let own = format!("'{}'.", self.config.database().to_lowercase());
@@ -356,6 +376,32 @@ impl Session {
         self.keep(connection, answer).map(drop)
     }
 
+    /// Sets the timeouts for locks. They are in whole seconds, and only MariaDB allows 0.
+    pub(super) async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()> {
+        let seconds = match wait {
+            LockWait::Usual => 2,
+            LockWait::Minimal if self.is_mariadb => 0,
+            LockWait::Brief | LockWait::Minimal => 1,
+        };
+        let sql =
+            format!("SET lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
+        self.run(&sql).await
+    }
+
+    /// Whether the writer's commit waits for a semi-synchronous replica.
+    pub(super) async fn waits_for_standby(&mut self) -> Result<bool> {
+        let writer = *self.config.shared.writer.lock();
+        let Some(writer) = writer else {
+            return Ok(false);
+        };
+        let sql = format!(
+            "SELECT 1 FROM information_schema.processlist \
+             WHERE id = is_used_lock({}) AND state LIKE 'Waiting for semi-sync%'",
+            writer.lock()
+        );
+        Ok(!self.fetch(&sql).await?.is_empty())
+    }
+
     /// Discards the queued statements.
     pub(super) fn clear_queue(&mut self) {
         self.queue.clear();
@@ -455,9 +501,14 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool, usize)>
         "{SETTINGS}; {SHORT_IDLE}; SET {time_limit} = 0; DO get_lock({}, 0)",
         name.lock()
     );
-    query(&mut connection, &settings, &mut Vec::new())
-        .await
-        .map_err(storage_error)?;
+    query(
+        &mut connection,
+        &settings,
+        &mut Vec::new(),
+        &AnswerRoom::unlimited(),
+    )
+    .await
+    .map_err(storage_error)?;
     let packet_bytes_max = found.map_or(Ok(usize::MAX), |row| row.parsed(1))?;
     Ok((connection, is_mariadb, packet_bytes_max))
 }
@@ -467,10 +518,18 @@ async fn query(
     connection: &mut Conn,
     sql: &str,
     results: &mut Vec<Vec<Record>>,
+    room: &AnswerRoom,
 ) -> mysql_async::Result<()> {
     let mut answer = connection.query_iter(sql).await?;
     while let Some(columns) = answer.columns() {
-        let rows = answer.map(Record).await?;
+        let mut rows = Vec::new();
+        while let Some(row) = answer.next().await? {
+            let record = Record(row);
+            let values = (0..columns.len()).filter_map(|at| record.bytes(at));
+            if room.take(values.map(<[u8]>::len).sum()) {
+                rows.push(record);
+            }
+        }
         results.extend((!columns.is_empty()).then_some(rows));
     }
     // This returns the error of a later statement.

@@ -57,6 +57,14 @@ impl TestServer for Server {
         self.config(&name)
     }
 
+    fn in_term(config: &Config, term: pyql_types::id::Term) -> Config {
+        let mut config = config.clone();
+        config.term = Some(term);
+        // Another process would not know this one's sessions.
+        config.shared = Arc::default();
+        config
+    }
+
     async fn run(&self, config: &Config, sql: &str) {
         session(config).await.run(sql).await.unwrap();
     }

@@ -8,7 +8,9 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValues};
-use pyql_db_server::connection::{Commit, Result, Schemas, TableSearch, WriteConnection};
+use pyql_db_server::connection::{
+    Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
+};
 use pyql_db_server::pages::batches;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::{Footprint, ReplicaKind};
@@ -218,7 +220,7 @@ impl WriteConnection for MysqlWriter {
         self.session.queue("BEGIN").await
     }
 
-    async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
+    async fn search(&mut self, all: &[TableSearch<'_>], bytes_max: usize) -> Result<Vec<Vec<Row>>> {
         let mut layouts = Vec::new();
         let mut sent = Vec::new();
         for searched in all {
@@ -226,6 +228,7 @@ impl WriteConnection for MysqlWriter {
         }
 
         // All searches are queued, so that they share a round trip.
+        self.session.limit_answer(bytes_max);
         for (at, (searched, layout)) in all.iter().zip(&layouts).enumerate() {
             for values in searched.values.chunks(VALUES_MAX) {
                 let (sql, matching) = match searched.search {
@@ -341,7 +344,7 @@ impl WriteConnection for MysqlWriter {
         self.session.send().await.map(drop)
     }
 
-    async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>> {
         if !self.is_checked {
             self.check(self.applied).await?;
         }
@@ -361,18 +364,14 @@ impl WriteConnection for MysqlWriter {
         position::store_sequences(session, commit.sequences, commit.schema).await?;
         position::store(session, &commit.position).await?;
         match std::mem::take(&mut self.switch) {
-            switch if switch.is_empty() => session.run("COMMIT").await,
-            switch => switch.commit(session).await,
+            switch if switch.is_empty() => session.run("COMMIT").await?,
+            switch => switch.commit(session).await?,
         }
+        Ok(None)
     }
 
-    async fn replace(
-        &mut self,
-        old: Option<&Schema>,
-        source: &mut dyn CopyReader,
-        on_progress: &(dyn Fn(u64) + Sync),
-    ) -> Result<()> {
-        copy::replace(&mut self.session, old, source, on_progress).await
+    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()> {
+        copy::replace(&mut self.session, old, source).await
     }
 
     async fn load_sequences(&mut self) -> Result<SequenceValues> {
@@ -386,6 +385,10 @@ impl WriteConnection for MysqlWriter {
         mode: ReleaseMode,
     ) -> Result<Losses> {
         release::release(&mut self.session, sequence_values, mode).await
+    }
+
+    async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()> {
+        self.session.set_lock_wait(wait).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

@@ -4,7 +4,7 @@ mod define;
 mod failure;
 mod statement;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -62,6 +62,9 @@ struct Pool {
     runtime: Runtime,
     slots: StatementSlots,
     idle: Mutex<Vec<Session>>,
+    /// The duration of the check for a pooler. It takes more round trips than a login, and so gives a
+    /// distant server enough time.
+    transit: OnceLock<Duration>,
 }
 
 /// A connection that a request uses.
@@ -80,6 +83,7 @@ impl MysqlDatabase {
             runtime: runtime.clone(),
             slots: StatementSlots::new(runtime),
             idle: Mutex::default(),
+            transit: OnceLock::new(),
         };
         let database = MysqlDatabase {
             pool: Arc::new(pool),
@@ -111,7 +115,8 @@ impl Pool {
         &self,
         work: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
-        let done = self.runtime.timeout(CONNECT_MAX, work).await;
+        let transit = self.transit.get().copied().unwrap_or_default();
+        let done = self.runtime.timeout(CONNECT_MAX + transit, work).await;
         done.map_err(|_| StorageError::failed("MySQL does not answer"))?
     }
 
@@ -128,8 +133,10 @@ impl Pool {
             Some(_) => reported(error),
             None => Error::unavailable(format!("the database cannot be reached: {error}")),
         };
+        let began = self.runtime.now();
         let probed = pooler::probe(&self.config, &self.runtime).await;
         probed.map_err(not_connected)?.check_at_start()?;
+        self.transit.get_or_init(|| self.runtime.now().since(began));
         let mut session = self.connect().await.map_err(not_connected)?;
         release::finish(&mut session).await;
         Ok(())

@@ -50,18 +50,22 @@ impl<'a> Expressions<'a> {
         Some(canonical_expression(text, self.table, &binding).ok()?.0)
     }
 
+    pub(super) fn constant_default(&self, value: &Value, field: &OrdinaryColumn) -> Option<String> {
+        let literal = field.literal(value)?;
+        // In MySQL, only an expression can be the default of a long column.
+        match field.bytes {
+            Some(_) => Some(literal.to_string()),
+            None => Some(format!("({})", self.stored(&literal)?)),
+        }
+    }
+
     pub(super) fn default(&self, text: &str, field: &OrdinaryColumn) -> Option<String> {
         let bound = self.bind(text)?;
         if is_constant(&bound) {
             let conversion =
                 TypeConversion::parse(text, self.table, &self.context.schema, &field.column.ty);
             let value = conversion.and_then(|conversion| conversion.of(&[])).ok()?;
-            let literal = field.literal(&value)?;
-            // In MySQL, only an expression can be the default of a long column.
-            return match field.bytes {
-                Some(_) => Some(literal.to_string()),
-                None => Some(format!("({})", self.stored(&literal)?)),
-            };
+            return self.constant_default(&value, field);
         }
         let mut is_date = field.column.ty == Type::Date;
         let is = |expression: &Expression, words: [&str; 2]| matches!(self.value(expression), Some(Value::Text(text)) if words.contains(&&*text));

@@ -4,6 +4,7 @@
 mod contents;
 mod expression;
 mod field;
+pub(super) mod read_back;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use pyql_catalog::source_limits::declared_length;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_engine::release::Losses;
 use pyql_expression::stored;
+use pyql_types::Value;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
@@ -103,6 +105,11 @@ impl Ordinary {
         let field = self.field(id)?;
         self.expressions()
             .default(&self.text(field.column.default.as_ref()?), field)
+    }
+
+    /// Like [`Self::default_of`], for a column whose default is to be this value.
+    pub(super) fn constant_default_of(&self, id: ColumnId, value: &Value) -> Option<String> {
+        self.expressions().constant_default(value, self.field(id)?)
     }
 
     /// The complete definition of each of the fields.

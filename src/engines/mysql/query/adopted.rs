@@ -5,10 +5,11 @@ use std::slice::from_ref;
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_source::layout::{NUL_SUBSTITUTE, PLAIN, StoredColumn};
 use pyql_types::{Type, Value};
+use pyql_unparser::{Result, refuse};
 
 use super::exact::Class;
 use super::local::is_fixed;
-use super::translator::{Result, Source, Term, Translator, refuse};
+use super::translator::{Relation, Source, Term, Translator, as_column};
 use crate::names::backquoted;
 use crate::source::values::{AS_NULL, form};
 
@@ -35,10 +36,7 @@ impl Translator<'_> {
             _ if is_date && detail == AS_NULL => {
                 format!("IF({}, NULL, {own})", column.is_null.replace(PLAIN, &own))
             }
-            Class::Text | Class::Enum if !detail.is_empty() => format!(
-                "REPLACE(CONVERT({own} USING utf8mb4) COLLATE {}, _utf8mb4 x'00', '{NUL_SUBSTITUTE}')",
-                self.collation
-            ),
+            Class::Text | Class::Citext | Class::Enum if !detail.is_empty() => self.as_read(&own),
             class => {
                 let to = if class == Class::Bytes {
                     "BINARY"
@@ -60,9 +58,30 @@ impl Translator<'_> {
         }
     }
 
+    /// The text of a stored column as pyql reads it, in the collation of a replica.
+    fn as_read(&self, stored: &str) -> String {
+        format!(
+            "REPLACE(CONVERT({stored} USING utf8mb4) COLLATE {}, _utf8mb4 x'00', '{NUL_SUBSTITUTE}')",
+            self.collation
+        )
+    }
+
+    /// Makes a term with a [`Term::stored_collation`] an ordinary one.
+    pub(super) fn in_own_collation(&self, mut term: Term) -> Term {
+        if term.stored_collation.take().is_some() {
+            term.sql = self.as_read(&term.sql);
+        }
+        term
+    }
+
     /// The plain name and the detail of the form, if [`Translator::as_stored`] hides a column from
     /// its indexes.
     pub(super) fn wrapped(&self, expression: &Expression) -> Option<(String, String)> {
+        let (relation, column) = as_column(expression)?;
+        if let Relation::Derived(columns) = self.relations.get(&relation)? {
+            let collation = columns.get(column)?.stored_collation.clone()?;
+            return Some((format!("r{}.c{column}", relation.0), collation));
+        }
         let (relation, layout, position) = self.stored(expression)?;
         let (_, detail) = form(self.layouts.adopted_column(layout.table.id, position)?);
         let name = backquoted(&layout.table.columns[position].name);
@@ -76,7 +95,7 @@ impl Translator<'_> {
             return Ok(None);
         };
         let is_plain = operand.ty.is_citext()
-            && self.level.having_keys.is_none()
+            && self.having_keys.is_none()
             && !list.is_empty()
             && list.iter().all(is_fixed);
         let found = is_plain.then(|| self.wrapped(operand)).flatten();

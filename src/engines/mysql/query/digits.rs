@@ -97,6 +97,26 @@ impl Digits {
         sum.fitting()
     }
 
+    /// The digits of a quotient that is rounded to at most `scale` digits. The dividend must fit the
+    /// server's largest scale.
+    pub(super) fn divided(self, divisor: Digits, scale: u16) -> Option<Digits> {
+        let whole = self.whole + divisor.scale;
+        let is_known = self.has_one_scale() && divisor.has_one_scale();
+        let fits = whole + DECIMAL_MAX.1 as u16 <= DECIMAL_MAX.0
+            && divisor.whole + DECIMAL_MAX.1 as u16 <= DECIMAL_MAX.0
+            && self.scale.max(divisor.scale) <= WORD_DIGITS;
+        (is_known && fits).then_some(Digits {
+            whole,
+            least_scale: 0,
+            scale,
+        })
+    }
+
+    /// The digits of a value that is rounded to a scale.
+    pub(super) fn rounded(self, scale: u16) -> Option<Digits> {
+        Digits::new(self.whole + 1, scale).fitting()
+    }
+
     fn fitting(self) -> Option<Digits> {
         let fits = self.scale <= DECIMAL_MAX.1 as u16 && self.whole + self.scale <= DECIMAL_MAX.0;
         fits.then_some(self)

@@ -1,17 +1,17 @@
 //! The types and operations that give the same results in the server as in pyql.
 //!
-//! The translation uses nothing else, and the differential test runs every row of these tables.
+//! The differential test runs every row of these tables. Functions that need more than a template
+//! are in [`texts`](super::texts), [`numbers`](super::numbers) and [`times`](super::times).
 //! Texts are compared in the one collation of a replica, by code points and without padding.
 //!
-//! Left out are, among others, arithmetic and sums of floats, whose overflow and order differ, and
-//! the division of decimals, whose scale differs.
+//! Left out are, among others, arithmetic and sums of floats, whose overflow and order differ.
 
 use pyql_expression::function::Intrinsic;
 use pyql_types::Type;
 
 use super::digits::Digits;
 use Class::{
-    Bool, Bytes, Date, Decimal, Enum, Float, Integer, Text, Time, Timestamp, Timestamptz, Uuid,
+    Bool, Bytes, Date, Decimal, Enum, Float, Integer, Key, Text, Time, Timestamp, Timestamptz, Uuid,
 };
 use Name::{Aggregate, Cast, Function, Operator};
 use Operands::{Mixed, One, Two};
@@ -31,6 +31,11 @@ pub(super) enum Class {
     Text,
     Bytes,
     Enum,
+    /// A text that the server has like any other, but must not compare.
+    Citext,
+    /// What stands for a text under a collation; see [`collated`](super::collated). It sorts like
+    /// pyql's key, but has another value.
+    Key,
     /// The server can only return these values, and test them for NULL.
     Other,
 }
@@ -56,11 +61,11 @@ pub(super) const EQUATED: &[(Class, &str)] = &[
 /// The classes that can be sorted. An enum is stored as its label.
 #[rustfmt::skip]
 pub(super) const ORDERED: &[Class] =
-    &[Bool, Integer, Float, Decimal, Date, Time, Timestamp, Timestamptz, Uuid, Text, Bytes];
+    &[Bool, Integer, Float, Decimal, Date, Time, Timestamp, Timestamptz, Uuid, Text, Bytes, Key];
 
 /// The classes that have `min` and `max`.
 #[rustfmt::skip]
-const EXTREMES: &[Class] = &[Integer, Float, Decimal, Date, Time, Timestamp, Timestamptz, Text];
+const EXTREMES: &[Class] = &[Integer, Float, Decimal, Date, Time, Timestamp, Timestamptz, Text, Key];
 
 /// The operands of the six comparisons.
 const COMPARED: &[Operands] = &[Two(ORDERED), Mixed(Date, Timestamp)];
@@ -98,6 +103,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
 
     row(Cast(Integer), &[One(&[Integer])], "{0}").fallible(),
     row(Cast(Integer), &[One(&[Bool])], "{0}"),
+    row(Cast(Integer), &[One(&[Decimal])], "CAST({0} AS SIGNED)").fallible(),
     row(Cast(Decimal), &[One(&[Integer])], "CAST({0} AS DECIMAL(19, 0))"),
     row(Cast(Date), &[One(&[Timestamp])], "CAST({0} AS DATE)"),
     row(Cast(Timestamp), &[One(&[Date])], "CAST({0} AS DATETIME(6))"),
@@ -163,6 +169,7 @@ impl Class {
             Type::Text | Type::Varchar(_) | Type::Char(Some(_)) => Text,
             Type::Bytea => Bytes,
             _ if ty.is_enum() => Enum,
+            _ if ty.is_citext() && !ty.is_ascii_citext() => Class::Citext,
             _ => Class::Other,
         }
     }

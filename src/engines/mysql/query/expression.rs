@@ -1,47 +1,53 @@
 //! Translates expressions.
 
-use pyql_db_server::query::SHORT_TEXT_BYTES_MAX;
 use pyql_expression::coerce::is_relabel;
-use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
+use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{Function, FunctionRef, Intrinsic};
 use pyql_expression::visit;
 use pyql_types::name::joined;
 use pyql_types::{Type, Value};
+use pyql_unparser::walk::nested;
+use pyql_unparser::{Result, refuse};
 
 use super::digits::Digits;
 use super::exact::{Class, Name, Operation, fill};
 use super::local::is_fixed;
-use super::translator::{Result, Term, Translator, expect_short, refuse};
-
-const DISTINCT: &str = "DISTINCT ";
+use super::translator::{Source, Term, Translator, expect_short};
 
 impl Translator<'_> {
     pub(super) fn term(&mut self, expression: &Expression) -> Result<Term> {
-        if is_fixed(expression) {
-            return self.value(self.evaluate(expression)?, &expression.ty);
-        }
         // In HAVING the server finds only columns that are selected or are keys by themselves.
         let is_own_column = matches!(expression.kind, Kind::Column { relation, .. }
-            if self.level.relations.contains(&relation));
-        let is_of_group = |keys: &mut Vec<Expression>| is_own_column || keys.contains(expression);
-        let keys = self.level.having_keys.take_if(is_of_group);
-        let mut term = self.nested(|translator| translator.variable(expression))?;
+            if self.walk.level.relations.contains(&relation));
+        let is_of_group = |keys: &mut Vec<Expression>| {
+            is_own_column || keys.contains(expression) && !is_fixed(expression)
+        };
+        let keys = self.having_keys.take_if(is_of_group);
+        let mut term = nested(self, |translator| translator.plain_term(expression))?;
         if keys.is_some() {
             term.sql = format!("MIN({})", term.sql);
-            self.level.having_keys = keys;
+            self.having_keys = keys;
         }
         expect_short(&term.sql)?;
         Ok(term)
     }
 
-    fn terms<'e>(&mut self, all: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Term>> {
+    pub(super) fn terms<'e>(
+        &mut self,
+        all: impl IntoIterator<Item = &'e Expression>,
+    ) -> Result<Vec<Term>> {
         all.into_iter()
             .map(|expression| self.term(expression))
             .collect()
     }
 
-    /// Translates an expression whose value depends on rows.
-    fn variable(&mut self, expression: &Expression) -> Result<Term> {
+    fn plain_term(&mut self, expression: &Expression) -> Result<Term> {
+        if let Some(term) = self.collation_key(expression)? {
+            return Ok(term);
+        }
+        if is_fixed(expression) {
+            return self.value(self.evaluate(expression)?, &expression.ty);
+        }
         if let Some(term) = self.collated_equality(expression)? {
             return Ok(term);
         }
@@ -55,7 +61,7 @@ impl Translator<'_> {
                 function,
                 arguments,
             } => self.call(function, arguments, ty),
-            Kind::Aggregate(call) => self.aggregate(call, call.function.intrinsic, ty),
+            Kind::Aggregate(call) => self.aggregate(call, call.function.intrinsic, ty, ""),
             Kind::Cast { operand, .. } => self.cast(operand, ty),
             Kind::Case {
                 operand,
@@ -72,7 +78,8 @@ impl Translator<'_> {
                     "COALESCE({})",
                     joined(all.iter().map(|term| term.sql.clone()))
                 );
-                let mut term = one_of(sql, &all)?;
+                let scale = |scales: &[String]| format!("COALESCE({})", scales.join(", "));
+                let mut term = one_of(sql, &all)?.with_scale(&all, scale);
                 term.is_nullable = all.iter().all(|term| term.is_nullable);
                 Ok(term)
             }
@@ -83,8 +90,11 @@ impl Translator<'_> {
                 one_of(sql, &both[..1])
             }
             Kind::Scalar(query) => self.scalar(query),
-            Kind::Window(_) => refuse("a window function"),
-            Kind::Extreme { .. } => refuse("GREATEST or LEAST"),
+            Kind::Window(window) => self.window(window, ty),
+            Kind::Extreme {
+                greatest,
+                arguments,
+            } => self.extreme(*greatest, arguments),
             Kind::Checked { .. } => refuse("a cast to a domain"),
             _ => Ok(Term::new(self.predicate(expression)?, Class::Bool)),
         }
@@ -146,7 +156,9 @@ impl Translator<'_> {
             }
             Kind::AnyQuery { .. } => self.membership(expression, false)?,
             Kind::Exists { query, negated } => {
-                format!("({}EXISTS {})", not(negated), self.exists(query)?)
+                let rows =
+                    self.apart(|translator| pyql_unparser::walk::exists(translator, query))?;
+                format!("({}EXISTS {rows})", not(negated))
             }
             _ => return refuse("an expression over arrays or rows"),
         })
@@ -173,16 +185,27 @@ impl Translator<'_> {
         };
         let rows = self.set(query)?;
         self.equate(&mut operand, &rows)?;
-        // MariaDB overlooks the NULLs for a value that does not fit the subquery's column.
-        if rows.is_nullable && (*all || !is_filter) {
-            return refuse("IN or NOT IN over a subquery that may return NULL");
-        }
         let not = if *all { "NOT " } else { "" };
-        Ok(format!("({} {not}IN {})", operand.sql, rows.sql))
+        if !rows.is_nullable || is_filter && !*all {
+            let sql = format!("({} {not}IN {})", operand.sql, rows.sql);
+            // If MySQL finds the operand to be constant, its semijoin may lose the comparison.
+            let is_column = matches!(operand.source, Source::Column(_));
+            return Ok(if self.is_mariadb || is_column {
+                sql
+            } else {
+                format!("({sql} + 0)")
+            });
+        }
+        // MariaDB overlooks the NULLs for a value that does not fit the subquery's column.
+        if visit::depends_on_outside(query) {
+            return refuse("IN or NOT IN over a correlated subquery that may return NULL");
+        }
+        let template = "({2}({0} IN {1} OR IF(EXISTS (SELECT 1 FROM {1} AS s WHERE c0 IS NULL), NULL, FALSE)))";
+        Ok(fill(template, &[&operand.sql, &rows.sql, not]))
     }
 
     fn equate(&mut self, left: &mut Term, right: &Term) -> Result<()> {
-        if left.class != right.class || left.class == Class::Other {
+        if left.class != right.class || matches!(left.class, Class::Other | Class::Citext) {
             return refuse("a comparison of these types");
         }
         self.check_precision(left, right)?;
@@ -226,18 +249,22 @@ impl Translator<'_> {
     }
 
     fn call(&mut self, function: &Function, arguments: &[Expression], ty: &Type) -> Result<Term> {
+        if let (Some(Intrinsic::Conversion), [operand]) = (function.intrinsic, arguments) {
+            return self.cast(operand, ty);
+        }
+        for special in [
+            Self::like,
+            Self::text_call,
+            Self::number_call,
+            Self::time_call,
+            Self::json_field,
+        ] {
+            if let Some(term) = special(self, function, arguments, ty)? {
+                return Ok(term);
+            }
+        }
         let name = name_of(function)?;
         let operands = match (name, arguments) {
-            (Name::Like { .. }, [text, pattern]) => {
-                if matches!(text.ty, Type::Char(_)) || !is_fixed(pattern) {
-                    return refuse("LIKE of this form");
-                }
-                let pattern = match self.evaluate(pattern)? {
-                    Value::Text(pattern) => Value::text(like_pattern(&pattern)?),
-                    other => other,
-                };
-                vec![self.term(text)?, self.value(pattern, &Type::Text)?]
-            }
             (Name::Operator(_), [left, right]) if *ty == Type::Bool => {
                 let mut one = self.compared(left, right)?;
                 let other = self.compared(right, left)?;
@@ -261,37 +288,43 @@ impl Translator<'_> {
         })
     }
 
-    /// Translates an operand of a comparison. The server does not know the client's time zone, so
-    /// a value that is compared with an instant is converted here.
-    fn compared(&mut self, operand: &Expression, other: &Expression) -> Result<Term> {
-        let is_local_time = matches!(operand.ty, Type::Date | Type::Timestamp(_));
-        if is_local_time && matches!(other.ty, Type::Timestamptz(_)) && is_fixed(operand) {
-            let kind = Kind::Cast {
-                operand: Box::new(operand.clone()),
-                explicit: false,
-            };
-            let ty = Type::TIMESTAMPTZ;
-            return self.term(&Expression { kind, ty });
-        }
-        self.term(operand)
-    }
-
     fn cast(&mut self, operand: &Expression, ty: &Type) -> Result<Term> {
         let term = self.term(operand)?;
         if term.class != Class::Other && is_relabel(&operand.ty, ty) {
             return Ok(term);
         }
+        let is_whole = ty.modifier() == -1;
+        match (term.class, ty) {
+            (_, Type::Text | Type::Varchar(None)) => return self.printed(term, &operand.ty),
+            (Class::Text, _) if Class::of(ty) == Class::Citext => {
+                return Ok(term.mapped(term.sql.clone(), Class::Citext));
+            }
+            (Class::Text, _) if ty.is_integer() => return self.parsed(&term, ty),
+            (Class::Integer | Class::Decimal, Type::Float8) => {
+                return Ok(term.mapped(format!("CAST({} AS DOUBLE)", term.sql), Class::Float));
+            }
+            (Class::Timestamptz, Type::Date | Type::Timestamp(_))
+            | (Class::Date | Class::Timestamp, Type::Timestamptz(_))
+                if is_whole =>
+            {
+                return self.zone_cast(&term, ty);
+            }
+            _ => {}
+        }
         let name = Name::Cast(Class::of(ty));
-        if ty.modifier() != -1 || Operation::find(name, &[term.class]).is_none() {
+        if !is_whole || Operation::find(name, &[term.class]).is_none() {
             return refuse(format!("a cast from {} to {ty}", operand.ty));
         }
         self.operate(name, &[term], ty)
     }
 
     /// Applies a row of the table of operations.
-    fn operate(&mut self, name: Name, operands: &[Term], ty: &Type) -> Result<Term> {
+    pub(super) fn operate(&mut self, name: Name, operands: &[Term], ty: &Type) -> Result<Term> {
         let classes: Vec<Class> = operands.iter().map(|operand| operand.class).collect();
-        let class = Class::of(ty);
+        let class = match classes[..] {
+            [Class::Key] if matches!(name, Name::Aggregate(_)) => Class::Key,
+            _ => Class::of(ty),
+        };
         let operation = match Operation::find(name, &classes) {
             Some(operation) if class != Class::Other => operation,
             _ => return refuse("an operation on these types"),
@@ -319,7 +352,38 @@ impl Translator<'_> {
         }
         term.is_long &= operands.iter().any(|operand| operand.is_long);
         term.is_nullable = operands.iter().any(|operand| operand.is_nullable);
-        Ok(term)
+        Ok(match name {
+            Name::Operator("*") => {
+                term.with_scale(operands, |all| format!("({})", all.join(" + ")))
+            }
+            Name::Operator(_) => {
+                term.with_scale(operands, |all| format!("GREATEST(0, {})", all.join(", ")))
+            }
+            _ => term,
+        })
+    }
+
+    /// Translates GREATEST or LEAST, which in the server return NULL if any argument is.
+    fn extreme(&mut self, greatest: bool, arguments: &[Expression]) -> Result<Term> {
+        use Class::{Date, Decimal, Integer, Timestamp, Timestamptz};
+        let all = self.terms(arguments)?;
+        let any = joined(all.iter().map(|term| term.sql.clone()));
+        let each = joined(
+            all.iter()
+                .map(|term| format!("COALESCE({}, {any})", term.sql)),
+        );
+        let name = if greatest { "GREATEST" } else { "LEAST" };
+        match one_of(format!("{name}({each})"), &all)? {
+            term if all.len() > 1
+                && matches!(
+                    term.class,
+                    Integer | Decimal | Date | Timestamp | Timestamptz
+                ) =>
+            {
+                Ok(term)
+            }
+            _ => refuse(format!("{name} of this form")),
+        }
     }
 
     fn case(
@@ -334,98 +398,23 @@ impl Translator<'_> {
         let conditions = self.terms(branches.iter().map(|branch| &branch.0))?;
         self.case_operands.truncate(outer);
         let results = self.terms(branches.iter().map(|branch| &branch.1).chain(otherwise))?;
-        let mut sql = "(CASE".to_owned();
-        for (at, result) in results.iter().enumerate() {
-            sql += &match conditions.get(at) {
-                Some(condition) => format!(" WHEN {} THEN {}", condition.sql, result.sql),
-                None => format!(" ELSE {}", result.sql),
-            };
-        }
-        one_of(sql + " END)", &results)
-    }
-
-    /// Translates the aggregate `intrinsic` over the rows of `call`, with a result of type `ty`.
-    pub(super) fn aggregate(
-        &mut self,
-        call: &Aggregate,
-        intrinsic: Option<Intrinsic>,
-        ty: &Type,
-    ) -> Result<Term> {
-        let mut is_own = true;
-        for part in call.arguments.iter().chain(&call.filter) {
-            visit::columns(part, &mut |relation, _| {
-                is_own &= self.level.relations.contains(&relation);
-            });
-        }
-        if !is_own {
-            return refuse("an aggregate over columns of another query");
-        }
-        let unknown = || {
-            let types = joined(
-                call.arguments
-                    .iter()
-                    .map(|argument| argument.ty.to_string()),
-            );
-            refuse(format!("aggregate {}({types})", call.function.name))
-        };
-        let is_plain = call.arguments.len() <= 1 && call.order_by.is_empty();
-        let intrinsic = match intrinsic {
-            Some(intrinsic) if is_plain => intrinsic,
-            _ => return unknown(),
-        };
-        let keys = self.level.having_keys.take();
-        let mut argument = self.nested(|translator| translator.aggregated(call))?;
-        self.level.having_keys = keys;
-        if intrinsic == Intrinsic::Count {
-            let mut count = Term::new(format!("COUNT({})", argument.sql), Class::Integer);
-            count.is_nullable = false;
-            if Class::of(ty) == Class::Decimal {
-                count = self.operate(Name::Cast(Class::Decimal), &[count], ty)?;
+        let choice = |results: &[String]| {
+            let mut sql = "(CASE".to_owned();
+            for (at, result) in results.iter().enumerate() {
+                sql += &match conditions.get(at) {
+                    Some(condition) => format!(" WHEN {} THEN {result}", condition.sql),
+                    None => format!(" ELSE {result}"),
+                };
             }
-            return Ok(count);
-        }
-        if Operation::find(Name::Aggregate(intrinsic), &[argument.class]).is_none() {
-            return unknown();
-        }
-        if self.has_wider_bound && matches!(intrinsic, Intrinsic::Min | Intrinsic::Max) {
-            // Otherwise one search of an index would give the result, see `meet`.
-            let value = argument.sql.trim_start_matches(DISTINCT);
-            argument.sql = format!("COALESCE({value})");
-        }
-        let mut term = self.operate(Name::Aggregate(intrinsic), &[argument], ty)?;
-        if intrinsic == Intrinsic::Sum && term.class == Class::Integer {
-            // The server's sums are decimals. It warns if this overflows.
-            term.sql = format!("CAST({} AS SIGNED)", term.sql);
-        }
-        term.is_nullable = true;
-        Ok(term)
-    }
-
-    /// What stands between the parentheses of an aggregate.
-    fn aggregated(&mut self, call: &Aggregate) -> Result<Term> {
-        let mut term = match (call.arguments.first(), &call.filter) {
-            (Some(argument), _) if call.distinct => {
-                let term = self.term(argument)?;
-                self.key(term, &argument.ty)?
-            }
-            (Some(argument), _) => self.term(argument)?,
-            (None, Some(_)) => Term::new("1".to_owned(), Class::Integer),
-            (None, None) => Term::new("*".to_owned(), Class::Other),
+            sql + " END)"
         };
-        if let Some(filter) = &call.filter {
-            term.sql = format!("IF({}, {}, NULL)", self.term(filter)?.sql, term.sql);
-        }
-        if call.distinct {
-            term.sql.insert_str(0, DISTINCT);
-        }
-        Ok(term)
+        let list: Vec<String> = results.iter().map(|term| term.sql.clone()).collect();
+        Ok(one_of(choice(&list), &results)?.with_scale(&results, choice))
     }
 }
 
 fn name_of(function: &Function) -> Result<Name> {
     match (function.operator, function.intrinsic) {
-        (Some("~~"), _) => Ok(Name::Like { negated: false }),
-        (Some("!~~"), _) => Ok(Name::Like { negated: true }),
         (Some(symbol), _) => Ok(Name::Operator(symbol)),
         (None, Some(intrinsic)) if !function.calls_routine() => Ok(Name::Function(intrinsic)),
         (None, _) => refuse(described(function)),
@@ -450,7 +439,7 @@ fn is_membership(operator: &FunctionRef, all: bool) -> bool {
 }
 
 /// The term for SQL that returns one of these values, or NULL.
-fn one_of(sql: String, all: &[Term]) -> Result<Term> {
+pub(super) fn one_of(sql: String, all: &[Term]) -> Result<Term> {
     let class = all.first().map_or(Class::Other, |term| term.class);
     if class == Class::Other || all.iter().any(|term| term.class != class) {
         return refuse("a choice among values of this type");
@@ -464,7 +453,7 @@ fn one_of(sql: String, all: &[Term]) -> Result<Term> {
     Ok(term)
 }
 
-fn too_many_digits() -> Result<Digits> {
+pub(super) fn too_many_digits() -> Result<Digits> {
     refuse("a number that may have more digits than the server's")
 }
 
@@ -477,28 +466,4 @@ fn within_range(sql: String, ty: &Type) -> String {
         _ => return sql,
     };
     format!("({sql} * {factor} DIV {factor})")
-}
-
-/// Rewrites a pattern for the escape character `!`. The driver would misread a backslash in the
-/// statement.
-fn like_pattern(pattern: &str) -> Result<String> {
-    if pattern.len() > SHORT_TEXT_BYTES_MAX {
-        return refuse("a long pattern");
-    }
-    let mut rewritten = String::new();
-    let mut characters = pattern.chars();
-    while let Some(mut next) = characters.next() {
-        let is_escaped = next == '\\';
-        if is_escaped {
-            let Some(escaped) = characters.next() else {
-                return refuse("an invalid pattern");
-            };
-            next = escaped;
-        }
-        if next == '!' || is_escaped && matches!(next, '%' | '_') {
-            rewritten.push('!');
-        }
-        rewritten.push(next);
-    }
-    Ok(rewritten)
 }

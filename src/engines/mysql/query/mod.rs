@@ -1,22 +1,29 @@
 //! Runs a query whole, if it uses only what means the same in the server as in pyql.
 //!
-//! [`exact`] lists these types and operations. The server filters, joins, groups, sorts and
-//! limits. The select list is evaluated here, over the columns and aggregates that the server
-//! returns, so it may have functions that the server lacks ([`local`]).
+//! [`pyql_unparser`] walks over the clauses, and [`select`] is its dialect. [`exact`] lists the types
+//! and their operators. The server filters, joins, groups, sorts and limits. The select list is
+//! evaluated here, over the columns and aggregates that the server returns, so it may have
+//! functions that the server lacks ([`result`]).
 //!
 //! Where the server would silently differ for some values, as for an overflow of `integer`, the
 //! statement has a guard that makes it fail. The rows are then fetched, and pyql's executor gives
 //! the answer or the error.
 
 mod adopted;
+mod aggregate;
 mod collated;
 mod digits;
 mod exact;
 mod expression;
+mod json;
+mod like;
 mod local;
+mod numbers;
 mod result;
 mod run;
 mod select;
+mod texts;
+mod times;
 mod translator;
 
 #[cfg(test)]

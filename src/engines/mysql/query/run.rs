@@ -10,21 +10,20 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, QueryResult, TextProtocol, Value as Field};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::{
-    Cancellation, PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between,
+    Cancellation, PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, held_back,
+    yield_between,
 };
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_types::id::Index;
-use pyql_types::{Numeric, Row, Type, Value, row_bytes};
+use pyql_types::{Row, Value, row_bytes};
 
 use super::inexact;
 use super::result::Reception;
-use crate::column_types;
 use crate::config::{Config, SessionName};
 use crate::errors::storage_error;
 use crate::reading::BEGIN_SNAPSHOT;
 use crate::session::Session;
-use crate::source::values;
 
 /// Follows each query, since the server only warns when it has truncated or rounded a value.
 const WARNINGS: &str = "SHOW COUNT(*) WARNINGS";
@@ -32,10 +31,6 @@ const WARNINGS: &str = "SHOW COUNT(*) WARNINGS";
 /// The maximum number of rows, and about the number of bytes, in a batch.
 const BATCH_ROWS: usize = 1024;
 const BATCH_BYTES: usize = 1 << 20;
-
-/// The maximum size in bytes of the result of a statement that may fail after its first row. It is
-/// held back until its end, because rows that a client has got cannot be fetched again.
-const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// The server's errors for a shutdown, a failed network, and a killed or idle session.
 const ENDED: [u16; 13] = [
@@ -156,20 +151,11 @@ impl<'a> Cursor<'a> {
             }
         });
         let all = iter([Ok::<_, QueryFailure>(first)]).chain(rest);
-        let mut batches = yield_between(all.try_filter(|batch| ready(!batch.is_empty())).boxed());
-        if !can_fail {
-            return Ok(batches);
+        let batches = yield_between(all.try_filter(|batch| ready(!batch.is_empty())).boxed());
+        if can_fail {
+            return held_back(batches).await;
         }
-        let mut held = Vec::new();
-        let mut bytes = 0;
-        while let Some(rows) = batches.try_next().await? {
-            bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
-            if bytes > HELD_BYTES_MAX {
-                return Err(refusal("a large result of operations that may fail"));
-            }
-            held.push(Ok(rows));
-        }
-        Ok(iter(held).boxed())
+        Ok(batches)
     }
 
     /// Reads a batch. Also returns the cursor, unless the batch is the last one.
@@ -208,14 +194,12 @@ async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec
             return Ok((rows, true));
         };
         received.clear();
-        for (position, ty) in reception.types.iter().enumerate() {
-            let value = match (fields.as_ref(position), &reception.converted[position]) {
-                (Some(Field::Bytes(bytes)), Some(column)) => values::decode(bytes, column).ok(),
-                (Some(Field::Bytes(bytes)), None) => read(bytes, ty),
-                (Some(Field::NULL), _) => Some(Value::Null),
-                _ => None,
-            };
-            received.push(value.ok_or_else(|| refusal("an unexpected value of the server"))?);
+        for (position, column) in reception.columns.iter().enumerate() {
+            received.push(match fields.as_ref(position) {
+                Some(Field::Bytes(bytes)) => column.read(bytes, &reception.context)?,
+                Some(Field::NULL) => Value::Null,
+                _ => return Err(refusal("an unexpected value of the server")),
+            });
         }
         let row = reception
             .output(&received)
@@ -224,19 +208,6 @@ async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec
         rows.push(row);
     }
     Ok((rows, false))
-}
-
-/// Reads a value as the server prints it. `None` if it is not of this type.
-fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
-    let text = || std::str::from_utf8(bytes).ok();
-    match ty {
-        Type::Bool => Some(Value::Bool(text()?.parse::<i64>().ok()? != 0)),
-        Type::Numeric(Some((precision, scale))) => {
-            let number = Numeric::parse(text()?).ok()?;
-            number.fit(*precision, *scale).ok().map(Value::Numeric)
-        }
-        _ => column_types::read(bytes, ty),
-    }
 }
 
 /// Classifies an error of the driver. The server's message is left out, since it may quote values.

@@ -145,11 +145,15 @@ fn results_are_held_back_only_if_a_later_row_may_fail() {
 fn reasons_name_the_construct() {
     for (rest, reason) in [
         ("WHERE md5(note) = 'secret'", "function md5"),
-        ("WHERE price / 3 > 1", "operator / for numeric"),
+        ("WHERE price % 3 > 1", "operator % for numeric"),
         ("WHERE amount > 1", "operator > for numeric"),
         ("WHERE at < 'infinity'", "a value that the server's types"),
         ("WHERE id = 1 / $1", "an expression that fails"),
         ("HAVING sum(weight) > 1", "aggregate sum(double precision)"),
+        (
+            "WHERE id IN (SELECT row_number() OVER () FROM (SELECT id FROM orders ORDER BY placed LIMIT 9) s)",
+            "groups or a window",
+        ),
         ("o FULL JOIN customers c ON c.id = o.customer", "FULL JOIN"),
         ("o JOIN customers c ON c.name = o.note", "a join without"),
         (

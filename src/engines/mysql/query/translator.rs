@@ -3,22 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use pyql_db_server::query::{QueryCall, Untranslatable};
+use pyql_db_server::query::QueryCall;
 use pyql_expression::coerce::is_relabel;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
 use pyql_source::layout::StoredColumn;
 use pyql_types::{Type, Value, row_bytes};
+use pyql_unparser::walk::{self, Walk};
+use pyql_unparser::{Result, refuse};
 
 use super::digits::Digits;
 use super::exact::{Class, EQUATED, fill};
 use crate::column_types::Native;
 use crate::layout::{Layout, Layouts};
 use crate::names::backquoted;
-
-/// The maximum nesting of expressions and queries. The server's stack is small.
-const DEPTH_MAX: usize = 60;
 
 /// The maximum size of a statement's text, and of its values, in bytes. Together they are below
 /// any `max_allowed_packet` with which a replica works.
@@ -29,12 +28,10 @@ const PARAMETERS_MAX: usize = 10_000;
 
 /// The number of characters that the server compares when it sorts or groups, with the
 /// `max_sort_length` of the session.
-const SORTED_CHARACTERS_MAX: u32 = 2000;
+pub(super) const SORTED_CHARACTERS_MAX: u32 = 2000;
 
 /// Encloses the number of a value until the statement is complete. No name contains it.
 const MARK: char = '\0';
-
-pub(super) type Result<T> = std::result::Result<T, Untranslatable>;
 
 pub(super) struct Translator<'a> {
     pub(super) call: QueryCall<'a>,
@@ -43,19 +40,17 @@ pub(super) struct Translator<'a> {
     pub(super) collation: &'static str,
     values: Vec<(Type, Value)>,
     pub(super) relations: HashMap<RelationId, Relation>,
-    /// The relations that an outer join may fill with NULLs.
-    pub(super) optional: BTreeSet<RelationId>,
     /// The pairs of tables that are joined by equal columns, and whether an index serves the join.
     pub(super) joins: BTreeMap<(RelationId, RelationId), bool>,
-    pub(super) level: Level,
+    pub(super) walk: Walk<Term>,
+    /// The grouping keys, while HAVING is translated outside of its aggregates and subqueries.
+    pub(super) having_keys: Option<Vec<Expression>>,
     /// The operands of the enclosing simple CASE expressions.
     pub(super) case_operands: Vec<Term>,
-    depth: usize,
     /// The quoted names of the tables in which a used column may have only the nearest value.
     pub(super) approximating: BTreeSet<String>,
     /// Whether the statement may fail after its first row.
     pub(super) can_fail: bool,
-    pub(super) has_subquery: bool,
     /// Whether a column was compared with something that its type may be unable to hold.
     pub(super) has_wider_bound: bool,
 }
@@ -66,14 +61,6 @@ pub(super) enum Relation {
     Derived(Vec<Term>),
 }
 
-/// The SELECT that is being translated.
-#[derive(Default)]
-pub(super) struct Level {
-    pub(super) relations: BTreeSet<RelationId>,
-    /// The grouping keys, while HAVING is translated outside of its aggregates.
-    pub(super) having_keys: Option<Vec<Expression>>,
-}
-
 /// An expression in the server's language.
 #[derive(Clone)]
 pub(super) struct Term {
@@ -81,12 +68,18 @@ pub(super) struct Term {
     pub(super) sql: String,
     pub(super) class: Class,
     pub(super) digits: Digits,
+    /// For a decimal whose scale depends on the row, the SQL of that scale, if it is known. It is NULL
+    /// where the value is.
+    pub(super) scale: Option<String>,
     /// Whether a value may be longer than [`SORTED_CHARACTERS_MAX`].
     pub(super) is_long: bool,
     pub(super) is_nullable: bool,
     pub(super) source: Source,
     /// The adopted column whose text this is, if only the agent can convert its values.
     pub(super) converted: Option<Box<StoredColumn>>,
+    /// The collation of an adopted column that a subquery in FROM passes on as it is stored, so that
+    /// the outer query can search its indexes.
+    pub(super) stored_collation: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -103,11 +96,51 @@ impl Term {
             sql,
             class,
             digits: Digits::INTEGER,
-            is_long: matches!(class, Class::Text | Class::Bytes),
+            scale: None,
+            is_long: matches!(
+                class,
+                Class::Text | Class::Citext | Class::Key | Class::Bytes
+            ),
             is_nullable: true,
             source: Source::Computed,
             converted: None,
+            stored_collation: None,
         }
+    }
+
+    /// A term that is NULL only if this one is, and no longer.
+    pub(super) fn mapped(&self, sql: String, class: Class) -> Term {
+        let term = Term::new(sql, class);
+        Term {
+            is_long: term.is_long && self.is_long,
+            is_nullable: self.is_nullable,
+            ..term
+        }
+    }
+
+    /// The SQL of the scale with which pyql prints a decimal. It is NULL where the value is.
+    pub(super) fn scale_sql(&self) -> Option<String> {
+        match self.class {
+            Class::Decimal if self.digits.has_one_scale() => Some(format!(
+                "IF({} IS NULL, NULL, {})",
+                self.sql, self.digits.scale
+            )),
+            _ => self.scale.clone(),
+        }
+    }
+
+    /// Derives [`Term::scale`] from the scales of operands, if the term needs it and all have one.
+    pub(super) fn with_scale(
+        mut self,
+        operands: &[Term],
+        of: impl FnOnce(&[String]) -> String,
+    ) -> Term {
+        if self.class == Class::Decimal && !self.digits.has_one_scale() {
+            let scales: Option<Vec<_>> = operands.iter().map(Term::scale_sql).collect();
+            let scale = scales.map(|scales| of(&scales));
+            self.scale = scale.filter(|sql| expect_short(sql).is_ok());
+        }
+        self
     }
 }
 
@@ -125,27 +158,29 @@ impl<'a> Translator<'a> {
             collation,
             values: Vec::new(),
             relations: HashMap::new(),
-            optional: BTreeSet::new(),
             joins: BTreeMap::new(),
-            level: Level::default(),
+            walk: Walk::default(),
+            having_keys: None,
             case_operands: Vec::new(),
-            depth: 0,
             approximating: BTreeSet::new(),
             can_fail: false,
-            has_subquery: false,
             has_wider_bound: false,
         }
     }
 
-    /// Translates a part that is one level deeper.
-    pub(super) fn nested<T>(&mut self, part: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        if self.depth == DEPTH_MAX {
-            return refuse("deep nesting");
-        }
-        self.depth += 1;
-        let translated = part(self);
-        self.depth -= 1;
+    /// Translates the argument of an aggregate, or a subquery, to which HAVING does not apply.
+    pub(super) fn apart<T>(&mut self, part: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let keys = self.having_keys.take();
+        let translated = walk::nested(self, part);
+        self.having_keys = keys;
         translated
+    }
+
+    /// Returns `sql`, but makes the statement fail in a row for which `condition` holds. The condition
+    /// may be NULL only where the value is.
+    pub(super) fn failing_if(&mut self, condition: &str, sql: &str) -> String {
+        self.can_fail = true;
+        fill("IF(({0}) + {max}, {1}, NULL)", &[condition, sql])
     }
 
     /// Computes an expression that is the same for all rows. An error is left to the executor,
@@ -169,7 +204,12 @@ impl<'a> Translator<'a> {
             (_, Type::Char(_)) => Class::Text,
             _ => Class::of(&ty),
         };
-        let Some((_, sql)) = EQUATED.iter().find(|entry| entry.0 == class) else {
+        let form = if class == Class::Citext {
+            Class::Text
+        } else {
+            class
+        };
+        let Some((_, sql)) = EQUATED.iter().find(|entry| entry.0 == form) else {
             return refuse(format!("a value of type {ty}"));
         };
         let digits = match &value {
@@ -231,34 +271,29 @@ impl<'a> Translator<'a> {
             // MySQL overlooks that an outer join makes a parameter NULL.
             Some(Relation::Derived(columns))
                 if !self.is_mariadb
-                    && self.optional.contains(&relation)
+                    && self.walk.optional.contains(&relation)
                     && columns.iter().any(|column| column.sql.contains(MARK)) =>
             {
                 return refuse("a constant in the subquery of an outer join");
             }
-            Some(Relation::Derived(columns)) if column < columns.len() => Term {
-                sql: format!("r{}.c{column}", relation.0),
-                ..columns[column].clone()
-            },
+            Some(Relation::Derived(columns)) if column < columns.len() => {
+                let mut term = columns[column].clone();
+                term.sql = format!("r{}.c{column}", relation.0);
+                term.scale = term.scale.map(|_| format!("r{}.s{column}", relation.0));
+                self.in_own_collation(term)
+            }
             _ => return refuse("a column of an unknown relation"),
         };
-        term.is_nullable |= self.optional.contains(&relation);
+        term.is_nullable |= self.walk.optional.contains(&relation);
         Ok(term)
     }
 
     /// The relation, its layout and the position, if the expression is a column of a table.
     pub(super) fn stored(&self, expression: &Expression) -> Option<(RelationId, &Layout, usize)> {
-        match &expression.kind {
-            ExpressionKind::Cast { operand, .. } if is_relabel(&operand.ty, &expression.ty) => {
-                self.stored(operand)
-            }
-            ExpressionKind::Column { relation, column } => match self.relations.get(relation)? {
-                Relation::Table(layout, positions) => {
-                    Some((*relation, layout, *positions.get(*column)?))
-                }
-                Relation::Derived(_) => None,
-            },
-            _ => None,
+        let (relation, column) = as_column(expression)?;
+        match self.relations.get(&relation)? {
+            Relation::Table(layout, positions) => Some((relation, layout, *positions.get(column)?)),
+            Relation::Derived(_) => None,
         }
     }
 
@@ -310,9 +345,12 @@ impl<'a> Translator<'a> {
         if term.class == Class::Other {
             return refuse(format!("comparing values of type {ty}"));
         }
+        if term.class == Class::Citext {
+            term = self.in_case("LOWER", &term, false)?;
+        }
         if std::mem::take(&mut term.is_long) {
             // The outermost query sorts and groups before it returns a row.
-            self.can_fail |= self.depth > 0;
+            self.can_fail |= self.walk.depth > 0;
             let limit = SORTED_CHARACTERS_MAX.to_string();
             let guarded = "IF((LENGTH({0}) > {1}) + {max}, {0}, NULL)";
             term.sql = fill(guarded, &[&term.sql, &limit]);
@@ -363,6 +401,17 @@ impl<'a> Translator<'a> {
     }
 }
 
+/// The relation and the position of a column, also behind casts that keep its values.
+pub(super) fn as_column(expression: &Expression) -> Option<(RelationId, usize)> {
+    match &expression.kind {
+        ExpressionKind::Cast { operand, .. } if is_relabel(&operand.ty, &expression.ty) => {
+            as_column(operand)
+        }
+        ExpressionKind::Column { relation, column } => Some((*relation, *column)),
+        _ => None,
+    }
+}
+
 /// Whether a column can hold a value of its class, or of one that it is compared with.
 fn holds(native: Native, (ty, value): &(Type, Value)) -> bool {
     match (native, value) {
@@ -380,8 +429,4 @@ pub(super) fn expect_short(sql: &str) -> Result<()> {
         return refuse("the length of the query");
     }
     Ok(())
-}
-
-pub(super) fn refuse<T>(construct: impl Into<String>) -> Result<T> {
-    Err(Untranslatable(construct.into()))
 }

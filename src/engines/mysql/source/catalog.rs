@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
+use pyql_catalog::consent::Finding;
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
@@ -14,11 +15,12 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Catalog, Creation, ForeignKey, Queries};
+use pyql_source::engine::{Catalog, Creation, ForeignKey, Queries, Translation};
 use pyql_source::fingerprint::Fingerprint;
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
 use pyql_source::migration::Migrator;
+use pyql_source::restore::Restore;
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
@@ -294,6 +296,12 @@ impl Catalog for SourceConnection {
 
     async fn originals(&mut self, schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
         super::migration::original::read(self, schema).await
+    }
+
+    async fn restore_losses(&mut self, restore: Restore<'_>) -> Result<Translation<Vec<Finding>>> {
+        super::migration::original::losses(self, restore)
+            .await
+            .map(Ok)
     }
 
     fn migrator(&mut self) -> Option<&mut dyn Migrator> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyql_base::runtime::{Runtime, Task};
 use pyql_catalog::EngineKind;
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{LockWait, Result};
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
@@ -181,13 +181,18 @@ impl Queries for SourceConnection {
         self.session().await?.write(sql).await
     }
 
-    async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
+    async fn exchange_within(
+        &mut self,
+        statements: &[Statement],
+        bytes_max: usize,
+    ) -> Result<Vec<Vec<Row>>> {
         // This may fail, which must leave nothing in the session's queue.
         let all: Vec<Vec<Text>> = statements
             .iter()
             .map(|statement| texts(&SYNTAX, statement))
             .collect::<Result<_>>()?;
         let session = self.session().await?;
+        session.limit_answer(bytes_max);
         let mut queries = Vec::new();
         let mut proven = BTreeSet::new();
         for (number, parts) in all.into_iter().enumerate() {
@@ -219,6 +224,10 @@ impl Queries for SourceConnection {
             }
         }
         Ok(results)
+    }
+
+    async fn set_lock_wait(&mut self, wait: LockWait) -> Result<()> {
+        self.session().await?.set_lock_wait(wait).await
     }
 
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {

@@ -54,6 +54,10 @@ impl Engine for Config {
         }))
     }
 
+    fn term(&self) -> Option<pyql_types::id::Term> {
+        self.term
+    }
+
     fn server_address(&self) -> String {
         self.address()
     }

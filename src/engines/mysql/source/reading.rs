@@ -123,6 +123,10 @@ impl Pushdown for SourceConnection {
         }
         end_snapshots(self.session().await?).await
     }
+
+    async fn waits_for_standby(&mut self) -> Result<bool, StorageError> {
+        self.session().await?.waits_for_standby().await
+    }
 }
 
 #[boxed_async]

@@ -90,6 +90,7 @@ fn described(table: &Table, column: &Column, field: &ListedColumn) -> StoredColu
     StoredColumn {
         form: format!("{} {detail}", if is_json { "jsonb" } else { &field.base }),
         is_nullable: field.is_nullable,
+        has_error_value: field.base == "enum" && !ty.is_enum(),
         selected: match field.base.as_str() {
             "bit" | "year" => "{} + 0",
             // The server prints only six digits of a FLOAT.

@@ -6,13 +6,13 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, CommentTarget, Index, Schema, Table};
 use pyql_plan::statement::CONVERTED_COLUMN;
 use pyql_source::engine::Translation;
-use pyql_types::Type;
 use pyql_types::name::quote;
+use pyql_types::{Type, Value};
 
 use super::DROPPED_COLUMN;
 use super::definition::{Attribute, Field, names, renamed};
 use super::plan::Draft;
-use super::types::{KEY_CHARACTERS, is_plain_text, placeholder};
+use super::types::{KEY_CHARACTERS, is_findable, is_plain_text, placeholder};
 use crate::column_types::{Literal, Native};
 use crate::names::{NameAllocator, OWN, folded};
 use crate::ordinary::{Ordinary, TableProfile};
@@ -153,7 +153,8 @@ impl Draft<'_> {
         if printed.contains(['?', char::REPLACEMENT_CHARACTER])
             && before.attributes != self.after.fields[at].attributes
             && let Some(old) = self.old
-            && let Ok(Some(exact)) = self.default_in(old, &self.migration.before, column, before)
+            && let Ok(Some(exact)) =
+                self.default_in(old, &self.migration.before, column, before, None)
         {
             if self.after.fields[at].get(Attribute::Default) == printed {
                 self.after.fields[at].set(Attribute::Default, Some(&exact));
@@ -249,7 +250,7 @@ impl Draft<'_> {
             });
         let (table, schema, column, fill) = added.ok_or("this new column")?;
         if !fill.is_null() {
-            return self.default_in(table, schema, column, field);
+            return self.default_in(table, schema, column, field, Some(fill));
         }
         if !last.not_null || column.default.is_none() || field.has(Attribute::AutoIncrement) {
             return Ok(None);
@@ -277,7 +278,7 @@ impl Draft<'_> {
         let default = match column.identity {
             _ if is_counted => None,
             Some(_) => return Err(format!("the numbering of column {}", column.name)),
-            None => self.default_in(self.new, schema, column, field)?,
+            None => self.default_in(self.new, schema, column, field, None)?,
         };
         field.set(
             Attribute::AutoIncrement,
@@ -287,7 +288,8 @@ impl Draft<'_> {
         field.set(Attribute::Generated, None);
         if let Some(sql) = &column.generated {
             let lacks = || format!("the expression of column {}", column.name);
-            let value = self.uncollated().value(sql).ok_or_else(lacks)?;
+            let value = self.uncollated().value(sql).filter(|sql| is_findable(sql));
+            let value = value.ok_or_else(lacks)?;
             field.set(
                 Attribute::Generated,
                 Some(&format!("GENERATED ALWAYS AS ({value}) STORED")),
@@ -296,13 +298,14 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// The [`Attribute::Default`] for a column of a table.
+    /// The [`Attribute::Default`] for a column of a table. With `fill`, it has that value at any time.
     fn default_in(
         &self,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
         column: &Column,
         field: &Field,
+        fill: Option<&Value>,
     ) -> Translation<Option<String>> {
         let Some(sql) = &column.default else {
             return Ok(None);
@@ -314,7 +317,11 @@ impl Draft<'_> {
                 field.is_long() && !self.is_mariadb,
             );
         }
-        match ordinary.default_of(column.id) {
+        let default = match fill {
+            Some(fill) => ordinary.constant_default_of(column.id, fill),
+            None => ordinary.default_of(column.id),
+        };
+        match default.filter(|sql| is_findable(sql)) {
             Some(default) => Ok(Some(format!("DEFAULT {default}"))),
             None => Err(format!(
                 "the default {} of column {}",

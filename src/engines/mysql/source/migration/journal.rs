@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, PartKind};
 use super::transition::{Transition, reference_statements, renaming};
-use super::{DROPPED_COLUMN, MOVED_TABLE, NEW_COLUMN, as_refusal, run_all};
+use super::{DROPPED_COLUMN, MOVED_TABLE, NEW_COLUMN, as_refusal, run_all, run_alter};
 use crate::source::connection::SourceConnection;
 use crate::source::fence;
 
@@ -198,16 +198,19 @@ async fn restore_table(
     table: Transition<'_>,
     is_mariadb: bool,
 ) -> Result<()> {
-    // Old rows may violate a check, as they did before.
-    let unchecked = if is_mariadb {
-        "SET STATEMENT check_constraint_checks = 0 FOR "
+    let clauses = table.ordering_clauses(is_mariadb);
+    let whole = if is_mariadb {
+        // Old rows may violate a check, as they did before.
+        let unchecked = |sql| format!("SET STATEMENT check_constraint_checks = 0 FOR {sql}");
+        run_all(
+            connection,
+            table.statement(clauses).map(unchecked).as_slice(),
+        )
+        .await
     } else {
-        ""
+        run_alter(connection, table, clauses).await
     };
-    let whole = table
-        .statement(table.ordering_clauses(is_mariadb))
-        .map(|sql| format!("{unchecked}{sql}"));
-    match run_all(connection, whole.as_slice()).await {
+    match whole {
         Err(error) if is_final(&error) => {}
         done => return done,
     }
@@ -216,11 +219,7 @@ async fn restore_table(
     let mut bare = table.to.clone();
     bare.parts.retain(|part| !added.contains(part));
     let first = Transition { to: &bare, ..table };
-    run_all(
-        connection,
-        first.statement(first.clauses(is_mariadb)).as_slice(),
-    )
-    .await?;
+    run_alter(connection, first, first.clauses(is_mariadb)).await?;
     let others: Vec<_> = added
         .iter()
         .filter_map(|part| table.statement(vec![format!("ADD {part}")]))

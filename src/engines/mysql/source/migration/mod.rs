@@ -30,12 +30,13 @@ use pyql_source::migration::{JOURNAL, Migration, Migrator};
 use pyql_source::state;
 use pyql_types::name::{joined, quote};
 
+use self::definition::Definition;
 use self::journal::{Journal, JournaledTable};
 use self::plan::TablePlan;
-use self::transition::{Transition, reference_statements, renaming};
+use self::transition::{COPY, Transition, reference_statements, renaming};
 use super::connection::SourceConnection;
 use super::fence;
-use crate::errors::{TRANSIENT, error_number};
+use crate::errors::{NOT_INSTANT, TRANSIENT, error_number, is_among};
 use crate::index_build::adopting;
 use crate::requirements::is_denied;
 use crate::session::Session;
@@ -156,6 +157,9 @@ async fn make(
         alter(connection, table.stage(2)).await?;
     }
     run_all(connection, &[creations, additions].concat()).await?;
+    if migration.steps().any(|step| step.before.is_restoring()) {
+        keep_index_names(connection, tables).await?;
+    }
     let names: Vec<_> = tables
         .iter()
         .map(|table| [&*table.states[0].name, &table.name])
@@ -174,6 +178,33 @@ async fn make(
         syntax.own("source")
     );
     connection.run(&sql).await.map(drop)
+}
+
+/// Renames the indexes of added foreign keys back. The server replaces an index that it has created
+/// for an earlier key by one with the name of the new key.
+async fn keep_index_names(connection: &mut SourceConnection, tables: &[TablePlan]) -> Result<()> {
+    for table in tables.iter().filter(|own| !own.is_new && own.changes()) {
+        let to = table.whole().to;
+        let from = &Definition::read(connection.session().await?, &to.name).await?;
+        let lacks = |table: &Definition, name: &str| table.parts.iter().all(|own| own.name != name);
+        let clauses = from.parts.iter().filter_map(|found| {
+            let mut planned = to.parts.iter();
+            let old = planned.find(|own| {
+                (&own.kind, &own.body) == (&found.kind, &found.body) && lacks(from, &own.name)
+            })?;
+            let is_of_key = to.references.iter().any(|key| key.name == found.name);
+            (is_of_key && lacks(to, &found.name)).then(|| {
+                format!(
+                    "RENAME INDEX {} TO {}",
+                    quote(&found.name),
+                    quote(&old.name)
+                )
+            })
+        });
+        let statement = Transition { from, to }.statement(clauses.collect());
+        run_all(connection, statement.as_slice()).await?;
+    }
+    Ok(())
 }
 
 /// Fails unless the user could add a dropped foreign key again.
@@ -244,7 +275,36 @@ async fn alter(connection: &mut SourceConnection, transition: Transition<'_>) ->
             *clause = adopting(session, &transition.from.name, clause).await?;
         }
     }
-    run_all(connection, transition.statement(clauses).as_slice()).await
+    run_alter(connection, transition, clauses).await
+}
+
+/// Runs the ALTER TABLE of a transition.
+///
+/// MySQL 8.4 finds the stored position of a column by its new name when it alters a table in place. If
+/// that name has passed from another column, the next statement reads wrong values or crashes the
+/// server. Instant changes and rebuilds do not have this defect.
+async fn run_alter(
+    connection: &mut SourceConnection,
+    transition: Transition<'_>,
+    clauses: Vec<String>,
+) -> Result<()> {
+    let is_safe = connection.session().await?.is_mariadb
+        || !transition.passes_name_on()
+        || clauses.iter().any(|clause| clause == COPY);
+    let Some(statement) = transition.statement(clauses) else {
+        return Ok(());
+    };
+    if is_safe {
+        return connection.run(&statement).await.map(drop);
+    }
+    let instant = format!("{statement}, ALGORITHM = INSTANT");
+    match connection.run(&instant).await {
+        Err(error) if is_among(&error, &NOT_INSTANT) => {
+            let rebuilding = format!("{statement}, FORCE");
+            connection.run(&rebuilding).await.map(drop)
+        }
+        done => done.map(drop),
+    }
 }
 
 async fn run_all(connection: &mut SourceConnection, statements: &[String]) -> Result<()> {

@@ -16,7 +16,7 @@ use crate::layout::KEY_BYTES_MAX;
 use crate::names::backquoted;
 
 /// The index that the server needs for AUTO_INCREMENT, as long as no other begins with the column.
-const NUMBERING_INDEX: &str = "auto_increment";
+pub(super) const NUMBERING_INDEX: &str = "auto_increment";
 
 /// What MySQL puts between the name of a table and a number to name a check. It follows the table's name.
 const NUMBERED_CHECK: &str = "_chk_";

@@ -10,6 +10,9 @@ use super::definition::{
 };
 use crate::names::folded;
 
+/// The clause that makes the server copy all rows into a new table.
+pub(super) const COPY: &str = "ALGORITHM = COPY";
+
 /// Two definitions of one table, which keeps its name in between.
 #[derive(Clone, Copy)]
 pub(super) struct Transition<'a> {
@@ -56,6 +59,13 @@ impl Transition<'_> {
             (new != old.name).then(|| (folded(&old.name), new.to_owned()))
         });
         renames.collect()
+    }
+
+    /// Whether a column is renamed to a name that another column has had.
+    pub(super) fn passes_name_on(self) -> bool {
+        let is_taken = |name: &String| self.from.field(name).is_some();
+        let mut renames = self.renames().into_iter();
+        renames.any(|(old, new)| old != folded(&new) && is_taken(&new))
     }
 
     fn column_clauses(self) -> Vec<String> {
@@ -177,7 +187,7 @@ impl Transition<'_> {
                     .count()
                 > 1
         {
-            clauses.push("ALGORITHM = COPY".to_owned());
+            clauses.push(COPY.to_owned());
         }
         let drops = dropped.into_values().map(|old| match old.kind {
             PartKind::Primary => "DROP PRIMARY KEY".to_owned(),

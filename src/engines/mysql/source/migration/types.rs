@@ -6,6 +6,7 @@ use pyql_catalog::collation::Collation;
 use pyql_catalog::generated::{LENGTH_LIMIT, lifts_limits};
 use pyql_catalog::schema::Column;
 use pyql_source::engine::{SchemaStep, Translation};
+use pyql_source::layout::NUL_SUBSTITUTE;
 use pyql_types::id::ColumnId;
 use pyql_types::name::joined;
 use pyql_types::{Type, label};
@@ -21,14 +22,15 @@ use crate::layout::KEY_BYTES_MAX;
 pub(super) const KEY_CHARACTERS: u32 = 255;
 
 impl Draft<'_> {
-    /// The changes of a column's type, each with the new type and the expression for the values.
+    /// The changes of a column's type, each with the new type and the expression for the values. A table
+    /// that the migration drops needs none.
     fn type_changes(&self, id: ColumnId) -> impl Iterator<Item = (SchemaStep<'_>, &Type, &str)> {
         self.migration
             .steps_of(self.new.id)
             .filter_map(move |step| match step.change {
                 SchemaChange::SetType {
                     column, ty, using, ..
-                } if *column == id => Some((step, ty, &**using)),
+                } if *column == id && !self.is_dropped => Some((step, ty, &**using)),
                 _ => None,
             })
     }
@@ -169,6 +171,7 @@ impl Draft<'_> {
             if label.ends_with(' ')
                 || label.chars().any(|own| own.len_utf8() == 4)
                 || !charset.holds(label)
+                || !is_findable(label)
             {
                 return Err(format!("the label {literal}"));
             }
@@ -202,6 +205,12 @@ impl Draft<'_> {
         let is_own = locale(&object.name)? == collator.locale.tag();
         (is_own && object.name.bytes().all(is_plain)).then_some(object.name.as_str())
     }
+}
+
+/// Whether pyql can find the rows that get their values from a definition. It would search for NUL
+/// where the server has stored its substitute.
+pub(super) fn is_findable(sql: &str) -> bool {
+    !sql.contains(NUL_SUBSTITUTE)
 }
 
 pub(super) fn is_plain_text(ty: &Type) -> bool {

@@ -1,6 +1,8 @@
 //! Compares the server's answers with those of pyql's executor. The queries are generated from the
 //! tables of [`exact`](super::exact), over the edge values of each type.
 
+mod functions;
+
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -62,6 +64,7 @@ fn samples(class: Class) -> &'static [(&'static str, &'static [&'static str])] {
         ],
         Class::Bytes => &[("bytea", &["\\x", "\\x00", "\\x0000", "\\x20", "\\x61", "\\x6100", "\\xff"])],
         Class::Enum => &[("mood", &["sad", "ok", "OK"])],
+        Class::Citext | Class::Key => &[],
         Class::Other => &[
             ("numeric", &["1.0", "1.00", "NaN"]),
             ("interval", &["1 mon", "-30 days"]),
@@ -417,7 +420,24 @@ async fn types_are_sorted_grouped_and_joined_alike() {
                 format!("SELECT w, count(*) FROM {a} GROUP BY w HAVING w IS NOT NULL"),
             ]);
         }
-        if ORDERED.contains(&one.class) {
+        queries.push(format!(
+            "SELECT array_agg(v::text ORDER BY id DESC) FROM {a}"
+        ));
+        queries.push(format!("SELECT v FROM {a} UNION ALL SELECT w FROM {a}"));
+        if ORDERED.contains(&one.class) || one.class == Class::Enum {
+            // `char(n)` would become the type whose padding is part of the value.
+            let v = if one.ty.starts_with("char") {
+                "v::text"
+            } else {
+                "v"
+            };
+            queries.push(format!(
+                "SELECT id, rank() OVER (ORDER BY v DESC), count(*) OVER (PARTITION BY v), \
+                 lead({v}, 2) OVER (ORDER BY id), first_value({v}) OVER (ORDER BY id ROWS 1 PRECEDING) FROM {a} ORDER BY id"
+            ));
+            queries.push(format!(
+                "SELECT v FROM {a} INTERSECT SELECT w FROM {a} WHERE id > 1"
+            ));
             for order in ["", "DESC", "NULLS FIRST", "DESC NULLS LAST"] {
                 for (column, limit) in [("v", ""), ("v", "LIMIT 4"), ("w", "LIMIT 4 OFFSET 1")] {
                     queries.push(format!(
@@ -542,6 +562,31 @@ async fn clauses_give_the_same_results() {
         "SELECT name FROM customers c WHERE EXISTS (SELECT 1 FROM orders WHERE customer = c.id LIMIT 1)",
         "SELECT name, n FROM customers LEFT JOIN
          (SELECT customer, count(*) AS n FROM orders GROUP BY customer) s ON customer = id",
+        "SELECT sum(CASE WHEN id < 0 THEN price ELSE 0 END), sum(coalesce(price, 0) * 2) FROM orders",
+        "SELECT id, n FROM (SELECT id, CASE WHEN id > 2 THEN 1.50 ELSE 0 END AS n FROM customers UNION ALL SELECT 0, 2.5) s",
+        "SELECT id, id IN (SELECT customer FROM orders) FROM customers",
+        "SELECT id FROM customers WHERE id NOT IN (SELECT customer FROM orders)",
+        "SELECT id FROM customers WHERE id NOT IN (SELECT customer FROM orders WHERE id % 500 > 0)",
+        "SELECT name FROM customers WHERE id IN (SELECT customer FROM orders ORDER BY id DESC LIMIT 2)",
+        "SELECT customer, note FROM orders UNION SELECT id, name FROM customers",
+        "SELECT customer FROM orders INTERSECT SELECT nullif(id, 9) FROM customers",
+        "SELECT customer FROM orders EXCEPT SELECT id FROM customers ORDER BY 1 DESC",
+        "(SELECT id FROM orders ORDER BY id LIMIT 2) UNION ALL (SELECT id FROM customers ORDER BY name LIMIT 1) ORDER BY 1",
+        "SELECT DISTINCT ON (customer) customer, id FROM orders ORDER BY customer, at DESC, id",
+        "SELECT DISTINCT count(*) FROM orders GROUP BY note",
+        "SELECT DISTINCT rank() OVER (ORDER BY customer DESC) FROM orders ORDER BY 1",
+        "WITH s AS (SELECT customer, avg(price) AS mean FROM orders GROUP BY 1) SELECT * FROM s WHERE mean >= (SELECT min(mean) FROM s)",
+        "WITH RECURSIVE n (i, t) AS (SELECT 1::int8, 'a' UNION ALL SELECT i * 1000, t || name FROM n, customers WHERE id = 1 AND i < 1e15) SELECT * FROM n",
+        "SELECT id, count(*) OVER () FROM orders ORDER BY at DESC, id LIMIT 8",
+        "SELECT customer, sum(count(*)) OVER (ORDER BY customer), lag(max(at)) OVER (ORDER BY customer) FROM orders GROUP BY 1 ORDER BY 1",
+        "SELECT customer, array_agg(DISTINCT note ORDER BY note DESC), string_agg(note, '-' ORDER BY at, id) FILTER (WHERE id < 50) FROM orders GROUP BY 1 ORDER BY 1",
+        "SELECT array_agg(1), stddev(price), mode() WITHIN GROUP (ORDER BY at) FROM orders WHERE id < 9 HAVING count(*) > 0",
+        "SELECT id FROM customers WHERE id IN (SELECT max(customer) OVER (ORDER BY id) FROM orders WHERE id < 3)",
+        "SELECT price / rank() OVER (ORDER BY at) FROM orders WHERE id < 9 OR id = 500 ORDER BY 1 LIMIT 4",
+        "SELECT id, row_number() OVER (PARTITION BY customer ORDER BY id DESC) FROM orders WHERE customer >= 0 LIMIT 3",
+        "SELECT count(*), count(*) OVER () FROM orders",
+        "SELECT sum(price) OVER (ORDER BY id) FROM orders WHERE id = 1 UNION ALL SELECT 1.5",
+        "SELECT json_agg(name) FROM customers WHERE id < 0",
         "SELECT EXISTS (SELECT 1 FROM orders WHERE id = 5), (SELECT count(*) FROM customers) + 1",
     ] {
         both.is_sent(sql).await;
@@ -566,15 +611,35 @@ async fn inexact_answers_are_not_given() {
     for (sql, reason) in [
         ("SELECT id FROM orders WHERE id * 1000000 > 0", "error 1690"),
         (
+            "SELECT id FROM orders WHERE price / customer > 1",
+            "error 1690",
+        ),
+        (
+            "SELECT array_agg(a.note) FROM orders a, orders b WHERE b.id < 200",
+            "a large group",
+        ),
+        (
+            "WITH RECURSIVE n (i) AS (SELECT id FROM customers UNION ALL SELECT i + 1 FROM n WHERE i < 2000) SELECT count(*) FROM n",
+            "",
+        ),
+        (
+            "SELECT * FROM (SELECT id FROM orders ORDER BY at) s",
+            "ORDER BY without LIMIT",
+        ),
+        (
+            "SELECT min(id) OVER (ROWS BETWEEN 1 FOLLOWING AND 2 FOLLOWING) FROM orders WHERE id = 1",
+            "a frame",
+        ),
+        (
             "SELECT (SELECT id FROM orders) FROM customers",
             "error 1242",
         ),
         (
-            "SELECT sum(CASE WHEN id < 0 THEN price ELSE 0 END) FROM orders",
+            "SELECT * FROM (SELECT greatest(price, 0) FROM orders) s",
             "numbers whose scale",
         ),
         (
-            "SELECT id FROM customers WHERE id NOT IN (SELECT customer FROM orders)",
+            "SELECT id FROM customers c WHERE id NOT IN (SELECT customer FROM orders WHERE id > c.id)",
             "IN or NOT IN",
         ),
     ] {
