@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
+use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::RANGE_LIMIT;
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
@@ -23,6 +24,7 @@ use pyql_source::engine::{
 };
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layouts, StoredColumn};
+use pyql_source::restore::Restore;
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_sqlite::existing::{column_type, programs, read_typed};
 use pyql_types::id::TableId;
@@ -301,9 +303,24 @@ impl Catalog for FileConnection {
     }
 
     async fn originals(&mut self, schema: &Schema) -> Result<BTreeMap<TableId, Original>> {
-        let tables: Vec<_> = schema.tables.values().cloned().collect();
-        self.with(move |connection| alter::original::read(connection, &tables))
+        let entries = self.syntax().own("source");
+        let schema = schema.clone();
+        self.with(move |connection| alter::original::read(connection, &entries, &schema))
             .await
+    }
+
+    async fn restore_losses(&mut self, restore: Restore<'_>) -> Result<Translation<Vec<Finding>>> {
+        let before = restore.before.clone();
+        let after = restore.after.clone();
+        self.with(move |connection| {
+            let restore = Restore {
+                before: &before,
+                after: &after,
+            };
+            let plan = alter::restore::Plan::new(connection, restore)?;
+            Ok(plan.map(|plan| plan.findings))
+        })
+        .await
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

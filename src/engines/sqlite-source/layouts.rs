@@ -65,6 +65,11 @@ impl Affinity {
     }
 }
 
+/// Whether a column with this declared type may keep the storage class of each value.
+pub(super) fn is_untyped(declared: &str) -> bool {
+    matches!(Affinity::of(declared), Affinity::Blob | Affinity::Any)
+}
+
 /// The [`Layout::shape`] of columns.
 fn shape(columns: &[ListedColumn]) -> u64 {
     let mut hash = Fingerprint::default();

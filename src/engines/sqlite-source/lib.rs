@@ -16,6 +16,7 @@ mod open_file;
 mod probes;
 mod query;
 mod spelling;
+mod storage;
 mod typing;
 mod values;
 

@@ -127,7 +127,7 @@ pub(super) fn ordinal(ty: &Type) -> Option<String> {
 }
 
 /// Whether the values of a type have several spellings.
-fn is_spelled(ty: &Type) -> bool {
+pub(super) fn is_spelled(ty: &Type) -> bool {
     *ty == Type::Bytea || ordinal(ty).is_some()
 }
 
@@ -152,6 +152,21 @@ pub(super) fn forget(
     let sql = format!("DELETE FROM {entries} WHERE name = ?1");
     connection
         .execute(&sql, [entry_name(table, column)])
+        .map(drop)
+}
+
+/// Gives a new column its form. The next survey compares its values, if that is needed.
+pub(super) fn set_form(
+    connection: &Connection,
+    entries: &str,
+    table: &Table,
+    column: &Column,
+    form: &str,
+) -> Result<()> {
+    let sql = format!("REPLACE INTO {entries} VALUES (?1, -1, ?2)");
+    let content = format!(";{form}");
+    connection
+        .execute(&sql, params![entry_name(table, column), content.as_bytes()])
         .map(drop)
 }
 
@@ -377,7 +392,8 @@ impl<'a> Spellings<'a> {
     }
 }
 
-fn is_written_alike(stored: ValueRef<'_>, column: &StoredColumn) -> bool {
+/// Whether pyql would store a value in the same class and spelling.
+pub(super) fn is_written_alike(stored: ValueRef<'_>, column: &StoredColumn) -> bool {
     let literal = match stored {
         ValueRef::Blob(_) => return column.ty == Type::Bytea && column.form != AS_TEXT,
         ValueRef::Text(_) if column.ty == Type::Bytea => return column.form == AS_TEXT,

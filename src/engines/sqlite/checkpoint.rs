@@ -14,7 +14,11 @@ use super::watch::FileWatch;
 /// The number of bytes written to the log after which it is moved into the
 /// file. It is so large that a page that is written repeatedly is copied only
 /// once.
-const CHECKPOINT_BYTES: u64 = 8 << 20;
+pub(super) const CHECKPOINT_BYTES: u64 = 8 << 20;
+
+/// The size of a checkpoint from which its pages are synced at once. SQLite leaves that to the
+/// checkpoint that reaches the end of the log. Under writes that is the writer's, so all writes wait.
+const SYNCED_BYTES_MIN: u64 = 32 << 20;
 
 /// A log smaller than this is not truncated while the disk is nearly full.
 const CUT_BYTES_MIN: u64 = 1 << 20;
@@ -67,10 +71,12 @@ impl Checkpointer {
     /// Runs a checkpoint if the log has grown enough. Readers and the writer
     /// can continue during it.
     pub fn run_if_due(&mut self) -> Result<(), StorageError> {
-        if self.retained_bytes() == 0 {
+        let retained = self.retained_bytes();
+        if retained == 0 {
             return Ok(());
         }
-        self.watch.move_pages(&self.connection)
+        let is_large = retained + threshold(CHECKPOINT_BYTES) >= threshold(SYNCED_BYTES_MIN);
+        self.watch.move_pages(&self.connection, is_large)
     }
 
     /// The bytes by which the log exceeds its usual size. Right after a checkpoint, open snapshots
@@ -85,7 +91,7 @@ impl Checkpointer {
         let log = std::fs::metadata(self.watch.log_path());
         let is_large = log.is_ok_and(|metadata| metadata.len() >= CUT_BYTES_MIN);
         if is_large || self.watch.log_pages().claimed_bytes() > 0 {
-            self.watch.move_pages(&self.connection)?;
+            self.watch.move_pages(&self.connection, false)?;
         }
         if is_large {
             self.watch.request_cut();

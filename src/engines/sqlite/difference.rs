@@ -21,10 +21,11 @@ use rusqlite::{Connection, Statement, params_from_iter};
 use super::background::Throttle;
 use super::{file, stored_schema};
 
-/// The maximum number of stored differences of one replica, and the maximum
-/// size of their texts in bytes.
-const SAVED_ROWS_MAX: usize = 1000;
-const SAVED_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of stored differences of one replica.
+pub const SAVED_ROWS_MAX: usize = 1000;
+
+/// The maximum size of their texts in bytes.
+pub const SAVED_BYTES_MAX: usize = 4 << 20;
 
 /// The share of one thread's time that the comparison uses, at low priority.
 const SHARE: f64 = 0.5;
@@ -153,22 +154,7 @@ impl DifferenceScan<'_> {
     }
 
     fn keep(&mut self, table: &Table, held: Option<&Row>, agreed: Option<&Row>) {
-        let printed = |row: &Row| print(table, row);
-        let held = held.map(printed);
-        let agreed = agreed.map(printed);
-        let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
-        let found = &mut self.found;
-        if found.rows.len() >= SAVED_ROWS_MAX || found.bytes + bytes > SAVED_BYTES_MAX {
-            found.more += 1;
-            return;
-        }
-        found.bytes += bytes;
-        found.rows.push(Difference {
-            noticed: self.noticed,
-            table: table.flat_name().into_owned(),
-            held,
-            agreed,
-        });
+        keep(&mut self.found, table, [held, agreed], self.noticed);
     }
 
     fn throttle(&mut self) {
@@ -177,6 +163,23 @@ impl DifferenceScan<'_> {
             self.pace.throttle();
         }
     }
+}
+
+/// Stores the replica's row and the agreed row, or only counts them if there is no room.
+pub fn keep(found: &mut DifferingRows, table: &Table, rows: [Option<&Row>; 2], noticed: i64) {
+    let [held, agreed] = rows.map(|row| row.map(|row| print(table, row)));
+    let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
+    if found.rows.len() >= SAVED_ROWS_MAX || found.bytes + bytes > SAVED_BYTES_MAX {
+        found.more += 1;
+        return;
+    }
+    found.bytes += bytes;
+    found.rows.push(Difference {
+        noticed,
+        table: table.flat_name().into_owned(),
+        held,
+        agreed,
+    });
 }
 
 fn are_identical((one, other): (&rusqlite::Row<'_>, &rusqlite::Row<'_>), table: &Table) -> bool {

@@ -8,12 +8,27 @@ use std::path::{Path, PathBuf};
 use pyql_base::runtime::SpaceClaim;
 use pyql_engine::copy::beside;
 
+use super::checkpoint::{CHECKPOINT_BYTES, threshold};
+
 /// The sizes of the header of a write-ahead log, and of that before each page.
 const HEADER_BYTES: u64 = 32;
 pub(super) const FRAME_HEADER_BYTES: u64 = 24;
 
 /// The number of new pages after which the claim is updated, which takes system calls.
 const CLAIM_EVERY: u64 = 64;
+
+/// The number of large commits in one log that are left to the separate checkpoints. More would
+/// keep the log from ever restarting.
+const LARGE_COMMITS_MAX: u32 = 3;
+
+/// The first commits of a log that each make a checkpoint due.
+#[derive(Default)]
+struct LargeCommits {
+    count: u32,
+    pages: u64,
+    /// The pages of the log up to the end of the last one.
+    end: u64,
+}
 
 pub(super) struct WalPages {
     database: PathBuf,
@@ -22,8 +37,7 @@ pub(super) struct WalPages {
     written: u64,
     /// The pages at the start that are known to be in the file.
     moved: u64,
-    /// The pages of the largest commit since the last checkpoint.
-    largest_commit: u64,
+    large: LargeCommits,
     /// `written` at the last update of the claim; `None` if the log may have restarted since.
     claimed_at: Option<u64>,
     claim: SpaceClaim,
@@ -36,7 +50,7 @@ impl WalPages {
             page_bytes,
             written: 0,
             moved: 0,
-            largest_commit: 0,
+            large: LargeCommits::default(),
             claimed_at: None,
             claim: SpaceClaim::default(),
         }
@@ -46,9 +60,13 @@ impl WalPages {
         self.written
     }
 
-    /// All pages but those of one commit that no checkpoint has had a chance to move.
+    /// All pages, without those of large commits until a checkpoint has moved them.
     pub(super) fn accumulated(&self) -> u64 {
-        self.written - self.largest_commit
+        if self.moved < self.large.end {
+            self.written - self.large.pages
+        } else {
+            self.written
+        }
     }
 
     /// The number of pages that a checkpoint has yet to move into the file.
@@ -65,9 +83,16 @@ impl WalPages {
         if written < self.written.max(self.moved) {
             // The writer has restarted the log from its beginning.
             (self.moved, self.claimed_at) = (0, None);
-            (self.written, self.largest_commit) = (0, 0);
+            (self.written, self.large) = (0, LargeCommits::default());
         }
-        self.largest_commit = self.largest_commit.max(written - self.written);
+        let pages = written - self.written;
+        if pages * self.page_bytes >= threshold(CHECKPOINT_BYTES)
+            && self.large.count < LARGE_COMMITS_MAX
+        {
+            self.large.count += 1;
+            self.large.pages += pages;
+            self.large.end = written;
+        }
         self.written = written;
         if self
             .claimed_at
@@ -79,7 +104,7 @@ impl WalPages {
     }
 
     pub(super) fn note_checkpoint(&mut self, moved: u64) {
-        (self.moved, self.claimed_at, self.largest_commit) = (moved, None, 0);
+        (self.moved, self.claimed_at) = (moved, None);
         self.claim.set(self.growth().unwrap_or(0));
     }
 
@@ -102,6 +127,24 @@ mod tests {
 
     use crate::checkpoint::Checkpointer;
     use crate::writer::Writer;
+
+    #[test]
+    fn a_few_large_commits_are_left_to_the_checkpointer() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("r.db");
+        let writer = Writer::open(&path, Index(0)).unwrap();
+        let mut checkpointer = Checkpointer::open(&path, writer.watch()).unwrap();
+        writer.sql("CREATE TABLE t (a)").unwrap();
+        for _ in 0..2 {
+            for is_too_many in [false, false, false, true] {
+                let large = "INSERT INTO t VALUES (zeroblob(1 << 20))";
+                writer.sql(large).unwrap();
+                assert_eq!(writer.must_bound_log(), is_too_many);
+            }
+            checkpointer.run_if_due().unwrap();
+            writer.sql("INSERT INTO t VALUES (1)").unwrap();
+        }
+    }
 
     #[test]
     fn new_rows_claim_space_until_their_checkpoint_and_changed_ones_do_not() {

@@ -141,10 +141,19 @@ impl FileWatch {
     }
 
     /// Moves the pages that no reader still needs in the log, unless another checkpoint is running.
-    pub(super) fn move_pages(&self, connection: &Connection) -> Result<(), StorageError> {
+    /// With `syncs`, they are synced even if they are not all pages of the log.
+    pub(super) fn move_pages(
+        &self,
+        connection: &Connection,
+        syncs: bool,
+    ) -> Result<(), StorageError> {
         let moved: Option<i64> = self.checkpoint(|| {
             let sql = "PRAGMA wal_checkpoint(PASSIVE)";
-            Ok(connection.query_row(sql, [], |row| row.get(2))?)
+            let moved = connection.query_row(sql, [], |row| row.get(2))?;
+            if syncs {
+                pyql_vfs::sync_database(connection)?;
+            }
+            Ok(moved)
         })?;
         if let Some(moved) = moved {
             self.log_pages()

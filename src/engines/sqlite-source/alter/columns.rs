@@ -34,12 +34,20 @@ impl TableEditor<'_> {
         self.alter(&format!("ADD {}", self.new.declared(column)?))
     }
 
-    /// Adds a column that is generated, or has the value `fill` in all rows.
-    pub(super) fn add_column(&mut self, column: &Column, fill: &Value) -> Result<()> {
-        let definition = self.new.column(column)?;
+    /// Adds a column that is generated, or has the value `fill` in all rows. SQLite gives the rows the
+    /// default, so `fill` takes the place of any other default. Returns whether it has.
+    pub(super) fn add_column(&mut self, column: &Column, fill: &Value) -> Result<bool> {
+        let mut definition = self.new.column(column)?;
         if column.generated.is_some() {
             self.sql.add_column(&definition);
-            return self.rebuild();
+            return self.rebuild().map(|()| false);
+        }
+        let mut is_replaced = false;
+        if !fill.is_null() {
+            let constant = self.new.constant_default(column, fill)?;
+            is_replaced = self.new.default(column)?.as_ref() != Some(&constant);
+            let not_null = if column.not_null { " NOT NULL" } else { "" };
+            definition = format!("{}{not_null} {constant}", self.new.declared(column)?);
         }
         self.alter(&format!("ADD {definition}"))?;
 
@@ -54,7 +62,7 @@ impl TableEditor<'_> {
                 self.layout.name
             ))?;
         }
-        Ok(())
+        Ok(is_replaced)
     }
 
     pub(super) fn drop_column(&mut self, id: ColumnId) -> Result<()> {

@@ -21,6 +21,15 @@ const SECOND_BYTES: usize = 19;
 /// The length of the SQL for a time up to which months are added to it. That triples the length.
 const REPEATED_BYTES_MAX: usize = 1000;
 
+fn clause(value: &str) -> String {
+    // Only a literal needs no parentheses.
+    if value.contains('(') || value.starts_with("CASE") {
+        format!("DEFAULT ({value})")
+    } else {
+        format!("DEFAULT {value}")
+    }
+}
+
 impl Definitions<'_> {
     /// The DEFAULT clause of a column. A numbered column has none.
     pub(super) fn default(&self, column: &Column) -> Translation<Option<String>> {
@@ -40,12 +49,14 @@ impl Definitions<'_> {
             None if is_time(&column.ty) => formatted(&self.moment(bound)?, &stored),
             None => self.assigned(bound, column),
         })?;
-        // Only a literal needs no parentheses.
-        Ok(Some(if value.contains('(') || value.starts_with("CASE") {
-            format!("DEFAULT ({value})")
-        } else {
-            format!("DEFAULT {value}")
-        }))
+        Ok(Some(clause(&value)))
+    }
+
+    /// The DEFAULT clause that gives a column this value.
+    pub(super) fn constant_default(&self, column: &Column, value: &Value) -> Translation<String> {
+        let literal = plain_literal(&self.stored(column), value);
+        let literal = literal.ok_or_else(|| format!("this value for column {}", column.name))?;
+        Ok(clause(&literal))
     }
 
     /// Translates a time that depends on the clock to the arguments of SQLite's date functions.

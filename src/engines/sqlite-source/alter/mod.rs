@@ -10,6 +10,7 @@ mod definitions;
 mod expression;
 pub(crate) mod original;
 mod rebuild;
+pub(crate) mod restore;
 mod retype;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_engine::StorageError;
 use pyql_source::engine::{SchemaStep, Translation, untranslatable};
+use pyql_source::restore::Restore;
 use pyql_sqlite::existing::programs;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::quote;
@@ -105,8 +107,10 @@ pub(super) fn check(step: SchemaStep<'_>) -> Translation<()> {
     };
     let new = Definitions::new(step.after, table);
     match step.change {
-        SchemaChange::CreateTable(_) if step.original().is_some() => Ok(()),
-        SchemaChange::CreateTable(_) => new.create_table().map(drop),
+        SchemaChange::CreateTable(_) => match step.original() {
+            Some(saved) => original::check(&table.name, saved),
+            None => new.create_table().map(drop),
+        },
         SchemaChange::AddColumn { column, .. } => new.column(column).map(drop),
         SchemaChange::SetDefault { column, .. } => new.default(new.find(*column)?).map(drop),
         SchemaChange::SetGenerated { column, .. } => new.generated(new.find(*column)?).map(drop),
@@ -127,10 +131,12 @@ const NO_STATEMENT: &str = "this change of a table, for which SQLite has no stat
 /// What the schema changes of a transaction have left for its end.
 #[derive(Default)]
 pub(super) struct Migration {
-    /// The new columns that the transaction fills, and that lack their default and NOT NULL so far.
+    /// The new columns that are not filled by their default, and lack it so far. They may also lack NOT NULL.
     unfilled: Vec<(TableId, ColumnId)>,
     /// Which of the owner's objects have worked before the first change that takes a name away.
     dependents: Option<probes::Outcomes>,
+    /// Empty unless the transaction is a restore.
+    restore: restore::Plan,
 }
 
 impl Migration {
@@ -141,15 +147,26 @@ impl Migration {
         entries: &str,
         step: SchemaStep<'_>,
     ) -> Result<()> {
+        if step.after.is_restoring() && !step.before.is_restoring() {
+            let restore = Restore {
+                before: step.before,
+                after: step.end,
+            };
+            self.restore = restore::Plan::new(connection, restore).map_err(Refusal)??;
+            self.restore.begin(connection).map_err(Refusal)?;
+        }
         let Some(table) = changed_table(step)? else {
             return Ok(());
         };
         let Some(old) = step.before.table(table.id) else {
-            if let Some(saved) = step.original() {
-                return original::create(connection, table, saved);
+            match step.original() {
+                Some(saved) => original::create(connection, entries, table, saved)?,
+                None => {
+                    let sql = Definitions::new(step.after, table).create_table()?;
+                    connection.execute_batch(&sql)?;
+                }
             }
-            let sql = Definitions::new(step.after, table).create_table()?;
-            return Ok(connection.execute_batch(&sql)?);
+            return self.restore.attach(connection, table).map_err(Refusal);
         };
 
         drop_trigger_copies(connection)?;
@@ -185,10 +202,11 @@ impl Migration {
                 editor.free_name(&column.name)?;
                 if fill.is_null() && (column.default.is_some() || column.identity.is_some()) {
                     self.unfilled.push((*table, column.id));
-                    editor.add_unfilled(column)
-                } else {
-                    editor.add_column(column, fill)
+                    editor.add_unfilled(column)?;
+                } else if editor.add_column(column, fill)? {
+                    self.unfilled.push((*table, column.id));
                 }
+                Ok(())
             }
             Change::DropColumn { column, .. } => editor.drop_column(*column),
             Change::SetType { column, using, .. } => editor.set_type(*column, using, step),
@@ -239,6 +257,7 @@ impl Migration {
                 copy_active_triggers(connection).map_err(Refusal)?;
             }
         }
+        self.restore.end(connection).map_err(Refusal)?;
         let Some(before) = self.dependents else {
             return Ok(());
         };

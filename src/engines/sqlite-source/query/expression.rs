@@ -1,19 +1,21 @@
 //! Translates expressions, and finds the conditions that an index can serve.
 
 use pyql_expression::coerce::is_relabel;
-use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
-use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
-use pyql_expression::function::Intrinsic;
-use pyql_expression::query::{Body, RelationId};
+use pyql_expression::evaluate::{is_evaluable, walk};
+use pyql_expression::expression::{Expression, ExpressionKind as Kind};
+use pyql_expression::function::FunctionRef;
+use pyql_expression::query::{Query, RelationId, Select};
 use pyql_expression::visit;
-use pyql_plan::point::{comparable, is_fixed};
+use pyql_plan::point::comparable;
 use pyql_plan::pushdown::add_terms;
 use pyql_source::layout::PLAIN;
 use pyql_types::fetch::Comparison;
 use pyql_types::{Type, Value};
+use pyql_unparser::walk::{exists, is_one_group, select_of, subquery};
+use pyql_unparser::{Dialect, Result, refuse};
 
 use super::FUNCTION;
-use super::select::{Term, Translated, Translator, refuse};
+use super::select::{Term, Translator};
 use crate::connection::SYNTAX;
 use crate::values::{ENCODED, literal};
 
@@ -46,17 +48,17 @@ pub(super) fn is_native(ty: &Type) -> bool {
 }
 
 /// Whether SQLite has the values as numbers, whether they are stored or computed.
-fn is_integer(ty: &Type) -> bool {
+pub(super) fn is_integer(ty: &Type) -> bool {
     is_native(ty) && *ty != Type::Bool
 }
 
 /// Whether the term is a column that SQLite stores as text.
-fn is_plain_text(term: &Term) -> bool {
+pub(super) fn is_plain_text(term: &Term) -> bool {
     matches!(term.ty, Type::Text | Type::Varchar(_)) && term.compared == Some(PLAIN)
 }
 
 /// The term for SQL that returns an integer, or else a value in the form [`ENCODED`].
-fn computed(sql: String, ty: &Type) -> Term {
+pub(super) fn computed(sql: String, ty: &Type) -> Term {
     Term {
         name: sql,
         form: ENCODED.to_owned(),
@@ -65,28 +67,28 @@ fn computed(sql: String, ty: &Type) -> Term {
     }
 }
 
+/// The SQL that calls one of pyql's functions for the computation or aggregate with this number.
+pub(super) fn call(function: &str, number: usize, arguments: &[Term]) -> String {
+    let list = arguments.iter().flat_map(|term| [", ", term.name.as_str()]);
+    format!("{function}({number}{})", list.collect::<String>())
+}
+
 /// Whether only SQLite can supply the value.
 fn is_supplied(expression: &Expression) -> bool {
     visit::subquery(expression).is_some()
         || matches!(
             expression.kind,
-            Kind::Column { .. } | Kind::Aggregate(_) | Kind::Grouping(_)
+            Kind::Column { .. } | Kind::Aggregate(_) | Kind::Window(_) | Kind::Grouping(_)
         )
 }
 
 impl Translator<'_> {
-    /// The value of an expression, if it is the same for all rows and does not fail.
-    pub(super) fn fixed(&self, expression: &Expression) -> Option<Value> {
-        let value = || evaluate(expression, self.call.parameters, self.call.context).ok();
-        is_fixed(expression).then(value)?
-    }
-
     /// Translates an expression. A truth value becomes 0 or 1, however it is stored.
-    pub(super) fn term(&mut self, expression: &Expression) -> Translated<Term> {
+    pub(super) fn term(&mut self, expression: &Expression) -> Result<Term> {
         self.term_as(expression, Output::Value)
     }
 
-    pub(super) fn term_as(&mut self, expression: &Expression, output: Output) -> Translated<Term> {
+    pub(super) fn term_as(&mut self, expression: &Expression, output: Output) -> Result<Term> {
         let ty = &expression.ty;
         let is_ready = is_integer(ty) || (output == Output::Value && *ty != Type::Bool);
         if is_ready && is_supplied(expression) {
@@ -94,29 +96,42 @@ impl Translator<'_> {
         }
         let mut own = expression.clone();
         let mut arguments = Vec::new();
-        self.extract(&mut own, &mut arguments)?;
-        if !is_evaluable(&own) {
-            return refuse("a window or a function that returns a set");
-        }
-        let list: String = arguments
-            .iter()
-            .flat_map(|argument| [", ", argument.name.as_str()])
-            .collect();
-        let sql = format!("{FUNCTION}({}{list})", self.computations.len());
+        self.supply(&mut own, &mut arguments)?;
+        Ok(self.computation(own, arguments, output))
+    }
+
+    /// Calls [`FUNCTION`] for an expression over [`ARGUMENTS`].
+    pub(super) fn computation(
+        &mut self,
+        expression: Expression,
+        arguments: Vec<Term>,
+        output: Output,
+    ) -> Term {
+        let sql = call(FUNCTION, self.computations.len(), &arguments);
+        let term = computed(sql, &expression.ty);
         self.computations.push(Computation {
-            expression: own,
+            expression,
             arguments,
             output,
         });
-        Ok(computed(sql, ty))
+        term
     }
 
-    /// Replaces the parts that SQLite supplies by columns of [`ARGUMENTS`].
-    fn extract(
+    /// Replaces the parts that SQLite supplies by columns of [`ARGUMENTS`]. Fails unless the rest can
+    /// be evaluated, with the same result whenever SQLite asks.
+    pub(super) fn supply(
         &mut self,
         expression: &mut Expression,
         arguments: &mut Vec<Term>,
-    ) -> Translated<()> {
+    ) -> Result<()> {
+        self.extract(expression, arguments)?;
+        if !is_evaluable(expression) || visit::is_volatile(expression) {
+            return refuse("a function that is volatile or returns a set");
+        }
+        Ok(())
+    }
+
+    fn extract(&mut self, expression: &mut Expression, arguments: &mut Vec<Term>) -> Result<()> {
         if is_supplied(expression) {
             arguments.push(self.supplied(expression)?);
             *expression = Expression::column(ARGUMENTS, arguments.len() - 1, expression.ty.clone());
@@ -131,85 +146,76 @@ impl Translator<'_> {
         outcome
     }
 
-    fn supplied(&mut self, expression: &Expression) -> Translated<Term> {
-        self.has_subquery |= visit::subquery(expression).is_some();
-        let not = |negated: &bool| if *negated { "NOT " } else { "" };
+    fn supplied(&mut self, expression: &Expression) -> Result<Term> {
         let sql = match &expression.kind {
             Kind::Column { .. } => {
                 let column = self.column(expression).cloned();
                 return column
                     .map_or_else(|| refuse("a column that the replica does not store"), Ok);
             }
-            Kind::Aggregate(call) => self.aggregate(call)?,
+            Kind::Aggregate(call) => self.aggregate(call, &expression.ty, None)?,
+            Kind::Window(window) => return self.window(window, &expression.ty),
             Kind::Exists { query, negated } => {
-                format!(
-                    "({}EXISTS ({}))",
-                    not(negated),
-                    self.query(query, Output::Value)?.0
-                )
+                let not = if *negated { "NOT " } else { "" };
+                format!("({not}EXISTS {})", exists(self, query)?)
             }
-            Kind::Scalar(query) => {
-                // SQLite would take the first of several rows instead of failing.
-                let has_one_row = self.row_count(query.limit.as_ref())? == Some(1)
-                    || matches!(&query.body, Body::Select(select) if select.grouped && select.group_by.is_empty());
-                let (sql, mut columns) = self.query(query, Output::Value)?;
-                return match columns.pop() {
-                    Some(column) if has_one_row => Ok(Term {
-                        name: format!("({sql})"),
-                        ..column
-                    }),
-                    _ => refuse("a subquery that may return several rows"),
-                };
-            }
+            Kind::Scalar(query) => return self.scalar(query),
             Kind::AnyQuery {
                 operands,
                 query,
                 operators,
                 all,
-            } => {
-                let symbol = Some(if *all { "<>" } else { "=" });
-                let key = match (&operands[..], &query.columns[..], &operators[..]) {
-                    ([operand], [column], [equal])
-                        if equal.operator == symbol && is_alike(&operand.ty, &column.ty) =>
-                    {
-                        self.term_as(operand, Output::Key)?.name
-                    }
-                    _ => return refuse("ANY or ALL of this form"),
-                };
-                format!(
-                    "({key} {}IN ({}))",
-                    not(all),
-                    self.query(query, Output::Key)?.0
-                )
-            }
+            } => self.membership(operands, query, operators, *all)?,
             _ => return refuse("ARRAY over a subquery, or GROUPING"),
         };
         Ok(computed(sql, &expression.ty))
     }
 
-    fn aggregate(&mut self, call: &Aggregate) -> Translated {
-        let function = &call.function;
-        let (name, argument) = match (function.intrinsic, &call.arguments[..]) {
-            (Some(Intrinsic::Count), []) => ("count", "*".to_owned()),
-            (Some(Intrinsic::Count), [only]) if call.distinct => ("count", self.sort_key(only)?),
-            (Some(Intrinsic::Count), [only]) => ("count", self.term(only)?.name),
-            (Some(Intrinsic::Sum), [only]) if is_integer(&only.ty) => {
-                ("sum", self.term(only)?.name)
-            }
-            (Some(Intrinsic::Min), [only]) => {
-                ("min", self.term_as(only, Output::SortedValue)?.name)
-            }
-            (Some(Intrinsic::Max), [only]) => {
-                ("max", self.term_as(only, Output::SortedValue)?.name)
-            }
-            _ => return refuse(&format!("aggregate {}", function.name)),
+    fn scalar(&mut self, query: &Query) -> Result<Term> {
+        let column = |translator: &mut Self, value: &Expression, _: &Select| translator.term(value);
+        let (clauses, mut columns) = subquery(self, query, false, column)?;
+        let Some(column) = columns.pop() else {
+            return refuse("a subquery without columns");
         };
-        let distinct = if call.distinct { "DISTINCT " } else { "" };
-        let mut sql = format!("{name}({distinct}{argument})");
-        if let Some(filter) = &call.filter {
-            sql += &format!(" FILTER (WHERE {})", self.term(filter)?.name);
+        let mut name = clauses.subquery(self, &[column.name]);
+        if !is_one_group(select_of(query)?.0) && !clauses.is_limited_to_one() {
+            // SQLite would take the first of several rows. No computation has a negative number.
+            name = format!("(SELECT iif(count(*) > 1, {FUNCTION}(-count(*)), c0) FROM {name})");
+            self.can_fail = true;
         }
-        Ok(sql)
+        Ok(Term { name, ..column })
+    }
+
+    /// Translates IN or NOT IN with a subquery.
+    fn membership(
+        &mut self,
+        operands: &[Expression],
+        query: &Query,
+        operators: &[FunctionRef],
+        all: bool,
+    ) -> Result {
+        let symbol = Some(if all { "<>" } else { "=" });
+        let mut pairs = operands.iter().zip(&query.columns);
+        if operands.len() != query.columns.len()
+            || operators.iter().any(|equal| equal.operator != symbol)
+            || !pairs.all(|(operand, column)| is_alike(&operand.ty, &column.ty))
+        {
+            return refuse("ANY or ALL of this form");
+        }
+        let keys = operands
+            .iter()
+            .map(|operand| Ok(self.term_as(operand, Output::Key)?.name));
+        let keys = keys.collect::<Result<Vec<_>>>()?.join(", ");
+        let column = |translator: &mut Self, value: &Expression, _: &Select| {
+            translator.term_as(value, Output::Key)
+        };
+        let (clauses, columns) = subquery(self, query, true, column)?;
+        let list: Vec<_> = columns.into_iter().map(|column| column.name).collect();
+        let not = if all { "NOT " } else { "" };
+        Ok(format!(
+            "(({keys}) {not}IN {})",
+            clauses.subquery(self, &list)
+        ))
     }
 
     /// The term of a column, also behind a cast that keeps its values.
@@ -224,7 +230,7 @@ impl Translator<'_> {
     }
 
     /// The SQL by which rows are sorted or grouped.
-    pub(super) fn sort_key(&mut self, expression: &Expression) -> Translated {
+    pub(super) fn key(&mut self, expression: &Expression) -> Result {
         if let Some(column) = self
             .column(expression)
             .filter(|column| is_plain_text(column))
@@ -238,7 +244,7 @@ impl Translator<'_> {
     }
 
     /// Translates WHERE or ON.
-    pub(super) fn condition(&mut self, all: &Expression) -> Translated {
+    pub(super) fn filter(&mut self, all: &Expression) -> Result {
         let mut terms = Vec::new();
         let mut parts = Vec::new();
         add_terms(all, &mut terms);
@@ -366,7 +372,10 @@ impl Translator<'_> {
         match self.column(other) {
             _ if !is_alike(&column.ty, &other.ty) => None,
             Some(other) => {
-                (is_integer(&other.ty) || is_plain_text(other)).then(|| other.name.clone())
+                let is_same =
+                    is_searchable(other) && other.ty == column.ty && other.form == column.form;
+                (is_integer(&other.ty) || is_plain_text(other) || is_same)
+                    .then(|| other.name.clone())
             }
             None => literal(column, &self.fixed(other)?),
         }

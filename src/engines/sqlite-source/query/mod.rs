@@ -4,9 +4,9 @@
 //! plain texts itself. For all other expressions it calls [`FUNCTION`], which converts the stored
 //! values as the import does, and evaluates the expression as a node does.
 //!
-//! Not handled: WITH, set operations, windows, and aggregates other than `count`, `min`, `max` and
-//! the `sum` of integers. The rows of such queries are fetched.
+//! [`pyql_unparser`] walks over the clauses, and [`select`] is its dialect.
 
+mod aggregate;
 mod expression;
 mod select;
 
@@ -15,9 +15,9 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::try_unfold;
 use parking_lot::Mutex;
-use pyql_base::error::Error;
 use pyql_db_server::query::{
     Cancellation, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Untranslatable,
+    held_back,
 };
 use pyql_engine::StorageError;
 use pyql_expression::context::Context;
@@ -25,13 +25,14 @@ use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, Reading};
 use pyql_source::layout::{Layouts, StoredColumn};
-use pyql_types::{Row, Value, ordered};
+use pyql_types::{Row, Type, Value, ordered};
 use rusqlite::functions::{self, FunctionFlags};
 use rusqlite::types::Value as Stored;
 use rusqlite::{Connection, InterruptHandle};
 
+use self::aggregate::{AGGREGATE, AggregateCall, Aggregator};
 use self::expression::{ARGUMENTS, Computation, Output, is_native};
-use self::select::Translator;
+use self::select::{Term, Translator};
 use crate::connection::{FileConnection, SYNTAX, storage_error};
 use crate::values;
 
@@ -49,12 +50,16 @@ pub(crate) struct ReaderState {
 /// The part of a translated query that runs outside of SQLite.
 struct Program {
     computations: Vec<Computation>,
+    aggregates: Vec<AggregateCall>,
     columns: Arc<[StoredColumn]>,
     parameters: Row,
     context: Context,
     /// Whether SQLite may evaluate a part that a node would skip, such as a subquery in CASE.
     is_eager: bool,
-    error: Mutex<Option<Error>>,
+    /// Whether the query may be refused after its first row.
+    can_fail: bool,
+    /// The first failure of a call from SQLite.
+    error: Mutex<Option<QueryFailure>>,
 }
 
 struct Interrupt(Arc<InterruptHandle>);
@@ -70,43 +75,70 @@ impl ReaderState {
 }
 
 impl Program {
-    /// Answers a call of [`FUNCTION`]; `None` fails the query.
-    fn compute(&self, call: &functions::Context<'_>) -> Option<Stored> {
-        let count = call.len().checked_sub(1)?;
-        let computation = self.computations.get(call.get::<u32>(0).ok()? as usize)?;
-        let arguments = (1..=count).zip(&computation.arguments);
-        let row = arguments
-            .map(|(at, argument)| values::decode(call.get_raw(at), &argument.ty, &argument.form));
-        let row: Row = row.collect::<Option<_>>()?;
-        let scope = RowScope {
+    /// Answers a call of [`FUNCTION`].
+    fn compute(&self, call: &functions::Context<'_>) -> Result<Stored, QueryFailure> {
+        let number = call.get::<u32>(0).ok();
+        let computation = number.and_then(|number| self.computations.get(number as usize));
+        let Computation {
+            expression,
+            arguments,
+            output,
+        } = computation.ok_or_else(unexpected)?;
+        let row = supplied(call, arguments)?;
+        let value = evaluate(expression, &self.scope(&row), &self.context);
+        Ok(stored(
+            &value.map_err(QueryFailure::Statement)?,
+            &expression.ty,
+            *output,
+        ))
+    }
+
+    fn scope<'a>(&'a self, row: &'a [Value]) -> RowScope<'a> {
+        RowScope {
             relation: ARGUMENTS,
-            row: &row,
+            row,
             parameters: &self.parameters,
-        };
-        let value = evaluate(&computation.expression, &scope, &self.context);
-        let value = value
-            .map_err(|error| *self.error.lock() = Some(error))
-            .ok()?;
-        Some(match (&value, computation.output) {
-            (Value::Null, _) => Stored::Null,
-            (Value::Bool(truth), _) => Stored::Integer(i64::from(*truth)),
-            (Value::Int(number), _) if is_native(&computation.expression.ty) => {
-                Stored::Integer(*number)
-            }
-            (_, Output::Value) => Stored::Blob(values::encoded(Vec::new(), &value)),
-            (_, Output::Key) => Stored::Blob(ordered::encode([&value])),
-            (_, Output::SortedValue) => {
-                Stored::Blob(values::encoded(ordered::encode([&value]), &value))
-            }
+        }
+    }
+
+    /// Keeps a failure for [`Program::failure`], since SQLite passes on only a message.
+    fn report<T>(&self, outcome: Result<T, QueryFailure>) -> rusqlite::Result<T> {
+        outcome.map_err(|failure| {
+            self.error.lock().get_or_insert(failure);
+            rusqlite::Error::InvalidQuery
         })
     }
 
     /// If the file itself has failed, fetching the rows reports that.
     fn failure(&self) -> QueryFailure {
         match self.error.lock().take() {
-            Some(error) if !self.is_eager => QueryFailure::Statement(error),
-            _ => Untranslatable("an error in SQLite".to_owned()).into(),
+            Some(QueryFailure::Statement(_)) if self.is_eager => unexpected(),
+            Some(failure) => failure,
+            None => unexpected(),
         }
+    }
+}
+
+fn unexpected() -> QueryFailure {
+    Untranslatable("an error in SQLite".to_owned()).into()
+}
+
+/// Reads the arguments of a call from SQLite, which follow a number.
+fn supplied(call: &functions::Context<'_>, terms: &[Term]) -> Result<Row, QueryFailure> {
+    let row = (1..call.len()).zip(terms);
+    let row = row.map(|(at, term)| values::decode(call.get_raw(at), &term.ty, &term.form));
+    row.collect::<Option<_>>().ok_or_else(unexpected)
+}
+
+/// Gives SQLite a computed value.
+fn stored(value: &Value, ty: &Type, output: Output) -> Stored {
+    match (value, output) {
+        (Value::Null, _) => Stored::Null,
+        (Value::Bool(truth), _) => Stored::Integer(i64::from(*truth)),
+        (Value::Int(number), _) if is_native(ty) => Stored::Integer(*number),
+        (_, Output::Value) => Stored::Blob(values::encoded(Vec::new(), value)),
+        (_, Output::Key) => Stored::Blob(ordered::encode([value])),
+        (_, Output::SortedValue) => Stored::Blob(values::encoded(ordered::encode([value]), value)),
     }
 }
 
@@ -144,13 +176,18 @@ impl Reading for FileConnection {
 impl Pushdown for FileConnection {
     async fn translate(&mut self, call: QueryCall<'_>) -> Result<PushdownQuery, QueryFailure> {
         let mut translator = Translator::new(call, &self.reader.layouts);
-        let (text, columns) = translator.query(call.query, Output::Value)?;
+        let (text, columns) = translator.statement()?;
+        let is_eager = translator.walk.has_subquery;
+        // The error of an eager query is a refusal, see `Program::failure`.
+        let can_fail = translator.can_fail || is_eager && !translator.computations.is_empty();
         self.reader.program = Some(Arc::new(Program {
             computations: translator.computations,
+            aggregates: translator.aggregates,
             columns: columns.into(),
             parameters: call.parameters.to_vec(),
             context: call.context.over(&call.context.schema),
-            is_eager: translator.has_subquery,
+            is_eager,
+            can_fail,
             error: Mutex::default(),
         }));
         Ok(PushdownQuery {
@@ -173,25 +210,35 @@ impl Pushdown for FileConnection {
         let program = program.ok_or_else(|| StorageError::failed("no query was translated"))?;
         let called = Arc::downgrade(&program);
         let compute = move |call: &mut functions::Context<'_>| {
-            let value = called.upgrade().and_then(|program| program.compute(call));
-            value.ok_or(rusqlite::Error::InvalidQuery)
+            let program = called.upgrade().ok_or(rusqlite::Error::InvalidQuery)?;
+            program.report(program.compute(call))
         };
         let flags = FunctionFlags::SQLITE_UTF8
             | FunctionFlags::SQLITE_DETERMINISTIC
             | FunctionFlags::SQLITE_DIRECTONLY;
+        let aggregator =
+            (!program.aggregates.is_empty()).then(|| Aggregator(Arc::downgrade(&program)));
         self.with(move |connection| {
+            if let Some(aggregator) = aggregator {
+                let created = connection.create_window_function(AGGREGATE, -1, flags, aggregator);
+                created.map_err(storage_error)?;
+            }
             connection
                 .create_scalar_function(FUNCTION, -1, flags, compute)
                 .map_err(storage_error)
         })
         .await?;
         Queries::open(self, &query.text, &program.columns).await?;
+        let can_fail = program.can_fail;
         let batches = try_unfold((self, program), |(connection, program)| async move {
             let rows = Queries::next(&mut *connection)
                 .await
                 .map_err(|_| program.failure())?;
             Ok::<_, QueryFailure>((!rows.is_empty()).then_some((rows, (connection, program))))
         });
+        if can_fail {
+            return held_back(batches.boxed()).await;
+        }
         Ok(batches.boxed())
     }
 

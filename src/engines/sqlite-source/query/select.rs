@@ -1,33 +1,35 @@
-//! Translates the clauses of a query.
+//! Answers what the walk over the clauses asks about SQLite.
 
 use std::collections::HashMap;
 
-use pyql_db_server::query::{QueryCall, Untranslatable};
+use pyql_catalog::schema::Table;
+use pyql_db_server::query::QueryCall;
+use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::Expression;
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
-use pyql_expression::visit;
-use pyql_parser::keywords::JoinKind;
+use pyql_expression::query::{RelationId, Select};
+use pyql_plan::point::is_fixed;
 use pyql_source::layout::{Layouts, StoredColumn};
 use pyql_types::Value;
+use pyql_unparser::walk::{self, Walk};
+use pyql_unparser::{Clause, Dialect, Result, SortTerm, refuse, simplify};
 
-use super::expression::{Computation, Output};
-
-pub(super) type Translated<T = String> = Result<T, Untranslatable>;
+use super::aggregate::AggregateCall;
+use super::expression::{ARGUMENTS, Computation, Output, is_plain_text};
+use crate::values::ENCODED;
 
 /// A translated expression. Its name is its SQL, and the rest says how its values are stored.
 pub(super) type Term = StoredColumn;
 
 pub(super) struct Translator<'a> {
-    pub(super) call: QueryCall<'a>,
+    call: QueryCall<'a>,
     layouts: &'a Layouts,
+    pub(super) walk: Walk<Term>,
     /// The columns of the items of FROM so far.
     pub(super) relations: HashMap<RelationId, Vec<Term>>,
     pub(super) computations: Vec<Computation>,
-    pub(super) has_subquery: bool,
-}
-
-pub(super) fn refuse<T>(construct: &str) -> Translated<T> {
-    Err(Untranslatable(construct.to_owned()))
+    pub(super) aggregates: Vec<AggregateCall>,
+    /// Whether the statement may be refused after its first row.
+    pub(super) can_fail: bool,
 }
 
 impl<'a> Translator<'a> {
@@ -35,159 +37,117 @@ impl<'a> Translator<'a> {
         Translator {
             call,
             layouts,
+            walk: Walk::default(),
             relations: HashMap::new(),
             computations: Vec::new(),
-            has_subquery: false,
+            aggregates: Vec::new(),
+            can_fail: false,
         }
     }
 
-    /// Returns the SQL of a query, and its columns.
-    pub(super) fn query(
-        &mut self,
-        query: &Query,
-        output: Output,
-    ) -> Translated<(String, Vec<Term>)> {
-        let select = match &query.body {
-            _ if !query.with.is_empty() => return refuse("WITH"),
-            _ if !query.locks.is_empty() => return refuse("a locking clause"),
-            Body::Select(select) => select,
-            _ => return refuse("VALUES or a set operation"),
-        };
-        let from = select.from.iter().map(|from_item| self.item(from_item));
-        let mut rest = clause("FROM", from.collect::<Translated<_>>()?);
-        if let Some(filter) = &select.filter {
-            rest += &format!(" WHERE {}", self.condition(filter)?);
+    /// Returns the SQL of the query, and its columns.
+    pub(super) fn statement(&mut self) -> Result<(String, Vec<Term>)> {
+        let query = &simplify(self.call.query)?;
+        let clauses = walk::outermost(self, query)?;
+        let (select, shown) = walk::select_of(query)?;
+        let columns = shown.iter().map(|value| self.term(value));
+        let columns: Vec<Term> = columns.collect::<Result<_>>()?;
+        let mut list: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
+        if walk::lacks_aggregate(select, shown) {
+            list.push("count(*)".to_owned());
         }
-        let shown = select
-            .projection
-            .get(..query.columns.len())
-            .unwrap_or(&select.projection);
-        rest += &self.groups(select, shown)?;
-        rest += &self.order(query, select)?;
-        if query.limit.is_some() || query.offset.is_some() {
-            let limit = self.row_count(query.limit.as_ref())?.unwrap_or(-1);
-            let offset = self.row_count(query.offset.as_ref())?.unwrap_or(0);
-            rest += &format!(" LIMIT {limit} OFFSET {offset}");
-        }
-        let columns = shown
-            .iter()
-            .map(|expression| self.term_as(expression, output));
-        let columns: Vec<Term> = columns.collect::<Translated<_>>()?;
-        let list = columns.iter().enumerate();
-        let mut list: Vec<_> = list
-            .map(|(at, column)| format!("{} AS c{at}", column.name))
-            .collect();
-        if list.is_empty() {
-            list.push("1".to_owned());
-        }
-        Ok((format!("SELECT {}{rest}", list.join(", ")), columns))
+        Ok((clauses.statement(self, &list), columns))
     }
 
-    fn item(&mut self, item: &From) -> Translated {
-        let (relation, sql, mut columns) = match item {
-            From::Table {
-                relation, table, ..
-            } => {
-                let Some(layout) = self.layouts.get(&table.id) else {
-                    return refuse("a table that the replica does not store");
-                };
-                (relation, layout.name.clone(), layout.columns.to_vec())
-            }
-            From::Subquery {
-                relation, query, ..
-            } => {
-                // SQLite drops an order without a limit, on which the outer query may rely.
-                let is_only_sorted = !query.order_by.is_empty() && query.limit.is_none();
-                if is_only_sorted || visit::depends_on_outside(query) {
-                    return refuse("a sorted or lateral subquery in FROM");
-                }
-                self.has_subquery = true;
-                let (sql, mut columns) = self.query(query, Output::Value)?;
-                for (at, column) in columns.iter_mut().enumerate() {
-                    column.name = format!("c{at}");
-                }
-                (relation, format!("({sql})"), columns)
-            }
-            From::Join {
-                kind,
-                left,
-                right,
-                on,
-            } => {
-                let word = match kind {
-                    _ if matches!(**right, From::Join { .. }) => return refuse("nested joins"),
-                    JoinKind::Cross | JoinKind::Inner => "JOIN",
-                    JoinKind::Left => "LEFT JOIN",
-                    JoinKind::Right | JoinKind::Full => return refuse("RIGHT or FULL JOIN"),
-                };
-                let left = self.item(left)?;
-                let right = self.item(right)?;
-                let on = on
-                    .as_ref()
-                    .map(|condition| self.condition(condition))
-                    .transpose()?;
-                return Ok(format!(
-                    "{left} {word} {right} ON {}",
-                    on.as_deref().unwrap_or("1")
-                ));
-            }
-            From::Common { .. } | From::Function { .. } => return refuse("a function in FROM"),
-        };
+    fn name_columns(&mut self, relation: RelationId, mut columns: Vec<Term>) {
         for column in &mut columns {
             column.name = format!("r{}.{}", relation.0, column.name);
         }
-        self.relations.insert(*relation, columns);
-        Ok(format!("{sql} AS r{}", relation.0))
-    }
-
-    /// Translates GROUP BY, HAVING and DISTINCT. Equal values may be stored differently, so rows are
-    /// grouped by keys, and SQLite takes the values from any row of a group.
-    fn groups(&mut self, select: &Select, shown: &[Expression]) -> Translated {
-        let keys = match &select.distinct {
-            Distinct::No => &select.group_by[..],
-            Distinct::Rows if !select.grouped => shown,
-            _ => return refuse("DISTINCT of this form"),
-        };
-        if select.grouped && keys.is_empty() && !shown.iter().any(visit::contains_aggregate) {
-            return refuse("a query with one group that selects no aggregate");
-        }
-        let keys = keys.iter().map(|key| self.sort_key(key));
-        let mut sql = clause("GROUP BY", keys.collect::<Translated<_>>()?);
-        if let Some(having) = &select.having {
-            sql += &format!(" HAVING {}", self.term(having)?.name);
-        }
-        Ok(sql)
-    }
-
-    fn order(&mut self, query: &Query, select: &Select) -> Translated {
-        let mut keys = Vec::with_capacity(query.order_by.len());
-        for key in &query.order_by {
-            let by = match &key.by {
-                SortBy::Expression(by) => Some(by),
-                SortBy::Column(position) => select.projection.get(*position),
-            };
-            let Some(by) = by else {
-                return refuse("a sort key outside of the select list");
-            };
-            let direction = if key.descending { "DESC" } else { "ASC" };
-            let nulls = if key.nulls_first { "FIRST" } else { "LAST" };
-            keys.push(format!("{} {direction} NULLS {nulls}", self.sort_key(by)?));
-        }
-        Ok(clause("ORDER BY", keys))
-    }
-
-    pub(super) fn row_count(&self, count: Option<&Expression>) -> Translated<Option<i64>> {
-        match count.map(|count| self.fixed(count)) {
-            None | Some(Some(Value::Null)) => Ok(None),
-            Some(Some(Value::Int(count @ 0..))) => Ok(Some(count)),
-            _ => refuse("LIMIT or OFFSET of this form"),
-        }
+        self.relations.insert(relation, columns);
     }
 }
 
-fn clause(keyword: &str, parts: Vec<String>) -> String {
-    if parts.is_empty() {
-        return String::new();
+impl Dialect for Translator<'_> {
+    type Term = Term;
+
+    const PLACES_NULLS: bool = true;
+    const CORRELATES_FROM: bool = true;
+    const RANDOM: &'static str = "random()";
+
+    fn walk(&mut self) -> &mut Walk<Term> {
+        &mut self.walk
     }
-    format!(" {keyword} {}", parts.join(", "))
+
+    fn fixed(&self, expression: &Expression) -> Option<Value> {
+        let value = || evaluate(expression, self.call.parameters, self.call.context).ok();
+        is_fixed(expression).then(value)?
+    }
+
+    fn table(&mut self, relation: RelationId, table: &Table) -> Result {
+        let Some(layout) = self.layouts.get(&table.id) else {
+            return refuse("a table that the replica does not store");
+        };
+        self.name_columns(relation, layout.columns.to_vec());
+        Ok(layout.name.clone())
+    }
+
+    fn no_table(&mut self, _: &Select) -> Result<Option<&'static str>> {
+        Ok(None)
+    }
+
+    fn define(&mut self, relation: RelationId, mut columns: Vec<Term>) {
+        for (at, column) in columns.iter_mut().enumerate() {
+            column.name = format!("c{at}");
+        }
+        self.name_columns(relation, columns);
+    }
+
+    fn derived_column(&mut self, value: &Expression, _: Option<&Select>) -> Result<Term> {
+        self.term(value)
+    }
+
+    fn selected(term: &Term) -> (&str, Option<&str>) {
+        (&term.name, None)
+    }
+
+    fn unite(&mut self, operands: &mut [Term]) -> Result<Term> {
+        if !operands.iter().all(is_plain_text) {
+            for term in operands.iter_mut() {
+                *term = self.widen(term.clone())?;
+            }
+        }
+        operands
+            .first()
+            .cloned()
+            .map_or_else(|| refuse("an empty list of rows"), Ok)
+    }
+
+    /// A computed value has no affinity, by which SQLite would convert those of another operand.
+    fn widen(&mut self, term: Term) -> Result<Term> {
+        if term.form == ENCODED && !term.ty.is_integer() {
+            return Ok(term);
+        }
+        let value = Expression::column(ARGUMENTS, 0, term.ty.clone());
+        Ok(self.computation(value, vec![term], Output::Value))
+    }
+
+    fn condition(&mut self, condition: &Expression, clause: Clause<'_>) -> Result {
+        match clause {
+            Clause::Having(_) => Ok(self.term(condition)?.name),
+            Clause::Filter | Clause::OuterJoin(_) => self.filter(condition),
+        }
+    }
+
+    /// Equal values may be stored differently. SQLite takes the values from any row of a group.
+    fn group_key(&mut self, key: &Expression) -> Result {
+        self.key(key)
+    }
+
+    fn sort_key(&mut self, key: &Expression, _: Option<&Select>) -> Result<SortTerm> {
+        Ok(SortTerm::new(self.key(key)?))
+    }
+
+    fn row_count(&mut self, count: i64) -> String {
+        count.to_string()
+    }
 }

@@ -69,21 +69,7 @@ impl DeferredUniques {
     /// Fails if two rows have one of the stored keys.
     pub(super) fn check(&self, database: &ApplyConnection) -> StepResult<()> {
         for (table, position, values) in &self.keys {
-            let unique = &table.uniques[*position];
-            let same: Vec<String> = columns(table, unique)
-                .iter()
-                .enumerate()
-                .map(|(number, column)| format!("{column} IS ?{}", number + 1))
-                .collect();
-            let sql = format!(
-                "SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET 1",
-                quote(&table.table.storage_name()),
-                same.join(" AND ")
-            );
-            let parameters = params_from_iter(values.iter().map(values::encode));
-            if database.first(&sql, parameters, |_| Ok(()))?.is_some() {
-                return Err(refused(table, unique, values));
-            }
+            check_key(database, table, &table.uniques[*position], values)?;
         }
         for table in &self.whole {
             for unique in table.uniques.iter().filter(|unique| unique.deferrable) {
@@ -92,6 +78,30 @@ impl DeferredUniques {
         }
         Ok(())
     }
+}
+
+/// Fails if two rows have these values.
+pub(super) fn check_key(
+    database: &ApplyConnection,
+    table: &StoredTable,
+    unique: &StoredUniqueKey,
+    values: &[Value],
+) -> StepResult<()> {
+    let same: Vec<String> = columns(table, unique)
+        .iter()
+        .enumerate()
+        .map(|(number, column)| format!("{column} IS ?{}", number + 1))
+        .collect();
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET 1",
+        quote(&table.table.storage_name()),
+        same.join(" AND ")
+    );
+    let parameters = params_from_iter(values.iter().map(values::encode));
+    if database.first(&sql, parameters, |_| Ok(()))?.is_some() {
+        return Err(refused(table, unique, values));
+    }
+    Ok(())
 }
 
 /// Fails if any two rows of a table have the same key.

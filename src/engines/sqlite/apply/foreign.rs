@@ -82,9 +82,7 @@ fn orphaned_children(
         {
             continue;
         }
-        let key_text = with_io(|io| columns_text(parent, &parent_positions, gone, io));
-        let error = violation::still_referenced(parent, child, &key.name, &key_text);
-        return Ok(Some(error.into()));
+        return Ok(Some(still_referenced(parent, key, child, gone)));
     }
     Ok(None)
 }
@@ -119,11 +117,29 @@ fn absent_parents(
         {
             continue;
         }
-        let key_text = with_io(|io| columns_text(table, &child_positions, wanted, io));
-        let error = violation::no_parent(table, &key.name, parent, &key_text);
-        return Ok(Some(error.into()));
+        return Ok(Some(no_parent(table, key, parent, wanted)));
     }
     Ok(None)
+}
+
+pub(super) fn still_referenced(
+    parent: &Table,
+    key: &ForeignKey,
+    child: &Table,
+    values: Vec<&Value>,
+) -> Failure {
+    let text = with_io(|io| columns_text(parent, &parent_positions(parent, key), values, io));
+    violation::still_referenced(parent, child, &key.name, &text).into()
+}
+
+pub(super) fn no_parent(
+    child: &Table,
+    key: &ForeignKey,
+    parent: &Table,
+    values: Vec<&Value>,
+) -> Failure {
+    let text = with_io(|io| columns_text(child, &positions(child, key), values, io));
+    violation::no_parent(child, &key.name, parent, &text).into()
 }
 
 pub(super) fn parent_positions(parent: &Table, key: &ForeignKey) -> Vec<usize> {
@@ -131,7 +147,7 @@ pub(super) fn parent_positions(parent: &Table, key: &ForeignKey) -> Vec<usize> {
     positions.filter_map(|id| parent.position(*id)).collect()
 }
 
-fn exists(
+pub(super) fn exists(
     database: &ApplyConnection,
     table: &Table,
     positions: &[usize],

@@ -16,6 +16,7 @@ mod deferred;
 mod entries;
 mod foreign;
 mod holders;
+mod key_checks;
 mod load;
 mod partial;
 mod postponed;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::Schema;
 use pyql_engine::apply::{ApplyContent, ApplyEntry, DdlBatch, SchemaWork, StepRows, note_table};
+use pyql_engine::partial::Piece;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::encode::encode_row;
@@ -52,6 +54,7 @@ pub(super) use database::{ApplyConnection, DatabaseKind, ReplayedFile};
 pub(super) use database::{Injection, InjectionMode};
 pub(super) use entries::StoredEntries;
 use foreign::{CheckTime, WrittenRow};
+use key_checks::PieceChecks;
 pub(super) use load::LoadedChunks;
 pub use partial::partial_replica;
 use postponed::PostponedIndexes;
@@ -246,6 +249,24 @@ fn write_step(
     Ok(())
 }
 
+/// Writes a piece. Its constraints between rows are only listed, except those that hold at all times.
+fn write_piece(
+    written: &mut StepRows,
+    database: &ApplyConnection,
+    tables: &mut StoredTables,
+    piece: &Piece<'_>,
+) -> StepResult<PieceChecks> {
+    let mut running = TransactionApplier::new(database, tables);
+    running.hash = written.hash.take();
+    running.piece_checks = Some(PieceChecks::default());
+    for chunk in &piece.chunks {
+        written.rows.push(running.chunk(chunk)?);
+    }
+    running.some(piece.writes, &mut written.rows)?;
+    written.hash = running.hash;
+    Ok(running.piece_checks.unwrap_or_default())
+}
+
 /// The state of a client transaction that is being applied.
 struct TransactionApplier<'a> {
     database: &'a ApplyConnection,
@@ -253,6 +274,8 @@ struct TransactionApplier<'a> {
     /// Written rows of tables with foreign keys, in the order of the writes.
     touched: Vec<WrittenRow>,
     late: deferred::DeferredUniques,
+    /// Replaces `touched` and `late` for a piece.
+    piece_checks: Option<PieceChecks>,
     /// The number of rows that it has deleted.
     deleted: usize,
     /// The hash of all new rows.
@@ -268,6 +291,7 @@ impl<'a> TransactionApplier<'a> {
             touched: Vec::new(),
             deleted: 0,
             late: deferred::DeferredUniques::default(),
+            piece_checks: None,
             hash: None,
             scratch: Vec::new(),
         }
@@ -293,11 +317,7 @@ impl<'a> TransactionApplier<'a> {
                 let left = whole.positions.end - position;
                 let small = postponed.before(self.database, &schema, &writes, left)?;
                 writes.iter().for_each(&mut *whole.note);
-                // Store one number for each chunk, since there may be very many
-                // writes.
-                let mut changed = Vec::new();
-                self.some(&writes, &mut changed)?;
-                rows.push(changed.iter().sum());
+                rows.push(self.chunk(&writes)?);
                 self.forget_touched();
                 let mut tables = small.iter().filter_map(|id| schema.table(*id));
                 tables.try_for_each(|table| postponed.postpone(self.database, table))?;
@@ -305,6 +325,13 @@ impl<'a> TransactionApplier<'a> {
             postponed.build(self.database)?;
         }
         self.some(whole.writes, rows)
+    }
+
+    /// Returns one number of changed rows for a whole chunk, since there may be very many writes.
+    fn chunk(&mut self, writes: &[Write]) -> StepResult<u64> {
+        let mut changed = Vec::new();
+        self.some(writes, &mut changed)?;
+        Ok(changed.iter().sum())
     }
 
     fn some(&mut self, writes: &[Write], rows: &mut Vec<u64>) -> StepResult<()> {

@@ -1,8 +1,5 @@
 //! A database in memory that has only some of a replica's rows, on which entries
 //! are applied for replicas of other engines.
-//!
-//! Not handled: memory for all rows of a large transaction. Its rows may be
-//! moved to a temporary file, but not the keys and hashes of the loaded ones.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -10,8 +7,8 @@ use std::sync::Arc;
 use pyql_base::error::Error;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
-use pyql_engine::apply::{ApplyEntry, DdlBatch, StepRows};
-use pyql_engine::partial::{EntryChanges, PartialReplica, Search, TableChanges};
+use pyql_engine::apply::{ApplyEntry, StepRows};
+use pyql_engine::partial::{EntryChanges, PartialReplica, Piece, Search, TableChanges};
 use pyql_executor::layout::{
     create_index, create_side_table, create_table, has_side_table, side_table_name,
 };
@@ -20,21 +17,23 @@ use pyql_executor::{collations, values};
 use pyql_types::encode::{decode_row, encode_key, encode_row, row_hash};
 use pyql_types::id::{Index, ObjectId, TableId};
 use pyql_types::name::quote;
-use pyql_types::write::{Outcome, RowHash, Write};
-use pyql_types::{Row, Value};
+use pyql_types::write::{Failure, Outcome, RowHash, Write};
+use pyql_types::{Row, Value, row_bytes};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, params, params_from_iter};
 
 use super::holders::{Holders, key_hash};
+use super::key_checks::{self, KeyCheck, KeyChecks};
 use super::searches::Searches;
 use super::side::owner;
+use super::stop::WriteError;
 use super::{
-    ApplyConnection, ApplyError, StoredTable, StoredTables, read_set, transactions, write_step,
+    ApplyConnection, ApplyError, StoredTable, StoredTables, read_set, transactions, write_piece,
 };
 use crate::build::Builds;
 
 /// The page cache, in KiB. Rows beyond it are moved to a temporary file.
-const CACHE_KIB: i64 = 65_536;
+const CACHE_KIB: i64 = 32_768;
 
 /// The number of prepared statements that are cached.
 const STATEMENT_CACHE: usize = 512;
@@ -51,6 +50,10 @@ struct PartialDatabase {
     /// Whether each client transaction needs a savepoint.
     savepoints: bool,
     enforces_keys: Option<bool>,
+    loaded_bytes: usize,
+    /// What the pieces so far have left for the end, and the part of it for which rows are loaded.
+    checks: Option<KeyChecks>,
+    checked_page: Vec<KeyCheck>,
 }
 
 /// Creates a database with the tables of a schema and no rows.
@@ -90,6 +93,9 @@ pub fn partial_replica(schema: Arc<Schema>) -> Result<Box<dyn PartialReplica>, S
         entries: HashMap::new(),
         savepoints: false,
         enforces_keys: None,
+        loaded_bytes: 0,
+        checks: None,
+        checked_page: Vec::new(),
     }))
 }
 
@@ -112,6 +118,10 @@ impl PartialReplica for PartialDatabase {
     }
 
     fn search_limit(&mut self, table: TableId) -> Result<u64, StorageError> {
+        if !self.checked_page.is_empty() {
+            // Two rows show a duplicate.
+            return Ok(2);
+        }
         let table = self.tables.get(table).map_err(broken)?;
         let written = match (table, self.tables.searches()) {
             (Some(table), Some((searches, _))) => searches.count(&read_set::by_key(&table)),
@@ -173,18 +183,50 @@ impl PartialReplica for PartialDatabase {
         }
     }
 
-    fn decide_step(
+    fn decide_piece(
         &mut self,
-        step: &DdlBatch<'_>,
+        piece: &Piece<'_>,
         written: &StepRows,
-    ) -> Result<Option<StepRows>, StorageError> {
+    ) -> Result<Option<Result<StepRows, Failure>>, StorageError> {
+        if let Some((searches, _)) = self.tables.searches()
+            && !std::mem::replace(&mut searches.is_piece, true)
+        {
+            piece.parts().try_for_each(|writes| self.expect(writes))?;
+        }
+        if self.is_incomplete() {
+            return Ok(None);
+        }
+
         self.begin_attempt(false)?;
         let mut after = written.clone();
-        let done = write_step(&mut after, &self.database, &mut self.tables, step);
+        let done = write_piece(&mut after, &self.database, &mut self.tables, piece);
         if self.is_incomplete() {
             return self.undo_attempt().map(|()| None);
         }
-        done.map(|()| Some(after))
+        match done {
+            Ok(checks) if piece.checks_keys => KeyChecks::extend(&mut self.checks, checks)?,
+            Ok(_) => {}
+            Err(error) => return refusal(error).map(|failure| Some(Err(failure))),
+        }
+        Ok(Some(Ok(after)))
+    }
+
+    fn check_keys(&mut self) -> Result<Option<Result<(), Failure>>, StorageError> {
+        loop {
+            match key_checks::decide(&self.database, &mut self.tables, &self.checked_page) {
+                Ok(true) => {}
+                Ok(false) => return Ok(None),
+                Err(error) => return refusal(error).map(|failure| Some(Err(failure))),
+            }
+            let loaded_bytes = self.loaded_bytes;
+            self.clear()?;
+            let page = self.checks.as_mut().map(|own| own.next_page(loaded_bytes));
+            self.checked_page = page.transpose()?.unwrap_or_default();
+            if self.checked_page.is_empty() {
+                self.checks = None;
+                return Ok(Some(Ok(())));
+            }
+        }
     }
 
     fn changes(&mut self, table: TableId) -> Result<TableChanges, StorageError> {
@@ -267,6 +309,7 @@ impl PartialReplica for PartialDatabase {
             self.database.execute("ROLLBACK", [])?;
         }
         self.loaded.clear();
+        self.loaded_bytes = 0;
         self.holders.clear();
         self.entries.clear();
         self.savepoints = false;
@@ -285,6 +328,7 @@ impl PartialDatabase {
         let holders = self.holders.entry(table.table.id).or_default();
         holders.add(table, &row, key_hash(&key)).map_err(broken)?;
         loaded.insert(key, row_hash(&row));
+        self.loaded_bytes += row_bytes(&row);
         let parameters = params_from_iter(row.iter().map(values::encode));
         self.database.execute(&table.insert, parameters)?;
         for unique in table
@@ -402,6 +446,13 @@ fn encoded_key(table: &StoredTable, row: &Row) -> Vec<u8> {
     let mut encoded = Vec::new();
     encode_row(&key, &mut encoded);
     encoded
+}
+
+fn refusal(error: WriteError) -> Result<Failure, StorageError> {
+    match error {
+        WriteError::Refused(failure) => Ok(*failure),
+        WriteError::Storage(message) => Err(StorageError::failed(message)),
+    }
 }
 
 fn broken(error: Error) -> StorageError {

@@ -66,6 +66,9 @@ pub(super) fn of_write(
 /// key.
 fn of_deletion(searches: &mut Searches, table: &StoredTable, key: &[Value]) {
     key_of_write(searches, table, key);
+    if searches.is_piece {
+        return;
+    }
     for (child, foreign) in &table.children {
         if parent_positions(&table.table, foreign) == table.key {
             children(searches, child, foreign, key);
@@ -112,6 +115,9 @@ pub(super) fn of_change(
             }
         }
     }
+    if searches.is_piece {
+        return;
+    }
     for key in table.table.valid_foreign_keys() {
         let positions = positions(&table.table, key);
         if kept(&positions) {
@@ -146,7 +152,12 @@ pub(super) fn of_violation(searches: &mut Searches, schema: &Schema, written: &[
 }
 
 /// Searches for other rows with the values of a unique index.
-fn equal(searches: &mut Searches, table: &Table, unique: &StoredUniqueKey, values: Vec<Value>) {
+pub(super) fn equal(
+    searches: &mut Searches,
+    table: &Table,
+    unique: &StoredUniqueKey,
+    values: Vec<Value>,
+) {
     if unique.side_table.is_some() {
         let search = Search::Entries {
             table: table.id,
@@ -169,14 +180,19 @@ fn equal(searches: &mut Searches, table: &Table, unique: &StoredUniqueKey, value
     searches.add(search, values);
 }
 
-fn parent(searches: &mut Searches, schema: &Schema, key: &ForeignKey, values: Vec<Value>) {
+pub(super) fn parent(
+    searches: &mut Searches,
+    schema: &Schema,
+    key: &ForeignKey,
+    values: Vec<Value>,
+) {
     if let Some(parent) = schema.table(key.parent) {
         let positions = parent_positions(parent, key);
         referring(searches, parent, positions, values);
     }
 }
 
-fn children(searches: &mut Searches, child: &Table, key: &ForeignKey, values: &[Value]) {
+pub(super) fn children(searches: &mut Searches, child: &Table, key: &ForeignKey, values: &[Value]) {
     referring(searches, child, positions(child, key), values.to_vec());
 }
 

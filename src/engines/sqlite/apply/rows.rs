@@ -425,7 +425,7 @@ impl<'a> TransactionApplier<'a> {
     }
 
     fn note_late(&mut self, table: &Arc<StoredTable>, row: &Row) -> StepResult<()> {
-        if table.has_deferrable() {
+        if table.has_deferrable() && self.piece_checks.is_none() {
             self.late.note(table, row)
         } else {
             Ok(())
@@ -480,7 +480,9 @@ impl<'a> TransactionApplier<'a> {
                 entries.change(self.database, before.as_ref(), after)?;
             }
         }
-        if table.has_references() {
+        if let Some(checks) = &mut self.piece_checks {
+            checks.note(table, before.as_ref(), after)?;
+        } else if table.has_references() {
             self.touched.push(WrittenRow {
                 table: Arc::clone(table),
                 before,

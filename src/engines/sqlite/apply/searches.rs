@@ -15,6 +15,8 @@ pub(super) struct Searches {
     open: BTreeMap<Search, Vec<Vec<Value>>>,
     /// The tables that were truncated.
     pub(super) emptied: BTreeSet<TableId>,
+    /// Whether the writes are a piece, for which foreign keys need no rows.
+    pub(super) is_piece: bool,
 }
 
 impl Searches {

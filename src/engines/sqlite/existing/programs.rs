@@ -144,6 +144,17 @@ impl Trigger {
         !self.filled.is_empty()
     }
 
+    /// The statement that creates the trigger.
+    pub fn text(&self) -> &str {
+        &self.sql.text
+    }
+
+    /// Whether the trigger fires for `INSERT`, `UPDATE` or `DELETE`.
+    pub fn fires_for(&self, event: &str) -> bool {
+        let mut head = self.sql.all.iter().take_while(|token| !token.is("ON"));
+        head.any(|token| token.is(event))
+    }
+
     /// The statement that creates a temporary copy.
     pub fn as_temporary(&self) -> String {
         self.sql.spliced(1..1, "TEMP")

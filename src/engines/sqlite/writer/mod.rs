@@ -55,8 +55,8 @@ const UNITS_PER_COUNT: usize = scope::BRIEF_UNITS / 4;
 /// from its beginning.
 const LOG_BYTES_KEPT: u64 = 16 << 20;
 
-/// The size of the write-ahead log at which the writer itself runs a checkpoint. A single large
-/// commit does not count, since all writes would wait while its pages are copied and synced.
+/// The size of the write-ahead log at which the writer itself runs a checkpoint. A few large
+/// commits do not count, since all writes would wait while their pages are copied and synced.
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// A replica's file, opened for writing.
@@ -618,7 +618,7 @@ impl Writer {
         if !self.is_log_long() {
             return Ok(());
         }
-        self.watch.move_pages(self.database.connection())
+        self.watch.move_pages(self.database.connection(), false)
     }
 
     /// Moves the whole write-ahead log into the file and truncates it, unless a
