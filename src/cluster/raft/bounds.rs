@@ -49,7 +49,9 @@ pub(super) fn check(command: &Command, bytes: usize) -> Result<()> {
             3 * LIST_BYTES_MAX
         }
         Command::Chunk(_) => MAX_CHUNK_BYTES,
-        Command::Batch(_) | Command::Schema(_) => MAX_COMMAND_BYTES,
+        Command::Batch(_) | Command::Schema(_) | Command::SaveDefinitions { .. } => {
+            MAX_COMMAND_BYTES
+        }
         Command::Found { .. } | Command::Assign(_) | Command::Recover { .. } => LIST_BYTES_MAX,
         Command::Fence { .. }
         | Command::Abandon(_)

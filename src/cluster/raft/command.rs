@@ -6,8 +6,9 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{SchemaChange, SchemaStep};
 use pyql_catalog::group::Format;
+use pyql_catalog::original::SourceDefinitions;
 use pyql_catalog::placement::Assignment;
-use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled};
+use pyql_catalog::{ReplicaLocation, ReplicaState, SequenceValue, Settled, Soundness};
 use pyql_macros::Msgpack;
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{
@@ -101,6 +102,9 @@ pub enum Command {
         diverged_at: Option<i64>,
         /// Tells operators why the replica is not in sync.
         reason: Option<String>,
+        /// Replaces what is recorded. A node of 0.5.0 ignores it, which only costs a comparison.
+        #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
+        soundness: Soundness,
     },
     /// Adds an empty replica to a data cluster. If the endpoint already has one, updates its
     /// location.
@@ -155,6 +159,13 @@ pub enum Command {
         /// `false` leaves the rows to the external replicas.
         embedded: bool,
     },
+    /// Stores the definitions of the source, unless those of a later schema are stored.
+    SaveDefinitions {
+        /// Must be the data cluster of this log, or the command is refused.
+        cluster: ClusterId,
+        /// Replaces all stored definitions.
+        definitions: Arc<SourceDefinitions>,
+    },
     /// Raises the truncation index. No replica needs this entry or earlier ones, so every node may
     /// delete them.
     TruncateLog(Index),
@@ -166,6 +177,7 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
+            Command::SaveDefinitions { .. } => Format::V0_6,
             _ => Format::OLDEST,
         }
     }

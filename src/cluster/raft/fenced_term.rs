@@ -36,8 +36,13 @@ impl Log {
         self.confirm_election().await?;
         let node = self.node();
         let boot = self.node.boot();
+        let previous = self.state().fencing_entry;
         let opened = self.propose(Command::Fence { node, boot }).await?;
-        let log = self.under(opened.index, supported);
+        let mut log = self.under(opened.index, supported);
+        // This process has led before, and has added entries since it opened the log.
+        if previous.is_some_and(|entry| (entry.node, entry.boot) == (node, boot)) {
+            log.found_end = Index(opened.index.0.saturating_sub(1));
+        }
         // The term has changed since the entry was logged, so another node may have led in between.
         if log.own_term() > opened.term {
             return Err(Error::unavailable("this node no longer leads"));

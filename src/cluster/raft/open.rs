@@ -177,7 +177,8 @@ impl Log {
         self.tasks.spawn("log-leadership", task);
     }
 
-    /// Deletes entries on this node when the replicated truncation index has passed them.
+    /// Deletes entries on this node when the replicated truncation index has passed them, and takes
+    /// the snapshots that are due.
     fn watch_truncation_index(&self) {
         let log = self.clone();
         self.tasks.spawn("log-truncation", async move {
@@ -189,6 +190,13 @@ impl Log {
                         && let Err(error) = log.forget(truncation_index).await
                     {
                         tracing::warn!(%error, "the log could not be compacted");
+                    }
+                    let applied = log.position().applied.0;
+                    let due = applied - applied % super::state_machine::SNAPSHOT_EVERY;
+                    if due > 0
+                        && let Err(error) = log.snapshot_up_to(Index(due)).await
+                    {
+                        tracing::warn!(%error, "no snapshot of the log was stored");
                     }
                 }
             };

@@ -1,7 +1,7 @@
 //! The state machine, which applies entries and publishes its state to the rest of the node.
 //!
-//! The state is in memory. The log and one snapshot, taken at the last
-//! compaction, are durable. At start the snapshot is loaded, and the entries
+//! The state is in memory. The log and its last
+//! snapshot are durable. At start the snapshot is loaded, and the entries
 //! after it are replayed.
 
 use std::sync::Arc;
@@ -26,6 +26,10 @@ use super::store::{Step, Store};
 /// The size of the entries that are read at once when the log is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
 
+/// The number of entries after which a snapshot is taken even without a compaction, so that a start
+/// does not replay all that is kept for external replicas.
+pub(super) const SNAPSHOT_EVERY: u64 = 16_384;
+
 /// A handle to the replicated state. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct StateMachine(Arc<Inner>);
@@ -36,7 +40,8 @@ struct Inner {
     contents: Mutex<MachineContents>,
     published: ArcSwap<ReplicatedState>,
     applied: watch::Sender<Index>,
-    /// Signals each applied entry while entries below the truncation index remain to be deleted.
+    /// Signals each applied entry while entries below the truncation index remain to be deleted,
+    /// and when a snapshot is due.
     deletable: watch::Sender<()>,
     /// Set when openraft has started. Before that it needs only the metadata of
     /// the snapshot.
@@ -200,8 +205,10 @@ impl StateMachine {
         let applied = state.applied;
         let truncation_index = state.truncation_index;
         self.0.published.store(Arc::new(state));
-        self.0.applied.send_replace(applied);
-        if truncation_index > Index(0) && self.0.store.first() <= truncation_index.0 {
+        let before = self.0.applied.send_replace(applied);
+        if truncation_index > Index(0) && self.0.store.first() <= truncation_index.0
+            || before.0 / SNAPSHOT_EVERY != applied.0 / SNAPSHOT_EVERY
+        {
             self.0.deletable.send_replace(());
         }
     }

@@ -32,8 +32,10 @@ const DISTANT_PART: u32 = 4;
 /// The limit for that wait, since a large entry takes long anywhere.
 const DISTANT_MAX: Duration = Duration::from_millis(20);
 
-/// The maximum time for which an entry is held back while such replicas apply the one before.
+/// The maximum time for which an entry is held back while such replicas apply the one before, beyond
+/// a number of round trips to the farthest: two to a source, and one to its mirror.
 const APPLYING_MAX: Duration = Duration::from_millis(20);
+const APPLYING_ROUND_TRIPS: u32 = 3;
 
 /// The part of such an entry's time for which the sequencer then waits for all clients.
 const APPLIED_PART: u32 = 3;
@@ -112,11 +114,11 @@ impl GroupCommitDelay {
         });
     }
 
-    /// Collects submissions until the last entry, which was formed at `began`, is `applied`. Ends
-    /// early if there are enough clients for entries that overlap.
+    /// Collects submissions until the last entry, which was formed at `began`, is `applied` by replicas
+    /// within a `round_trip`. Ends early if there are enough clients for entries that overlap.
     pub(super) async fn hold_until<T>(
         &mut self,
-        applied: impl Future<Output = ()>,
+        (applied, round_trip): (impl Future<Output = ()>, Duration),
         (runtime, began): (&Runtime, Instant),
         queue: &mut mpsc::Receiver<T>,
         waiting: &mut Vec<T>,
@@ -137,7 +139,7 @@ impl GroupCommitDelay {
         tokio::select! {
             biased;
             () = applied => {}
-            _ = runtime.timeout(APPLYING_MAX, many) => return,
+            _ = runtime.timeout(APPLYING_MAX + round_trip * APPLYING_ROUND_TRIPS, many) => return,
         }
         let now = runtime.now();
         let until = now + RETURN_MAX.max(now.since(began) / APPLIED_PART);
@@ -264,7 +266,12 @@ mod tests {
                 entry.drain(..).for_each(&mut write);
                 if let Some(applied) = applying.map(|duration| runtime.sleep(duration)) {
                     delay
-                        .hold_until(applied, (&runtime, now - SYNC), &mut queue, &mut entry)
+                        .hold_until(
+                            (applied, Duration::ZERO),
+                            (&runtime, now - SYNC),
+                            &mut queue,
+                            &mut entry,
+                        )
                         .await;
                 }
             }
@@ -300,7 +307,13 @@ mod tests {
             runtime.sleep(millis(3)).await;
             delay.logged(64, 0, began..runtime.now());
             let applied = runtime.sleep(millis(3));
-            (delay.hold_until(applied, (&runtime, began), &mut queue, &mut entry)).await;
+            (delay.hold_until(
+                (applied, Duration::ZERO),
+                (&runtime, began),
+                &mut queue,
+                &mut entry,
+            ))
+            .await;
             let answered = runtime.now();
             let clients = runtime.sleep(millis(3)).map(|()| {
                 (0..returning).for_each(|client| submit.try_send(client).unwrap());

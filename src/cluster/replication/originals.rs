@@ -32,7 +32,7 @@ pub const BACKUP_WAIT: Duration = Duration::from_secs(5);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum size of the definitions in a schema, which must fit into a backup with all others.
-const BYTES_MAX: usize = 2 << 20;
+pub(crate) const BYTES_MAX: usize = 2 << 20;
 
 /// Logs the originals that the schema lacks, and returns whether the source has answered. While a
 /// table lacks its original, a restore asks before it creates the table from its translation.
@@ -68,20 +68,23 @@ pub fn is_upgraded(cluster: &DataCluster) -> bool {
             .is_ok_and(|state| state.replicas.values().all(is_new))
 }
 
-/// The source that can be asked, with the tables that lack their originals. A backup of several
-/// sources cannot be restored into them, and so needs none.
-fn due(cluster: &DataCluster, schema: &Schema) -> Option<(Arc<ReplicaHandle>, Schema)> {
+/// The source, if it is in sync and has definitions that pyql's schema does not describe exactly.
+pub(crate) fn source_to_ask(cluster: &DataCluster, schema: &Schema) -> Option<Arc<ReplicaHandle>> {
     let source = cluster
         .replicas
         .source_in(schema.source.as_ref()?.database)?;
     let mut in_sync = cluster.replicas.handles_in_sync().into_iter();
-    if source.endpoint.engine() == EngineKind::Postgres
-        || schema.is_closed()
-        || schema.is_shared()
-        || !in_sync.any(|handle| handle.id == source.id)
-        || cluster.replicas.health.is_stalled()
-        || !is_upgraded(cluster)
-    {
+    let can_answer = source.endpoint.engine() != EngineKind::Postgres
+        && in_sync.any(|handle| handle.id == source.id)
+        && !cluster.replicas.health.is_stalled();
+    can_answer.then_some(source)
+}
+
+/// The source that can be asked, with the tables that lack their originals. A backup of several
+/// sources cannot be restored into them, and so needs none.
+fn due(cluster: &DataCluster, schema: &Schema) -> Option<(Arc<ReplicaHandle>, Schema)> {
+    let source = source_to_ask(cluster, schema)?;
+    if schema.is_closed() || schema.is_shared() || !is_upgraded(cluster) {
         return None;
     }
     let mut lacking = Schema::empty();
@@ -157,13 +160,9 @@ async fn read(
     schema: &Schema,
     lacking: Arc<Schema>,
 ) -> Result<Vec<SchemaChange>> {
-    let asked = source
-        .endpoint
-        .ask_source(SourceRequest::Originals(lacking.clone()));
-    let originals = match cluster.runtime.timeout(ANSWER_MAX, asked).await {
-        Ok(Ok(SourceAnswer::Originals(originals))) => originals,
-        Ok(Err(error)) => return Err(Error::unavailable(error.reason().to_owned())),
-        _ => return Err(Error::unavailable("the source does not answer")),
+    let request = SourceRequest::Originals(lacking.clone());
+    let SourceAnswer::Originals(originals) = ask(cluster, source, request).await? else {
+        return Err(unanswered());
     };
     let size = |texts: &[String]| texts.iter().map(String::len).sum::<usize>();
     let known = schema.originals.values();
@@ -179,4 +178,20 @@ async fn read(
         }
     }
     Ok(changes)
+}
+
+/// Sends a request for definitions to the source, and waits at most [`ANSWER_MAX`].
+pub(crate) async fn ask(
+    cluster: &DataCluster,
+    source: &ReplicaHandle,
+    request: SourceRequest,
+) -> Result<SourceAnswer> {
+    let asked = source.endpoint.ask_source(request);
+    let answer = cluster.runtime.timeout(ANSWER_MAX, asked).await;
+    let answer = answer.map_err(|_| unanswered())?;
+    answer.map_err(|error| Error::unavailable(error.reason().to_owned()))
+}
+
+pub(crate) fn unanswered() -> Error {
+    Error::unavailable("the source does not answer")
 }

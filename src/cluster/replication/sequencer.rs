@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, TaskSet};
@@ -35,7 +36,8 @@ use tokio_util::sync::CancellationToken;
 use super::group_commit::GroupCommitDelay;
 use super::pipeline::{Pipeline, Refusal};
 use crate::replica::deciding_source::{has_several_sources, source_of};
-use crate::replica::{Decided, Replicas};
+use crate::replica::overlap::OVERLAPPING_MAX;
+use crate::replica::{Decided, Replicas, lock_in_the_way};
 
 /// The maximum number of transactions in the queue. If it is full, submitting
 /// waits.
@@ -44,7 +46,7 @@ const QUEUE_MAX: usize = 4096;
 /// The maximum number of transactions in an entry.
 const BATCH_TRANSACTIONS_MAX: usize = 512;
 
-/// The maximum number of entries that some in-sync replica has not applied yet.
+/// The maximum number of entries that some in-sync replica has not applied yet, unless its deliveries overlap.
 /// It is low so that waiting transactions are combined into larger entries.
 const UNAPPLIED_MAX: u64 = 1;
 
@@ -130,10 +132,12 @@ impl Sequencer {
 
     /// Submits a transaction and waits until every in-sync replica has applied
     /// it. `cancel` has an effect only until the sequencer accepts the
-    /// transaction.
+    /// transaction. With `tables_to_retry`, it fails with 55P03 instead of waiting for another
+    /// program's lock on these tables.
     pub async fn submit(
         &self,
         order: CommitRequest,
+        tables_to_retry: Option<Vec<TableId>>,
         cancel: &CancellationToken,
     ) -> Result<Decided, StatementError> {
         let id = order.id;
@@ -142,6 +146,9 @@ impl Sequencer {
 
         // Register first: the outcome may arrive before this task runs again.
         let mut decided = self.replicas.acks.register(id, submitted);
+        if let Some(tables) = tables_to_retry {
+            self.replicas.acks.allow_retry(id, tables);
+        }
         let (refused, mut refusal) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
 
@@ -268,9 +275,15 @@ impl SequencerTask {
             // Where entries are costly, clients are served sooner if the next entry waits and takes
             // more of them.
             if self.has_costly_entries(count + queued) {
+                let round_trip = self.farthest_round_trip();
                 let applied = self.wait_until_applied(self.pipeline.last_entry);
                 delay
-                    .hold_until(applied, (&runtime, began), &mut queue, &mut waiting)
+                    .hold_until(
+                        (applied, round_trip),
+                        (&runtime, began),
+                        &mut queue,
+                        &mut waiting,
+                    )
                     .await;
             }
         }
@@ -309,10 +322,20 @@ impl SequencerTask {
             let locations = || definition.in_sync().map(|replica| &replica.location);
             if locations().any(ReplicaLocation::is_remote) {
                 locations().all(ReplicaLocation::is_remote)
+                    && !self.replicas.has_overlapping_deliveries()
             } else {
                 clients > 1 && locations().any(|location| *location != here)
             }
         })
+    }
+
+    /// The longest round trip to an external replica that is in sync.
+    fn farthest_round_trip(&self) -> Duration {
+        let definition = self.replicas.definition();
+        let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
+        let round_trips =
+            in_sync.filter_map(|replica| self.replicas.handle(replica.id)?.distance.round_trip());
+        round_trips.max().unwrap_or_default()
     }
 
     async fn order_by_source(&mut self, waiting: Vec<Submission>) {
@@ -364,7 +387,12 @@ impl SequencerTask {
         }
         let mut stable = self.replicas.stable_watch();
         let last = self.pipeline.last_entry;
-        let near = |stable: &Index| last.0 <= stable.0.saturating_add(UNAPPLIED_MAX);
+        let unapplied = if self.replicas.has_overlapping_deliveries() {
+            OVERLAPPING_MAX as u64 - 1
+        } else {
+            UNAPPLIED_MAX
+        };
+        let near = |stable: &Index| last.0 <= stable.0.saturating_add(unapplied);
         let mut stalled = self.replicas.health.stalled_watch();
         tokio::select! {
             biased;
@@ -549,6 +577,15 @@ impl SequencerTask {
             if !same {
                 return Err(StatementError::Replan);
             }
+        }
+
+        // The lock was found while the transaction was in the queue.
+        if let CommitContent::Writes(writes) = &order.content
+            && self.replicas.foreign_locks().is_watching()
+            && let Some(tables) = self.replicas.acks.tables_to_retry(order.id)
+            && (self.replicas.foreign_locks().write_lock(&tables, writes)).is_some()
+        {
+            return Err(lock_in_the_way().into());
         }
 
         // A prepared transaction was counted when it was prepared, and must be able to end.

@@ -1,48 +1,59 @@
 //! Submits writes to the sequencer and waits for their outcome.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::HeldLocks;
-use pyql_types::id::{Index, TransactionId};
+use pyql_types::id::{Index, TableId};
 use pyql_types::write::{Failure, Outcome, REFUSED_BY_SOURCE};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::DataCluster;
 use super::replica::Decided;
-use super::successor;
+use super::{retry, successor};
 
 /// Submits writes and releases their locks, `held`, once the outcome is known.
-/// The locks are also released if the caller stops waiting.
+/// The locks are also released if the caller stops waiting. `lock_timeout` limits the wait for other
+/// programs' locks in external replicas.
 pub async fn submit(
     cluster: &Arc<DataCluster>,
     held: HeldLocks,
     order: CommitRequest,
     cancel: &CancellationToken,
+    lock_timeout: Option<Duration>,
 ) -> Result<(Index, Outcome), StatementError> {
     count_rows(cluster, &order.content);
     let own = cluster.clone();
-    let cancel = cancel.clone();
-    let submitted = async move {
-        let id = order.id;
-        let restarts = !order.sequence_values.is_empty();
-        // The transaction can only be in a later entry, which bounds the search after a failover.
-        let since = own.log.with_state(|state| state.applied);
-        let mut decided = own.sequencer.submit(order, &cancel).await;
 
-        // This node lost its leadership with the write in flight. The next leader knows whether it
-        // committed.
-        if let (Err(StatementError::Error(error)), Some(peers)) = (&decided, &own.peers)
-            && error.state() == SqlState::OUTCOME_UNKNOWN
-            && own.log.check_leading().is_err()
-            && let Some(told) =
-                Box::pin(successor::ask(&own.replicas, peers, (own.id, id), since)).await
-        {
-            decided = told.map_err(StatementError::from);
-        }
+    // A write that waits outside the log must not commit long after its client has gone.
+    let may_retry = retry::is_possible(cluster, &order);
+    let cancel = if may_retry {
+        cancel.child_token()
+    } else {
+        cancel.clone()
+    };
+    let _end_of_waiting = may_retry.then(|| cancel.clone().drop_guard());
+
+    let submitted = async move {
+        let restarts = !order.sequence_values.is_empty();
+        let passed = match &order.content {
+            CommitContent::Writes(writes)
+                if matches!(held, HeldLocks::Of(_))
+                    && own.replicas.readers().looks_up_externally() =>
+            {
+                own.locks.rows_to_pass(&held, order.schema.version, writes)
+            }
+            _ => Vec::new(),
+        };
+        let decided = if may_retry {
+            Box::pin(retry::around_locks(&own, order, &cancel, lock_timeout)).await
+        } else {
+            attempt(&own, order, None, &cancel).await
+        };
 
         // A transaction that failed has changed no key. If it was skipped, the replicas have not
         // even reached its entry, so that statements would be evaluated again in vain.
@@ -50,10 +61,11 @@ pub async fn submit(
             .as_ref()
             .ok()
             .filter(|(_, outcome)| outcome.result.is_ok());
-        // The locks keep writers from drawing numbers before a failed restart is taken back.
-        let has_taken_back = restarts && settle_restarts(&own, id, &decided);
-        own.locks.release(&held, applied.map(|(index, _)| *index));
-        if has_taken_back {
+        match applied {
+            Some((index, _)) => own.locks.release_with_rows(&held, Some(*index), passed),
+            None => own.locks.release(&held, None),
+        }
+        if restarts && has_failed(&decided) {
             Box::pin(own.log_moved_sequences()).await;
         }
         decided
@@ -75,23 +87,52 @@ pub async fn submit(
     }
 }
 
-/// Takes back the restarts of sequences if their transaction has failed. Returns whether it has.
-fn settle_restarts(
+/// Proposes a transaction once; see [`Sequencer::submit`](crate::sequencer::Sequencer::submit).
+pub(crate) async fn attempt(
     cluster: &DataCluster,
-    id: TransactionId,
-    decided: &Result<Decided, StatementError>,
-) -> bool {
-    let has_failed = match decided {
+    order: CommitRequest,
+    tables_to_retry: Option<Vec<TableId>>,
+    cancel: &CancellationToken,
+) -> Result<Decided, StatementError> {
+    let id = order.id;
+    let restarts = !order.sequence_values.is_empty();
+    // The transaction can only be in a later entry, which bounds the search after a failover.
+    let since = cluster.log.with_state(|state| state.applied);
+    let sequencer = &cluster.sequencer;
+    let mut decided = sequencer.submit(order, tables_to_retry, cancel).await;
+
+    // This node lost its leadership with the write in flight. The next leader knows whether it
+    // committed.
+    if let (Err(StatementError::Error(error)), Some(peers)) = (&decided, &cluster.peers)
+        && error.state() == SqlState::OUTCOME_UNKNOWN
+        && cluster.log.check_leading().is_err()
+        && let Some(told) = Box::pin(successor::ask(
+            &cluster.replicas,
+            peers,
+            (cluster.id, id),
+            since,
+        ))
+        .await
+    {
+        decided = told.map_err(StatementError::from);
+    }
+
+    // The locks keep writers from drawing numbers before a failed restart is taken back. Without a
+    // definition, the allocator is not used any more.
+    if restarts && let Ok(definition) = cluster.definition() {
+        let allocator = &cluster.allocator;
+        allocator.settle(id, has_failed(&decided), &definition.schema);
+    }
+    decided
+}
+
+/// Whether a transaction is known to have had no effect.
+fn has_failed(decided: &Result<Decided, StatementError>) -> bool {
+    match decided {
         Ok((_, outcome)) => outcome.result.is_err(),
         Err(StatementError::Error(error)) => error.state() != SqlState::OUTCOME_UNKNOWN,
         Err(StatementError::Replan) => true,
-    };
-    // Without a definition, the allocator is not used any more.
-    let Ok(definition) = cluster.definition() else {
-        return false;
-    };
-    cluster.allocator.settle(id, has_failed, &definition.schema);
-    has_failed
+    }
 }
 
 /// Counts the written rows for the statistics, except those in chunks, which were counted when

@@ -212,6 +212,10 @@ async fn take_step(
     told.await.unwrap_or_else(|_| Err(stopped()))
 }
 
+/// The time for which COMMIT PREPARED, which no client can cancel, waits for another program's lock in
+/// an external replica. The transaction then stays prepared.
+const LOCK_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
 async fn log(participant: Participant, step: TwoPhaseStep, writes: Vec<Write>) -> Result<Index> {
     let cluster = &participant.cluster;
     let stable = participant.cluster.replicas.stable();
@@ -236,6 +240,7 @@ async fn log(participant: Participant, step: TwoPhaseStep, writes: Vec<Write>) -
         HeldLocks::Point(Vec::new()),
         order,
         cluster.tasks.token(),
+        Some(LOCK_WAIT_MAX),
     )
     .await;
     match decided.map_err(StatementError::into_error) {

@@ -47,10 +47,12 @@ pub enum Service {
     Clones = 9,
     /// A follower asks the leader to answer once the last writes are stable.
     Stable = 10,
+    /// A proxy that leads asks another which database servers that one reaches.
+    Reach = 11,
 }
 
 impl Service {
-    const ALL: [Service; 10] = [
+    const ALL: [Service; 11] = [
         Service::Log,
         Service::Replica,
         Service::Catalog,
@@ -61,6 +63,7 @@ impl Service {
         Service::Jobs,
         Service::Clones,
         Service::Stable,
+        Service::Reach,
     ];
 }
 

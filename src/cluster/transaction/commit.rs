@@ -14,6 +14,7 @@ use pyql_types::write::Write;
 use crate::read_set::ReadSet;
 
 /// A request to the sequencer to log a transaction.
+#[derive(Clone)]
 pub struct CommitRequest {
     /// The id under which the replicas store the outcome.
     pub id: TransactionId,
@@ -46,6 +47,7 @@ impl CommitRequest {
 }
 
 /// The changes of a transaction.
+#[derive(Clone)]
 pub enum CommitContent {
     /// Rows that are all in memory.
     Writes(Vec<Write>),
@@ -74,6 +76,7 @@ impl CommitContent {
 }
 
 /// The content of the last entry of a large transaction.
+#[derive(Clone)]
 pub struct ChunkedCommit {
     /// The chunks in the log, and how many changes of each take effect.
     pub chunked: ChunkList,

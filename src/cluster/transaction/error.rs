@@ -38,6 +38,14 @@ pub fn cancelled() -> Error {
     )
 }
 
+/// The error when a statement has waited longer than `lock_timeout`.
+pub fn lock_timed_out() -> Error {
+    Error::new(
+        SqlState::LOCK_NOT_AVAILABLE,
+        "canceling statement due to lock timeout",
+    )
+}
+
 /// The error when the user has no access to the data cluster, or lost it.
 pub fn no_access(database: &str) -> Error {
     let message = format!("permission denied for database {database}");

@@ -10,6 +10,7 @@
 //! | row, table and advisory locks, deadlock detection | [`lock`], [`advisory`] |
 //! | uncommitted rows, and their conversion by ALTER TABLE | [`write_set`], [`conversion`] |
 //! | validation of SERIALIZABLE transactions | [`read_set`], [`recent_writes`] |
+//! | lookups that are fetched in advance | [`prefetched`], [`prediction`] |
 //! | deferred constraints | [`deferral`] |
 //! | what COMMIT sends to the log | [`commit`], [`chunks`] |
 //! | sequences, temporary tables, LISTEN and NOTIFY | [`sequence`], [`temporary`], [`notifications`] |
@@ -23,6 +24,8 @@ pub mod deferral;
 pub mod error;
 pub mod lock;
 pub mod notifications;
+pub mod prediction;
+pub mod prefetched;
 pub mod read_set;
 pub mod recent_writes;
 pub mod sequence;

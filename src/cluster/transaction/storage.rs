@@ -274,6 +274,7 @@ mod tests {
                 incarnation: None,
                 since: Index(since),
                 diverged_at: Vec::new(),
+                soundness: Default::default(),
                 weight: 1,
                 reason: None,
             };

@@ -42,6 +42,10 @@ const SKIPPED_VERSIONS_MAX: usize = 64;
 /// for each data cluster.
 const SKIP_SPANS_MAX: usize = 64;
 
+/// The same while the log still has their entries. A merged range would force a copy of a replica
+/// that could replay these.
+const RETAINED_SKIP_SPANS_MAX: usize = 4096;
+
 /// An immutable snapshot of the replicated state of one group on a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReplicatedState {
@@ -382,15 +386,20 @@ impl CommandMachine {
         }
         self.cluster(cluster)?;
         self.idempotency_records.note_skipped(transaction);
-        let above = at > self.truncation_index;
+        let truncation_index = self.truncation_index;
+        let above = at > truncation_index;
         let span = at..self.applied;
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
-            let skipped = cluster.skips.entry(at).or_default();
+            let skipped = Arc::make_mut(&mut cluster.skips).entry(at).or_default();
             if skipped.contains(&transaction) {
                 return Ok(Answer::default());
             }
             skipped.push(transaction);
-            store_skip_span(&mut cluster.skip_spans, span);
+            store_skip_span(
+                Arc::make_mut(&mut cluster.skip_spans),
+                span,
+                truncation_index,
+            );
             revert_schema_change(cluster, at, transaction);
         }
         Ok(Answer::default())
@@ -427,7 +436,7 @@ impl CommandMachine {
                 .any(|index| *index <= truncation_index)
         };
         if let Some(cluster) = self.cluster.as_mut().filter(is_stale).map(Arc::make_mut) {
-            cluster.skips = cluster.skips.split_off(&next);
+            Arc::make_mut(&mut cluster.skips).retain(|index, _| *index >= next);
             cluster.undo.take_if(|undo| undo.index <= truncation_index);
         }
     }
@@ -482,9 +491,15 @@ fn store_agreed_checksum(cluster: &mut ClusterState, settled: Option<Settled>) {
 
 /// Adds the index range of a skipped transaction. If there are too many, the oldest two are
 /// merged.
-fn store_skip_span(spans: &mut Vec<Range<Index>>, span: Range<Index>) {
+fn store_skip_span(spans: &mut Vec<Range<Index>>, mut span: Range<Index>, truncation_index: Index) {
+    // One lock can cause many skips at once. Their spans overlap, and must not displace older ones.
+    while let Some(last) = spans.pop_if(|last| span.start < last.end) {
+        span.start = span.start.min(last.start);
+    }
     spans.push(span);
-    if spans.len() > SKIP_SPANS_MAX {
+    while spans.len() > RETAINED_SKIP_SPANS_MAX
+        || spans.len() > SKIP_SPANS_MAX && spans[1].end <= truncation_index
+    {
         let oldest = spans.remove(0);
         spans[0].start = spans[0].start.min(oldest.start);
     }

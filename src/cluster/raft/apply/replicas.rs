@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Epoch;
 use pyql_catalog::placement::Assignment;
-use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState, Soundness};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 
 use super::CommandMachine;
@@ -71,6 +71,19 @@ impl CommandMachine {
                 let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
                 cluster.no_embedded = !embedded;
             }
+            Command::SaveDefinitions {
+                cluster,
+                definitions,
+            } => {
+                let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
+                let stored = &mut cluster.source_definitions;
+                if stored
+                    .as_ref()
+                    .is_none_or(|own| own.version < definitions.version)
+                {
+                    *stored = Some(definitions.clone());
+                }
+            }
             _ => return Err(Error::internal("the command changes no replica")),
         }
         self.note_definition(index);
@@ -122,6 +135,7 @@ impl CommandMachine {
         for replica in replicas.values_mut() {
             // Each is checked before it counts again.
             (replica.incarnation, replica.since) = (None, index);
+            replica.soundness = Soundness::Unknown;
             if source.is_some_and(|(id, ..)| id == replica.id) {
                 (replica.state, replica.reason) = (ReplicaState::InSync, None);
             } else if source.is_some()
@@ -146,6 +160,7 @@ impl CommandMachine {
             incarnation,
             diverged_at,
             reason,
+            soundness,
         } = command
         else {
             return Ok(());
@@ -185,6 +200,7 @@ impl CommandMachine {
             changed.diverged_at.clear();
         }
         changed.state = *state;
+        changed.soundness = *soundness;
         changed.incarnation = incarnation.or(changed.incarnation);
         changed.reason = reason.clone();
         if let Some(at) = diverged_at {
@@ -296,6 +312,7 @@ fn empty_replica(
         diverged_at: Vec::new(),
         reason: None,
         weight: Replica::default_weight(),
+        soundness: Soundness::Unknown,
     }
 }
 

@@ -26,6 +26,7 @@ fn replica(number: u64, state: ReplicaState) -> Command {
         state,
         incarnation: Some(Incarnation(number + 50)),
         diverged_at: (state == ReplicaState::OutOfSync).then_some(7),
+        soundness: Default::default(),
         reason: None,
     }
 }
@@ -395,19 +396,42 @@ fn a_skipped_schema_change_is_reverted() {
 #[test]
 fn old_spans_of_skips_are_merged() {
     let mut run = Run::ready();
-    for number in 1..=100 {
+    let skip = |run: &mut Run, number| {
         run.apply(&write(batch(&[number])));
         run.apply(&Command::Skip {
             cluster: CLUSTER,
             index: run.0.applied,
             transaction: id(number),
         });
+    };
+    for number in 1..=100 {
+        skip(&mut run, number);
     }
+    // An absent replica between two of them can still replay the log.
+    assert_eq!(run.cluster().skip_spans.len(), 100);
+    run.apply(&Command::TruncateLog(run.0.applied));
+    skip(&mut run, 101);
     let spans = run.cluster().skip_spans.clone();
     assert_eq!(spans.len(), super::SKIP_SPANS_MAX);
     let is_covered = |index| spans.iter().any(|span| span.contains(&Index(index)));
     assert!((1..=100).all(|number| is_covered(1 + 2 * number)));
     assert!(!is_covered(2) && !is_covered(202));
+}
+
+#[test]
+fn skips_of_one_entry_share_a_span() {
+    let mut run = Run::ready();
+    let numbers: Vec<_> = (1..=100).collect();
+    run.apply(&write(batch(&numbers)));
+    let index = run.0.applied;
+    for number in numbers {
+        run.apply(&Command::Skip {
+            cluster: CLUSTER,
+            index,
+            transaction: id(number),
+        });
+    }
+    assert_eq!(*run.cluster().skip_spans, [index..run.0.applied]);
 }
 
 #[test]
@@ -443,7 +467,7 @@ fn the_log_is_not_truncated_past_needed_chunks() {
         "entry 10 is still open"
     );
     assert_eq!(run.cluster().skips.len(), 0);
-    assert_eq!(run.cluster().skip_spans, [Index(6)..Index(8)]);
+    assert_eq!(*run.cluster().skip_spans, [Index(6)..Index(8)]);
     let future = Command::Skip {
         cluster: CLUSTER,
         index: Index(100),

@@ -53,7 +53,7 @@ impl Store {
         while next <= last {
             runtime.sleep(SCRUB_PAUSE).await;
             match self.stored(next, last, SCRUB_BYTES).await {
-                Ok(entries) => next += entries.len() as u64,
+                Ok((entries, _)) => next += entries.len() as u64,
                 Err(_) if next < self.first() => next = self.first(),
                 Err(error) => return self.note_unreadable(next, &error),
             }

@@ -220,13 +220,20 @@ impl Store {
         while from <= to && found.is_empty() {
             let in_memory = {
                 let tail = self.0.tail.lock();
-                (tail.range(from, to, limit), tail.first())
+                tail.range(from, to, limit)
+                    .ok_or_else(|| tail.beginning(to, limit / 2))
             };
             match in_memory {
-                (Some(entries), _) if !entries.is_empty() => found = entries,
-                (_, first) => {
+                Ok(entries) if !entries.is_empty() => found = entries,
+                Ok(_) => found = self.stored(from, from, limit).await?.0,
+                Err((first, later)) => {
                     let to = first.map_or(to, |first| to.min(first.saturating_sub(1)).max(from));
-                    found = self.stored(from, to, limit).await?;
+                    let (stored, bytes) = self.stored(from, to, limit).await?;
+                    found = stored;
+                    // Otherwise a slow reader of a busy log would stay behind by the whole tail.
+                    if bytes <= limit / 2 && first == Some(from + found.len() as u64) {
+                        found.extend(later);
+                    }
                 }
             }
             invariant!(
@@ -238,11 +245,18 @@ impl Store {
         Ok(found)
     }
 
-    async fn stored(&self, from: u64, to: u64, limit: usize) -> Result<Vec<Entry>, String> {
+    /// Reads entries from the disk. Also returns their encoded size.
+    async fn stored(
+        &self,
+        from: u64,
+        to: u64,
+        limit: usize,
+    ) -> Result<(Vec<Entry>, usize), String> {
         let slot = self.0.slot;
         let read = move |connection: &Connection| {
             let rows = reading(|| database::entries(connection, slot, (from, to), limit))
                 .map_err(|error| format!("the log cannot be read: {error}"))?;
+            let size = rows.values().map(Vec::len).sum();
             let mut entries = Vec::with_capacity(rows.len());
             for (expected, (index, bytes)) in (from..).zip(rows) {
                 if index != expected {
@@ -253,7 +267,7 @@ impl Store {
             if entries.is_empty() {
                 return Err(format!("the log has lost entry {from}"));
             }
-            Ok(entries)
+            Ok((entries, size))
         };
         self.0.file.read_checked(read).await
     }

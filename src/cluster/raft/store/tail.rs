@@ -177,6 +177,16 @@ impl Tail {
         }
         Some(found)
     }
+
+    /// The first index in memory, and as many entries from there up to `to` as fit into `limit` bytes.
+    pub(super) fn beginning(&self, to: u64, limit: usize) -> (Option<u64>, Vec<Entry>) {
+        let fitting = self
+            .entries
+            .front()
+            .filter(|kept| kept.encoded_bytes <= limit);
+        let entries = fitting.and_then(|kept| self.range(kept.index(), to, limit));
+        (self.first(), entries.unwrap_or_default())
+    }
 }
 
 impl Drop for Tail {

@@ -79,6 +79,25 @@ async fn append(store: &mut Store, from: u64, to: u64) {
 }
 
 #[test]
+fn read_continues_from_the_disk_into_memory() {
+    let directory = tempfile::tempdir().expect("temporary directories can be made");
+    let runtime = Runtime::simulated(1);
+    let inner = runtime.clone();
+    let path = directory.path().to_owned();
+    let read = async move {
+        let mut store = open(&inner, &path).await.expect("a new log opens");
+        append(&mut store, 0, 999).await;
+        assert!(store.0.tail.lock().first() > Some(500));
+        for to in [800, 999] {
+            let read = store.entries(500, to, 1 << 20).await;
+            assert_eq!(read.map(|entries| entries.len() as u64), Ok(to - 499));
+        }
+        close(&store).await;
+    };
+    runtime.block_on(read).expect("it ends");
+}
+
+#[test]
 fn entries_survive_reopening_and_are_deleted_in_steps() {
     use openraft::storage::RaftLogStorage;
     let directory = tempfile::tempdir().expect("temporary directories can be made");

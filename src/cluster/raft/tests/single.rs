@@ -170,8 +170,12 @@ fn a_log_that_cannot_write_stops_and_reports_it() {
         // The leadership changes a little later.
         let mut leadership = log.watch_leadership();
         let changed = leadership.wait_for(|leadership| !leadership.leads);
-        let changed = runtime.timeout(Duration::from_secs(5), changed).await;
-        assert!(changed.is_ok(), "it still leads");
+        // The result locks the channel, so it must not outlive this statement.
+        let has_changed = runtime
+            .timeout(Duration::from_secs(5), changed)
+            .await
+            .is_ok();
+        assert!(has_changed, "it still leads");
         logs.shutdown().await;
     });
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use pyql_base::runtime::Instant;
 use pyql_catalog::Settled;
 use pyql_endpoint::SharedIndex;
-use pyql_types::id::{Index, ReplicaId, TransactionId};
+use pyql_types::id::{Index, ReplicaId, TableId, TransactionId};
 use pyql_types::write::Outcome;
 use tokio::sync::{oneshot, watch};
 
@@ -21,6 +21,8 @@ pub(super) const STALLED_ANSWER_MAX: std::time::Duration = std::time::Duration::
 struct OutcomeWaiter {
     since: Instant,
     answer: oneshot::Sender<Decided>,
+    /// The tables that the transaction writes, if it is [proposed again](crate::retry) after a lock.
+    tables_to_retry: Option<Vec<TableId>>,
 }
 
 /// The index of the entry that contains a transaction, and the transaction's
@@ -122,12 +124,33 @@ impl Acknowledgements {
     /// before the transaction is proposed.
     pub fn register(&self, id: TransactionId, since: Instant) -> oneshot::Receiver<Decided> {
         let (answer, receiver) = oneshot::channel();
-        let earlier = self
-            .waiters
-            .lock()
-            .insert(id, OutcomeWaiter { since, answer });
+        let waiter = OutcomeWaiter {
+            since,
+            answer,
+            tables_to_retry: None,
+        };
+        let earlier = self.waiters.lock().insert(id, waiter);
         debug_assert!(earlier.is_none(), "transaction {id:?} is submitted twice");
         receiver
+    }
+
+    /// Records that a registered transaction is proposed again if a lock on these tables stops it.
+    pub(crate) fn allow_retry(&self, id: TransactionId, tables: Vec<TableId>) {
+        if let Some(waiter) = self.waiters.lock().get_mut(&id) {
+            waiter.tables_to_retry = Some(tables);
+        }
+    }
+
+    /// The tables of [`Self::allow_retry`], until the transaction is answered.
+    pub(crate) fn tables_to_retry(&self, id: TransactionId) -> Option<Vec<TableId>> {
+        self.waiters.lock().get(&id)?.tables_to_retry.clone()
+    }
+
+    /// How long the oldest request has waited.
+    pub(super) fn longest_wait(&self, now: Instant) -> std::time::Duration {
+        let waiters = self.waiters.lock();
+        let waits = waiters.values().map(|waiter| now.since(waiter.since));
+        waits.max().unwrap_or_default()
     }
 
     /// Removes the request for a transaction that did not enter the log.

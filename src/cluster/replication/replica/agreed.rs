@@ -43,6 +43,21 @@ impl AgreedHashes {
         self.chunks.get(&key).cloned()
     }
 
+    /// The sum of all chunks of a table, with the earliest of their indexes; `None` if any is missing.
+    pub(super) fn whole(&self, table: TableId) -> Option<AgreedChunk> {
+        let mut sum = self.chunk(table, None)?;
+        // Chunks of different times could form a cycle.
+        for _ in 0..=self.chunks.len() {
+            let Some(last) = &sum.hash.last else {
+                return Some(sum);
+            };
+            let next = self.chunk(table, Some(last))?;
+            sum.index = sum.index.min(next.index);
+            sum.hash.extend(next.hash);
+        }
+        None
+    }
+
     /// Removes a table's chunks that were last compared before this index, since their boundaries
     /// are outdated.
     pub(super) fn keep_since(&mut self, table: TableId, index: Index) {
@@ -61,6 +76,27 @@ mod tests {
     use pyql_types::Value;
 
     use super::*;
+
+    #[test]
+    fn chunks_add_up_to_a_table_if_none_is_missing() {
+        let table = TableId(1);
+        let key = vec![Value::Int(7)];
+        let chunk = |index, rows, hash, last| AgreedChunk {
+            index: Index(index),
+            hash: TableHash { rows, hash, last },
+        };
+        let mut agreed = AgreedHashes::default();
+        agreed.note(table, None, chunk(9, 2, 50, Some(key.clone())));
+        assert!(agreed.whole(table).is_none());
+        agreed.note(table, Some(&key), chunk(5, 1, 7, None));
+        let whole = agreed.whole(table).unwrap();
+        assert_eq!(
+            (whole.index, whole.hash),
+            (Index(5), chunk(5, 3, 57, None).hash)
+        );
+        agreed.note(table, Some(&key), chunk(5, 1, 7, Some(key.clone())));
+        assert!(agreed.whole(table).is_none());
+    }
 
     #[test]
     fn agreed_hashes_expire_with_their_chunk_boundaries() {

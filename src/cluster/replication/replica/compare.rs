@@ -5,6 +5,10 @@
 //! agreed on the chunk, the hash of that time decides which replica is right; otherwise the
 //! majority decides.
 //!
+//! A server's index has texts in the order of its collation. So a table with a text in its key is divided
+//! by each replica's own index, which proves the rows equal if all chunks agree. If they do not, the
+//! orders may differ, and the whole table is one chunk, which each replica reads from one snapshot.
+//!
 //! Not handled: two of three replicas that were damaged in the same way before the first
 //! comparison. The third replica then counts as divergent. Its rows are kept before it is copied;
 //! see [`super::differences`].
@@ -12,13 +16,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use pyql_catalog::{ClusterState, ReplicaState};
-use pyql_endpoint::{Fault, HashRequest, HashSubject, TableHash};
+use pyql_catalog::group::Format;
+use pyql_catalog::{ClusterState, EngineKind, ReplicaState};
+use pyql_endpoint::{Fault, HashOrder, HashRequest, HashSubject, TableHash};
 use pyql_raft::command::Command;
 use pyql_types::id::{Incarnation, Index, ReplicaId, TableId};
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Type, Value};
 
 use super::agreed::{AgreedChunk, AgreedHashes};
 use super::results::{Reporter, minority};
@@ -33,8 +38,11 @@ const ATTEMPTS_MAX: u32 = 8;
 /// The largest distance of the chosen index from the applied indexes.
 const LEAD_MAX: u64 = 4096;
 
-/// The timeout for a replica to hash the first chunk of a table.
+/// The timeout for a replica to hash the first rows of a table.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
+
+/// The number of rows that a replica hashes for one request, if the whole table is one chunk.
+const PART_ROWS: u64 = 16 * CHUNK_ROWS;
 
 /// The number of bytes of the log that are read at once to find the tables that
 /// were written to.
@@ -87,6 +95,8 @@ enum HashAnswer {
 #[derive(Clone, Copy)]
 pub(super) struct ChunkComparison<'a> {
     pub(super) subject: HashSubject,
+    /// With [`HashOrder::Any`], the chunk is the whole table.
+    pub(super) order: HashOrder,
     /// The key after which the rows begin; `None` for the first rows.
     pub(super) after: Option<&'a Row>,
     /// A replica that is compared before it becomes in sync.
@@ -98,11 +108,15 @@ pub(super) struct ChunkComparison<'a> {
     /// The time that the earlier chunks of the table took. It is added to the timeout, since
     /// the last chunk counts the entries of the whole table's indexes.
     pub(super) earlier: Duration,
+    /// Is told how many rows of the chunk the first replica has hashed so far.
+    pub(super) on_rows: &'a (dyn Fn(u64) + Sync),
 }
 
 /// A comparison at one index of the log.
+#[derive(Clone, Copy)]
 struct ComparisonAtIndex<'a> {
     subject: HashSubject,
+    order: HashOrder,
     after: Option<&'a Row>,
     urgent: bool,
     rows: u64,
@@ -119,6 +133,52 @@ pub(super) struct ChunkComparer<'a> {
 }
 
 impl ChunkComparer<'_> {
+    /// The order in which to try a table first.
+    pub(super) fn first_order(
+        self,
+        subject: HashSubject,
+        copy: Option<&Arc<ReplicaHandle>>,
+    ) -> HashOrder {
+        let (HashSubject::Table(id), Some(cluster)) = (subject, self.replicas.definition()) else {
+            return HashOrder::Key;
+        };
+        let has_in_key = |is_wanted: fn(&Type) -> bool| {
+            cluster.schema.table(id).is_some_and(|table| {
+                let mut key = table.key_positions().into_iter();
+                key.any(|at| is_wanted(table.columns[at].ty.element()))
+            })
+        };
+        let has_citext = has_in_key(Type::is_citext);
+        if !has_citext && !has_in_key(Type::is_string) {
+            return HashOrder::Key;
+        }
+
+        let peers = self.peers(copy);
+        let agents = peers.iter().filter_map(|peer| peer.handle.endpoint.agent());
+        let node = &self.replicas.log.node;
+        let of_nodes = node.with_catalog(|catalog| catalog.common_format());
+        let format = agents.fold(of_nodes, |oldest, agent| oldest.min(agent.format()));
+        let engine = |peer: &ComparedReplica| peer.handle.endpoint.engine();
+        let has_postgres = peers
+            .iter()
+            .any(|peer| engine(peer) == EngineKind::Postgres);
+        // A MySQL mirror has its keys in the data cluster's order.
+        let has_mysql =
+            (peers.iter()).any(|peer| engine(peer) == EngineKind::Mysql && peer.reporter.is_source);
+        if format < Format::V0_6 || !has_postgres && !has_mysql {
+            HashOrder::Key
+        } else if has_mysql || has_citext {
+            self.any_order()
+        } else {
+            HashOrder::Index
+        }
+    }
+
+    /// The order for a new comparison of a whole table.
+    pub(super) fn any_order(self) -> HashOrder {
+        HashOrder::Any(self.replicas.runtime.random_u64())
+    }
+
     /// Compares one chunk between the replicas.
     pub(super) async fn compare(self, chunk: ChunkComparison<'_>) -> ChunkVerdict {
         let mut lead = 0;
@@ -142,6 +202,7 @@ impl ChunkComparer<'_> {
             let (from, at) = self.comparable_range(&peers, lead);
             let request = ComparisonAtIndex {
                 subject: chunk.subject,
+                order: chunk.order,
                 after: chunk.after,
                 urgent: chunk.urgent,
                 rows: chunk.rows,
@@ -166,10 +227,51 @@ impl ChunkComparer<'_> {
             });
             let hashes: Option<Vec<Option<TableHash>>> = hashes.collect();
             if let Some(hashes) = hashes {
+                let all = peers.iter().zip(hashes).enumerate();
+                let whole = all.map(|(number, (peer, first))| {
+                    let on_rows = (number == 0).then_some(chunk.on_rows);
+                    self.complete_hash(peer, &request, first, on_rows)
+                });
+                let Ok(hashes) = try_join_all(whole).await else {
+                    return ChunkVerdict::Unknown;
+                };
                 return self.decide_difference(&request, &peers, hashes).await;
             }
         }
         ChunkVerdict::Unknown
+    }
+
+    /// Adds the other parts to a replica's first hash, if the chunk is the whole table.
+    async fn complete_hash(
+        self,
+        peer: &ComparedReplica,
+        request: &ComparisonAtIndex<'_>,
+        first: Option<TableHash>,
+        on_rows: Option<&(dyn Fn(u64) + Sync)>,
+    ) -> Result<Option<TableHash>, ()> {
+        let report = |sum: &TableHash| on_rows.into_iter().for_each(|tell| tell(sum.rows));
+        first.iter().for_each(report);
+        let (HashOrder::Any(_), Some(mut sum)) = (request.order, first.clone()) else {
+            return Ok(first);
+        };
+        let began = self.replicas.runtime.now();
+        while let Some(after) = &sum.last {
+            let part = ComparisonAtIndex {
+                after: Some(after),
+                time_limit: request.time_limit + self.replicas.runtime.now().since(began),
+                ..*request
+            };
+            match self.request_hash(peer, &part).await {
+                // Only the last part may be empty, so that each request makes progress.
+                HashAnswer::Hash(Some(next)) if next.rows > 0 || next.last.is_none() => {
+                    sum.extend(next);
+                    report(&sum);
+                }
+                HashAnswer::Hash(None) => return Ok(None),
+                _ => return Err(()),
+            }
+        }
+        Ok(Some(sum))
     }
 
     /// Whether the chunk is of a table that a source has not adopted.
@@ -184,11 +286,13 @@ impl ChunkComparer<'_> {
     }
 
     /// Whether a source takes part in a comparison. Its indexes may not have texts in the order of the
-    /// data cluster, so each later chunk of such a table can sort all of it. The background comparison
+    /// data cluster, so in that order each later chunk can sort the table. The background comparison
     /// pauses accordingly, but a new copy must not wait for that.
     fn is_hashed_in_place(self, chunk: &ChunkComparison<'_>) -> bool {
         let has_text = |key: &Row| key.iter().any(|value| matches!(value, Value::Text(_)));
-        let is_slow = chunk.copy.is_some() && chunk.after.is_some_and(has_text);
+        let is_slow = chunk.order == HashOrder::Key
+            && chunk.copy.is_some()
+            && chunk.after.is_some_and(has_text);
         chunk.subject != HashSubject::Outcomes && !is_slow
     }
 
@@ -248,8 +352,12 @@ impl ChunkComparer<'_> {
         let hashed = peer.handle.endpoint.table_hash(HashRequest {
             incarnation: peer.incarnation,
             subject: request.subject,
+            order: request.order,
             after: request.after.cloned(),
-            limit: request.rows,
+            limit: match request.order {
+                HashOrder::Any(_) => PART_ROWS,
+                HashOrder::Key | HashOrder::Index => request.rows,
+            },
             from: request.from,
             at: request.at,
             urgent: request.urgent,
@@ -267,7 +375,15 @@ impl ChunkComparer<'_> {
                 tracing::debug!(database = replicas.log.database(), %replica, %fault, "not hashed");
                 HashAnswer::Nothing
             }
-            Err(_) => HashAnswer::Nothing,
+            Err(_) => {
+                let reason = format!(
+                    "it has not read the next part of {} within {} s. Check its server for locks and load",
+                    describe(replicas, request.subject),
+                    request.time_limit.as_secs()
+                );
+                replicas.warn(&peer.handle, "a comparison has timed out", &reason);
+                HashAnswer::Nothing
+            }
         }
     }
 
@@ -322,7 +438,8 @@ impl ChunkComparer<'_> {
             })
             .collect();
         let next = right.last.clone();
-        let is_known_chunk = divergent.is_empty() && request.rows == CHUNK_ROWS;
+        let is_whole = matches!(request.order, HashOrder::Any(_));
+        let is_known_chunk = divergent.is_empty() && (is_whole || request.rows == CHUNK_ROWS);
         if let (HashSubject::Table(table), true) = (request.subject, is_known_chunk) {
             let chunk = AgreedChunk {
                 index: request.at,
@@ -343,7 +460,10 @@ impl ChunkComparer<'_> {
         let HashSubject::Table(table) = request.subject else {
             return None;
         };
-        let chunk = self.agreed.lock().chunk(table, request.after)?;
+        let chunk = match request.order {
+            HashOrder::Any(_) => self.agreed.lock().whole(table)?,
+            HashOrder::Key | HashOrder::Index => self.agreed.lock().chunk(table, request.after)?,
+        };
         let written = self.may_be_written(table, chunk.index, request.at).await;
         (!written).then_some(chunk.hash)
     }
@@ -384,6 +504,19 @@ impl ChunkComparer<'_> {
             _ => false,
         }
     }
+}
+
+/// Names what is compared, as a part of a replica.
+pub(super) fn describe(replicas: &Replicas, subject: HashSubject) -> String {
+    let HashSubject::Table(table) = subject else {
+        return "its stored outcomes".to_owned();
+    };
+    let name = replicas.definition().and_then(|definition| {
+        let table = definition.schema.table(table)?;
+        Some(table.name.clone())
+    });
+    let name = name.unwrap_or_else(|| table.to_string());
+    format!("its rows of table \"{name}\"")
 }
 
 /// Whether a replica has the same state and incarnation as when it was asked.

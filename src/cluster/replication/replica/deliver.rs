@@ -1,9 +1,9 @@
 //! Delivers committed entries to one replica, in log order.
 //!
-//! Only one delivery of entries is in progress at a time. Repeating one is harmless,
-//! because the replica then returns the stored outcomes. A replica is taken out
-//! of sync if it does not respond, keeps failing, is much slower than the
-//! others or returns with other data.
+//! Only one delivery of entries is in progress at a time, except to a [distant mirror](super::overlap).
+//! Repeating one is harmless, because the replica then returns the stored outcomes. A replica is taken
+//! out of sync if it does not respond, keeps failing, is much slower than the others or returns with
+//! other data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,6 +17,7 @@ use pyql_engine::{blames_values, reports_bad_storage};
 use pyql_types::id::{Index, TransactionId};
 use pyql_types::write::Failure;
 
+use super::blocked::is_at_schema_change;
 use super::incarnation::IncarnationCheck;
 use super::lag::LagDetector;
 use super::lease::LeadershipProof;
@@ -25,11 +26,11 @@ use super::repair::Repair;
 use super::request::DeliveryBuilder;
 use super::skip::{FailureScope, Skipper};
 use super::source_first::SourceFirst;
-use super::{ReplicaHandle, Replicas};
+use super::{ReplicaHandle, ReplicaStatus, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
 /// renews its lease.
-const TICK: Scaled = Scaled::from_millis(100);
+pub(super) const TICK: Scaled = Scaled::from_millis(100);
 
 /// The initial interval at which the replicas of an idle data cluster are checked.
 const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
@@ -127,7 +128,9 @@ impl Sender {
         if replicas.log.check_leading().is_err() {
             return false;
         }
+        let is_ahead = self.handle.status.lock().ahead_of.is_some();
         match replica.state {
+            _ if is_ahead => Box::pin(self.hold_ahead(&replica)).await,
             ReplicaState::InSync => self.keep_in_sync(&replica).await,
             // A quarantined replica waits for an operator. A followed source sends changes instead
             // of receiving them.
@@ -162,6 +165,7 @@ impl Sender {
         if replica.incarnation != Some(position.incarnation) {
             return self.incarnation_check().run(&position).await;
         }
+        self.replicas.leases().outwait_earlier_agent(replica).await;
         if self.source_first().is_held(position.applied) {
             self.speculate_on_held(&position).await;
             self.source_first()
@@ -200,7 +204,8 @@ impl Sender {
             handle.update(|status| {
                 status.last_synced_incarnation = incarnation;
                 status.lost = false;
-                status.ahead = false;
+                (status.ahead, status.is_given_up) = (false, false);
+                status.awaits_unlogged_since = None;
                 status.progressed_at = Some(self.replicas.runtime.now());
             });
         }
@@ -238,9 +243,14 @@ impl Sender {
         };
         let position = tokio::select! {
             biased;
-            position = handle.endpoint.position() => position?,
+            position = handle.endpoint.position() => position.map_err(|fault| match fault {
+                // A lock says nothing about the rows, so it must not cause a copy.
+                Fault::Locked { message, .. } => Fault::Unreachable(message),
+                other => other,
+            }),
             () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
         };
+        let position = self.unless_ahead(position).await?;
 
         // It has lost what made it a source, and the log from its beginning would replace its tables.
         if position.applied == Index(0) && replicas.is_source(handle.id) {
@@ -294,6 +304,7 @@ impl Sender {
             None
         };
 
+        let logged = *replicas.log.applied().borrow();
         let (request, more) = match self.deliveries().build(position, replica).await {
             Ok(prepared) => prepared,
             // The missing entries were compacted away, so only a copy can help.
@@ -336,26 +347,50 @@ impl Sender {
                 .take_if(|since| Some(*since) != held_since);
         });
 
+        let replayed_to =
+            (replica.state != ReplicaState::InSync).then_some((request.incarnation, request.upto));
+        self.deliver_with_retries(request, more, |status| {
+            status.held_since = held_since;
+            (status.replayed_to, status.skips_known) = (replayed_to, logged);
+        })
+        .await
+    }
+
+    /// Sends a delivery, and calls `on_success` if the replica has taken it. Returns like
+    /// [`Self::deliver`].
+    async fn deliver_with_retries(
+        &self,
+        mut request: Apply,
+        more: bool,
+        on_success: impl FnOnce(&mut ReplicaStatus),
+    ) -> bool {
+        let replicas = &self.replicas;
         // Repeating a delivery is harmless, and much cheaper than a repair.
         let mut wait = RETRY_WAIT;
         let began = replicas.runtime.now();
         for attempt in 1.. {
-            match self.attempt(&request).await {
+            let answer = if attempt == 1 && request.may_overlap {
+                Box::pin(self.attempt_with_successors(&mut request)).await
+            } else {
+                self.attempt(&request).await
+            };
+            let request = &request;
+            match answer {
                 // A write has superseded this renewal, and is delivered at once.
                 Ok(None) => return true,
                 Ok(Some(applied)) => {
                     // Its first request for a lease is answered at once.
                     let has_asked = self.handle.update(|status| status.lease_request.is_some());
-                    self.accept(&request, applied);
-                    self.handle.update(|status| status.held_since = held_since);
+                    self.accept(request, applied);
+                    self.handle.update(on_success);
                     return more || !has_asked && !replicas.idle.is_idle();
                 }
                 Err(fault) => {
                     // Each try may take long, for example to wait for a lock.
                     let last =
-                        attempt >= TRIES_MAX || self.lag().too_slow(&request, began).is_some();
+                        attempt >= TRIES_MAX || self.lag().too_slow(request, began).is_some();
                     if !self.is_transient(&fault) || last {
-                        return self.handle_fault(&request, fault).await;
+                        return self.handle_fault(request, fault).await;
                     }
                     replicas.runtime.sleep(wait).await;
                     wait *= 2;
@@ -367,7 +402,7 @@ impl Sender {
 
     /// Sends a delivery once. Fails if the replica does not respond or is too
     /// slow. `None` if it was [superseded](super::renewal).
-    async fn attempt(&self, request: &Apply) -> Result<Option<ApplyResult>, Fault> {
+    pub(super) async fn attempt(&self, request: &Apply) -> Result<Option<ApplyResult>, Fault> {
         let replicas = &self.replicas;
         let began = replicas.runtime.now();
         // An abandoned attempt may still arrive after a later one. The number lets the replica
@@ -402,22 +437,27 @@ impl Sender {
         let mut heard = began;
         loop {
             replicas.runtime.sleep(TICK.get()).await;
-            let alive = replicas
-                .runtime
-                .timeout(SILENT_MAX.get(), self.handle.endpoint.alive())
-                .await;
-            let now = replicas.runtime.now();
+            let silence = self.lag().silence(&mut heard).await;
+            let elapsed = replicas.runtime.now().since(began);
             // A large entry may take long to apply, so silence counts and not the duration. The
             // short timeout applies only if writes wait for this replica.
-            if alive.is_ok() {
-                heard = now;
-            } else if now.since(heard) >= SILENT_TOGETHER_MAX.get()
-                || now.since(heard) >= self.lag().silence_timeout()
+            if silence.min(elapsed) >= SILENT_TOGETHER_MAX.get()
+                || elapsed >= SILENT_MAX.get()
+                    && silence >= self.lag().silence_timeout()
                     && self.lag().delays_writes(last_entry(request))
             {
                 return Fault::Abandoned(SILENT.to_owned());
             }
-            self.renew_lease().await;
+            if let Some(message) = self.handle.distance.blocked_since(began) {
+                if self.source_first().has_others() {
+                    return Fault::Abandoned(message);
+                }
+                replicas.note_trouble(&self.handle, message);
+            }
+            // With a lease, a silent server would keep reads waiting.
+            if !self.handle.distance.is_silent() {
+                self.renew_lease().await;
+            }
             if let Some(reason) = self.lag().too_slow(request, began) {
                 return Fault::Abandoned(reason.to_owned());
             }
@@ -439,7 +479,7 @@ impl Sender {
         }
     }
 
-    fn accept(&self, request: &Apply, applied: ApplyResult) {
+    pub(super) fn accept(&self, request: &Apply, applied: ApplyResult) {
         let Self { replicas, handle } = self;
         let last = request.entries.last().map(|entry| entry.index);
         let checksum = applied.position.checksum;
@@ -485,6 +525,12 @@ impl Sender {
         handle.update(|status| {
             status.lease_request = Some(applied.asks);
             status.told_stable = request.stable;
+            status.readers = applied.readers;
+            if applied.overlaps {
+                status.overlap_streak = status.overlap_streak.saturating_add(1);
+            } else if last.is_some() {
+                status.overlap_streak = 0;
+            }
             if let Some(grant) = request.grant {
                 status.log_at_grant = grant.log;
             }
@@ -518,12 +564,12 @@ impl Sender {
 
     async fn handle_fault(&self, request: &Apply, fault: Fault) -> bool {
         let handle = &self.handle;
-        let is_locked = matches!(fault, Fault::Locked { .. });
         match fault {
             // The replica is healthy, and its state is now up to the new leader.
             Fault::StaleTerm(term) => {
                 self.replicas
                     .warn(handle, "a later leader delivers", &format!("term {term}"));
+                self.note_later_term(term).await;
                 false
             }
             // The replica has lost nothing, so the next delivery starts from its real position.
@@ -542,6 +588,10 @@ impl Sender {
                 self.handle_refusal(request, (index, transaction), *failure, message)
                     .await
             }
+            Fault::Locked { change, .. } if !is_at_schema_change(request, change) => {
+                Box::pin(self.pass_lock(request, change)).await
+                    || self.fail_permanently(fault.to_string(), false).await
+            }
             Fault::Poisoned {
                 index,
                 transaction,
@@ -551,32 +601,10 @@ impl Sender {
             | Fault::Locked {
                 change: Some((index, transaction)),
                 ref message,
-            } => match self.skipper().await_failure_scope(index, transaction).await {
-                // A client may have been told that this write committed, so it must not be skipped.
-                FailureScope::Everywhere if self.skipper().is_acknowledged(index, is_locked) => {
-                    if handle.endpoint.agent().is_none() {
-                        self.replicas.health.set_way_out(UNSKIPPABLE.to_owned());
-                    }
-                    self.fail_permanently(fault.to_string(), false).await
-                }
-                // Otherwise this transaction would block all later writes.
-                FailureScope::Everywhere => {
-                    let skipper = self.skipper();
-                    let failure = skipper.inapplicable(is_locked, message);
-                    skipper
-                        .skip_if_failed_everywhere(index, transaction, failure)
-                        .await
-                }
-                FailureScope::Unknown => true,
-                FailureScope::Here => {
-                    // Something in the user's own database is in the way of the
-                    // transaction, and would be again. A copy would need the same locks.
-                    let replica = self.replicas.replica(handle.id);
-                    let copy =
-                        !is_locked && replica.is_some_and(|replica| replica.location.is_remote());
-                    self.fail_permanently(fault.to_string(), copy).await
-                }
-            },
+            } => {
+                self.handle_failure(&fault, (index, transaction), message)
+                    .await
+            }
             Fault::Tampered(ref message) => {
                 self.skipper().skip_if_refused_again(request, message).await;
                 self.fail_permanently(fault.to_string(), true).await
@@ -592,6 +620,43 @@ impl Sender {
         }
     }
 
+    /// Decides whether the transaction or the replica fails, by whether the other replicas fail too.
+    async fn handle_failure(
+        &self,
+        fault: &Fault,
+        (index, transaction): (Index, TransactionId),
+        message: &str,
+    ) -> bool {
+        let handle = &self.handle;
+        let is_locked = matches!(fault, Fault::Locked { .. });
+        match self.skipper().await_failure_scope(index, transaction).await {
+            // A client may have been told that this write committed, so it must not be skipped.
+            FailureScope::Everywhere if self.skipper().is_acknowledged(index, is_locked) => {
+                if handle.endpoint.agent().is_none() {
+                    self.replicas.health.set_way_out(UNSKIPPABLE.to_owned());
+                }
+                self.fail_permanently(fault.to_string(), false).await
+            }
+            // Otherwise this transaction would block all later writes.
+            FailureScope::Everywhere => {
+                let skipper = self.skipper();
+                let failure = skipper.inapplicable(is_locked, message);
+                skipper
+                    .skip_if_failed_everywhere(index, transaction, failure)
+                    .await
+            }
+            FailureScope::Unknown => true,
+            FailureScope::Here => {
+                // Something in the user's own database is in the way of the
+                // transaction, and would be again. A copy would need the same locks.
+                let replica = self.replicas.replica(handle.id);
+                let copy =
+                    !is_locked && replica.is_some_and(|replica| replica.location.is_remote());
+                self.fail_permanently(fault.to_string(), copy).await
+            }
+        }
+    }
+
     /// Decides whether the transaction or the replica fails, after a server has confirmed that it has
     /// rolled the transaction back and accepts other writes.
     async fn handle_refusal(
@@ -603,6 +668,12 @@ impl Sender {
     ) -> bool {
         let skipper = self.skipper();
         let order = self.source_first();
+        if reports_bad_storage(&failure) {
+            let state = failure.sql_state();
+            let what = format!("it has refused a write because of a full disk or damage ({state})");
+            self.replicas.note_trouble(&self.handle, what);
+        }
+
         // Another replica has got the decision meanwhile, and the next delivery follows it.
         let is_held = self.is_in_sync() && order.limit().is_some_and(|limit| limit < index);
         if is_held || request.decides && !order.mirror_decides(index) {
@@ -634,7 +705,7 @@ impl Sender {
     }
 
     /// Takes the replica out of sync, or waits if it is the last one.
-    async fn fail_permanently(&self, reason: String, copy: bool) -> bool {
+    pub(super) async fn fail_permanently(&self, reason: String, copy: bool) -> bool {
         let Self { replicas, handle } = self;
         // The position is forgotten, so that the next step asks the replica again.
         handle.update(|status| {
@@ -658,6 +729,17 @@ impl Sender {
             }
             replicas.runtime.sleep(STALLED_WAIT).await;
             return true;
+        }
+
+        // The fault may be in this node's network, and then another node keeps the replica in sync.
+        if !copy
+            && let Some(transfer) = replicas.transfer.get()
+            && replicas
+                .replica(handle.id)
+                .is_some_and(|own| own.follows_leader())
+            && transfer().await
+        {
+            return false;
         }
 
         // Once the replica is out, writes go on without it.
@@ -686,7 +768,7 @@ impl Sender {
         true
     }
 
-    fn is_in_sync(&self) -> bool {
+    pub(super) fn is_in_sync(&self) -> bool {
         let replica = self.replicas.replica(self.handle.id);
         replica.is_some_and(|replica| replica.state == ReplicaState::InSync)
     }
@@ -764,6 +846,6 @@ const UNSKIPPABLE: &str = "No replica can apply a write that may have been ackno
     cause, or copy a replica's file into a new database with pyql restore --from FILE.";
 const DAMAGED: &str = "its file has a wrong checksum";
 const SILENT: &str = "it was silent for too long";
-const LAGS: &str = "it is always much slower than the majority";
+const LAGS: &str = "it is always much slower than the others";
 const SKIPPED: &str = "it may have applied a transaction that was skipped";
 const OUTDATED: &str = "it lacks changes that were made directly in the source";

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Scaled};
-use pyql_catalog::ReplicaState;
+use pyql_catalog::{Replica, ReplicaState};
 use pyql_endpoint::{LeaseGrant, QueryMode};
 use pyql_types::id::{Index, ReplicaId};
 
@@ -96,6 +96,9 @@ impl Leases<'_> {
     /// possible end of its last lease.
     pub(super) async fn revoke(self, handle: &ReplicaHandle) -> Instant {
         let replicas = self.replicas;
+        if let Some(replica) = replicas.replica(handle.id) {
+            self.outwait_earlier_agent(&replica).await;
+        }
         let revoked = replicas
             .runtime
             .timeout(REVOKE_WAIT.get(), handle.endpoint.revoke())
@@ -135,6 +138,20 @@ impl Leases<'_> {
             replicas.runtime.sleep(expiry.since(now)).await;
         }
         Some(withheld)
+    }
+
+    /// Waits until the proxy that has led before can no longer answer reads from a replica. Its agent
+    /// hears of neither this leader's writes nor its revocations.
+    pub(super) async fn outwait_earlier_agent(self, replica: &Replica) {
+        let replicas = self.replicas;
+        let now = replicas.runtime.now();
+        if replica.follows_leader()
+            && self.may_have_earlier_lease(now)
+            && let Some(proofs_end) = replicas.log.earlier_proofs_end()
+        {
+            let leases_end = proofs_end + AFTER_PROOF_MAX.get();
+            replicas.runtime.sleep(leases_end.since(now)).await;
+        }
     }
 
     /// Whether a replica may still have a lease of an earlier leader.

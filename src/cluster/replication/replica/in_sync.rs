@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::{Replica, ReplicaState};
+use pyql_catalog::{Replica, ReplicaState, Soundness};
 use pyql_raft::command::Command;
 use pyql_types::id::{Incarnation, Index, ReplicaId};
 
@@ -149,6 +149,7 @@ impl InSyncSet<'_> {
             state,
             incarnation,
             diverged_at,
+            soundness: self.soundness_in(replica, state),
             reason: reason.map(|reason| Replica::short_reason(self.public_reason(replica, reason))),
         };
         match replicas.log.propose(command).await {
@@ -201,6 +202,13 @@ impl InSyncSet<'_> {
             && !replicas
                 .leases()
                 .may_have_earlier_lease(replicas.runtime.now())
+    }
+
+    /// Why a replica is repaired. It is shown until the replica is in sync again.
+    pub(super) fn reason_of(self, id: ReplicaId) -> Option<String> {
+        let logged = self.replicas.replica(id)?.reason?;
+        let private = self.replicas.handle(id)?.status().private_reason;
+        Some(private.unwrap_or(logged))
     }
 
     /// Returns the reason for the log, and keeps that of a source for its owner.
@@ -303,6 +311,16 @@ impl InSyncSet<'_> {
                 ))
             }
             ReplicaState::Quarantined => {
+                // The log may have grown past the replica's index since it was found to be ahead.
+                if let Some(Soundness::Ahead(_)) =
+                    replicas.replica(replica).map(|own| own.soundness)
+                {
+                    handle.update(|status| {
+                        (status.ahead_of, status.is_given_up) = (None, true);
+                        (status.ahead, status.must_copy, status.save_differences) =
+                            (true, true, true);
+                    });
+                }
                 let command = Command::Replica {
                     cluster: replicas.cluster,
                     replica,
@@ -310,6 +328,7 @@ impl InSyncSet<'_> {
                     incarnation: None,
                     diverged_at: None,
                     reason: Some(reason),
+                    soundness: Soundness::Unknown,
                 };
                 replicas.log.propose(command).await?.answer.check()
             }

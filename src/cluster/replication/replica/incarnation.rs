@@ -14,12 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
+use pyql_catalog::Replica;
 use pyql_endpoint::{QueryMode, ReplicaPosition};
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
 use super::results::{Reporter, minority};
-use super::{ReplicaHandle, Replicas};
+use super::unlogged::LACKS_UNLOGGED;
+use super::{ReplicaHandle, ReplicaStatus, Replicas};
 
 /// A replica that lacks more entries than this is repaired before it becomes in
 /// sync, so that no write waits for it.
@@ -79,36 +81,56 @@ impl IncarnationCheck<'_> {
                 known => known,
             },
         };
-        if replayable && near && agrees == Some(true) && !status.must_copy {
+        let is_complete = replayable && near && !position.lacks_unlogged;
+        if is_complete && agrees == Some(true) && !status.must_copy {
             return self.sender.log_in_sync(position).await;
         }
         let copy = status.must_copy || !replayable || agrees == Some(false);
         let reason = if status.ahead {
             "it has applied entries that the log does not have"
+        } else if position.lacks_unlogged {
+            LACKS_UNLOGGED
         } else {
             "its database went back or was changed"
         };
+        // This comes first, so that the log records whether the replica is sound.
+        handle.update(|status| status.must_copy |= copy);
         if replicas
             .in_sync_set()
             .take_out(handle, reason.to_owned(), false)
             .await
         {
             handle.update(|status| {
-                status.must_copy |= copy;
                 status.save_differences |= agrees == Some(false);
                 status.position = None;
             });
             return true;
         }
-        // The replica could not be taken out, as happens to the last one. Refuse writes until it
-        // works again.
+        self.keep_last(position, &status, replayable, reason).await
+    }
+
+    /// Refuses writes until a replica works again that could not be taken out, as happens to the last
+    /// one. `status` is from before that attempt.
+    async fn keep_last(
+        self,
+        position: &ReplicaPosition,
+        status: &ReplicaStatus,
+        replayable: bool,
+        reason: &str,
+    ) -> bool {
+        let Self {
+            replicas, handle, ..
+        } = self;
         replicas.health.set_stalled(true, &replicas.log);
+        handle.update(|known| known.must_copy = status.must_copy);
         // No better replica exists, and the log has everything that this one lacks.
         if replayable && !status.ahead {
-            handle.update(|status| status.must_copy = false);
-            return self.sender.log_in_sync(position).await;
-        }
-        if !status.ahead && handle.endpoint.restore_deleted().await.is_ok() {
+            if !position.lacks_unlogged || self.sender.give_up_unlogged(position).await {
+                handle.update(|status| status.must_copy = false);
+                return self.sender.log_in_sync(position).await;
+            }
+            replicas.health.set_stall_reason(reason.to_owned());
+        } else if !status.ahead && handle.endpoint.restore_deleted().await.is_ok() {
             tracing::warn!(database = replicas.log.database(), replica = %handle.id, "the file of the last replica was deleted, and is put back");
         } else {
             self.note_loss(position);
@@ -214,7 +236,18 @@ impl IncarnationCheck<'_> {
             .map_or_else(String::new, |cluster| cluster.name.clone());
         let needed = replicas.log.first_index().0.saturating_sub(1);
         let location = handle.endpoint.location();
+        let replica = replicas.replica(handle.id);
+        let is_proxied = replica
+            .as_ref()
+            .and_then(Replica::place)
+            .is_some_and(|place| place.proxied_server.is_some());
         let advice = match position.applied.0 > needed {
+            false if is_proxied => format!(
+                "Its last server is older than the log, which begins behind entry {needed}. Put back \
+                 the current server, or restore a later backup into it. To go on without the missing \
+                 writes, stop the proxy, run `pyql release --db SOURCE_URL --mirror MIRROR_URL` with a \
+                 --mirror for each mirror, and start the proxy with a new --data directory."
+            ),
             true => format!(
                 "Its last replica has applied entries that the log does not have. Stop pyql and put \
                  back the log that belongs to {location}, or drop the database (DROP DATABASE {name})."

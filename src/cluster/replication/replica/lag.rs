@@ -2,7 +2,8 @@
 //!
 //! One delivery is abandoned if it takes seconds longer than elsewhere. A replica whose deliveries
 //! are shorter than that, but always much slower than those of the majority, *lags*: it is taken
-//! out, keeps replaying the log, and returns once it keeps up.
+//! out, keeps replaying the log, and returns once it keeps up. If the others are no majority, a
+//! mirror that lags is only reported, unless its owner has limited the delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use pyql_endpoint::{Apply, Delivery, DeliveryContent, QueryMode};
 use pyql_types::id::Index;
 
 use super::deliver::{SILENT_MAX, last_entry};
+use super::distance::EXTERNAL_SILENT_MAX;
 use super::source_first::SourceFirst;
 use super::{ReplicaHandle, Replicas};
 
@@ -95,6 +97,13 @@ impl Lag {
     }
 }
 
+impl ReplicaHandle {
+    /// Whether the replica's deliveries keep taking much longer than those of the others.
+    pub fn is_slow(&self, now: Instant) -> bool {
+        self.status.lock().lag.lags(now)
+    }
+}
+
 /// Decides whether one replica is too slow to stay in sync.
 #[derive(Clone, Copy)]
 pub(super) struct LagDetector<'a> {
@@ -112,10 +121,15 @@ impl<'a> LagDetector<'a> {
 
     /// Records the duration of a delivery with entries.
     pub(super) fn note_duration(self, took: Duration) {
-        let is_late = took > LATE_MIN.get()
+        let majority = self.majority_duration();
+        let limit = self.mirror_delay_max();
+        let is_late_mirror = (limit.is_some() || majority.is_none())
+            && took > limit.unwrap_or(LATE_MIN.get())
             && self
-                .majority_duration()
-                .is_some_and(|usual| took > usual * LATER_MAX);
+                .duration_without_mirror()
+                .is_some_and(|usual| took > usual.mul_f64(SLOWER_MAX));
+        let is_late = is_late_mirror
+            || took > LATE_MIN.get() && majority.is_some_and(|usual| took > usual * LATER_MAX);
         let now = self.replicas.runtime.now();
         self.handle
             .update(|status| status.lag.note(took, is_late, now));
@@ -137,15 +151,33 @@ impl<'a> LagDetector<'a> {
         durations.get(others().count().div_ceil(2)).copied()
     }
 
+    /// The time within which the fastest other in-sync replica applied its last delivery. `None`
+    /// unless this replica is a mirror that does not decide.
+    fn duration_without_mirror(self) -> Option<Duration> {
+        let Self { replicas, handle } = self;
+        if handle.endpoint.agent().is_none()
+            || replicas.is_source(handle.id)
+            || self.source_first().is_first()
+        {
+            return None;
+        }
+        let in_sync = replicas.handles_in_sync();
+        let others = in_sync.iter().filter(|other| other.id != handle.id);
+        others
+            .filter_map(|other| other.status.lock().lag.took)
+            .min()
+    }
+
+    fn mirror_delay_max(self) -> Option<Duration> {
+        let node = &self.replicas.log.node;
+        node.with_catalog(|catalog| catalog.mirror_delay_max(self.replicas.cluster))
+    }
+
     /// Whether the replica lags, and the others can do without it.
     pub(super) fn lags(self) -> bool {
-        let lags = self
-            .handle
-            .status
-            .lock()
-            .lag
-            .lags(self.replicas.runtime.now());
+        let lags = self.handle.is_slow(self.replicas.runtime.now());
         (lags || self.has_slow_log()) && self.majority_duration().is_some()
+            || lags && self.mirror_delay_max().is_some() && self.duration_without_mirror().is_some()
     }
 
     /// Whether the replica is on another node whose disk is slow. It applies an entry only after that
@@ -162,6 +194,23 @@ impl<'a> LagDetector<'a> {
             })
     }
 
+    /// Probes a replica that is applying a delivery, and returns for how long it has been silent.
+    /// `heard` keeps the time of an embedded replica's last answer.
+    pub(super) async fn silence(self, heard: &mut Instant) -> Duration {
+        let runtime = &self.replicas.runtime;
+        let handle = self.handle;
+        if handle.endpoint.agent().is_some() {
+            // Waiting for a distant server would let its lease run out.
+            handle.distance.request_probe();
+            return handle.distance.silence(runtime.now());
+        }
+        let alive = runtime.timeout(SILENT_MAX.get(), handle.endpoint.alive());
+        if alive.await.is_ok() {
+            *heard = runtime.now();
+        }
+        runtime.now().since(*heard)
+    }
+
     /// The time for which a replica may be silent. One whose node still answers polls probably
     /// waits for a busy disk or processor, and a repair would only add to their load.
     pub(super) fn silence_timeout(self) -> Duration {
@@ -176,6 +225,7 @@ impl<'a> LagDetector<'a> {
             _ if self.replicas.is_source(self.handle.id) && self.source_first().has_others() => {
                 SLOW_MIN.get()
             }
+            _ if self.handle.endpoint.agent().is_some() => EXTERNAL_SILENT_MAX.get(),
             _ => SILENT_MAX.get(),
         }
     }
@@ -184,7 +234,9 @@ impl<'a> LagDetector<'a> {
     pub(super) async fn await_silence_timeout(self) {
         let replicas = self.replicas;
         let began = replicas.runtime.now();
-        while replicas.runtime.now().since(began) < self.silence_timeout() {
+        while replicas.runtime.now().since(began)
+            < self.silence_timeout() + self.handle.distance.transit()
+        {
             replicas.runtime.sleep(SILENT_MAX.get()).await;
         }
     }
@@ -241,7 +293,10 @@ impl<'a> LagDetector<'a> {
         } else {
             (SLOW_MIN, SLOW)
         };
-        let elapsed = replicas.runtime.now().since(began);
+        let mut elapsed = replicas.runtime.now().since(began);
+        if !builds {
+            elapsed = elapsed.saturating_sub(handle.distance.transit());
+        }
         let replica = replicas.replica(handle.id);
         let counts = replica.is_some_and(|replica| replica.state == ReplicaState::InSync);
         // No write waits for a replica that is out of sync, so it may take its time.

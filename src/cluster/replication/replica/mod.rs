@@ -15,11 +15,14 @@
 mod acks;
 mod adoption;
 mod agreed;
+mod blocked;
 mod compare;
 mod conversion;
 pub(crate) mod deciding_source;
 mod deliver;
 mod differences;
+mod distance;
+mod foreign_locks;
 mod grant;
 mod health;
 mod idle;
@@ -29,6 +32,7 @@ mod lag;
 pub mod lease;
 mod names;
 mod outcome;
+pub(crate) mod overlap;
 mod position;
 mod progress;
 mod readers;
@@ -36,11 +40,15 @@ mod renewal;
 mod repair;
 mod request;
 mod results;
+mod rollback;
 mod skip;
+mod soundness;
 mod source_first;
 mod speculative;
 mod status;
+mod trouble;
 pub mod truncation;
+mod unlogged;
 mod verify;
 mod warnings;
 
@@ -64,7 +72,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use acks::{Acknowledgements, Decided};
+pub(crate) use blocked::lock_in_the_way;
 use deliver::Sender;
+pub use distance::Distance;
+pub use foreign_locks::{ForeignLocks, Probe};
 pub use grant::{Leases, WithheldLease};
 pub use health::Health;
 pub use idle::IdleState;
@@ -115,10 +126,17 @@ pub struct Replicas {
     to_pass: AtomicU64,
     /// The data cluster that uses these replicas, and has its sequences.
     pub(crate) data_cluster: std::sync::OnceLock<std::sync::Weak<crate::cluster::DataCluster>>,
+    /// Asked before a replica that [follows the leader](Replica::follows_leader) is given up.
+    pub transfer: std::sync::OnceLock<TransferIfBetter>,
     /// Shared with those who [hold](Replicas::hold) the term.
     holders: Arc<()>,
     tasks: TaskSet,
 }
+
+/// Begins a leadership transfer if another proxy reaches more database servers than this one, and
+/// returns whether it has.
+pub type TransferIfBetter =
+    Box<dyn Fn() -> futures::future::BoxFuture<'static, bool> + Send + Sync>;
 
 /// What this node does for the data cluster. A new role gets a new [`Replicas`].
 enum Role {
@@ -141,6 +159,8 @@ pub struct ReplicaHandle {
     pub in_flight: AtomicUsize,
     /// Until when reads avoid the replica, in microseconds of the runtime's clock.
     rests_until: AtomicU64,
+    /// The round trips to an external replica.
+    pub distance: Distance,
     /// Counts the replica's reads for `/metrics`.
     pub reads: Arc<ReadCounter>,
     /// Whether the replica's rows are damaged. It will be taken out of sync, and reads use other
@@ -148,6 +168,7 @@ pub struct ReplicaHandle {
     pub damaged: AtomicBool,
     status: Mutex<ReplicaStatus>,
     warnings: warnings::Warnings,
+    probes: foreign_locks::Probes,
     /// The incarnation in `status`, which every read needs; 0 while it is
     /// unknown.
     incarnation: AtomicU64,
@@ -229,6 +250,7 @@ impl Replicas {
             verification: Verification::default(),
             idle: IdleState::default(),
             data_cluster: Default::default(),
+            transfer: Default::default(),
             holders: Arc::default(),
             to_pass: 0.into(),
             tasks,
@@ -239,7 +261,17 @@ impl Replicas {
     pub fn add(self: &Arc<Self>, id: ReplicaId, endpoint: Arc<dyn Endpoint>) {
         let replicas = self.clone();
         let handle = self.insert(id, endpoint, false);
-        let sending = Box::pin(Sender { replicas, handle }.run());
+        let sender = Sender {
+            replicas: replicas.clone(),
+            handle: handle.clone(),
+        };
+        let sending = Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = sender.run() => {}
+                never = distance::probe(&replicas, &handle) => match never {},
+            }
+        });
         self.tasks.spawn("deliver", sending);
     }
 
@@ -266,10 +298,12 @@ impl Replicas {
             endpoint,
             in_flight: AtomicUsize::new(0),
             rests_until: AtomicU64::new(0),
+            distance: Distance::default(),
             reads: self.metrics.reads.counter(id.0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),
             warnings: warnings::Warnings::default(),
+            probes: foreign_locks::Probes::default(),
             incarnation: AtomicU64::new(0),
             is_followed,
         });
@@ -590,6 +624,11 @@ impl Replicas {
             replicas: self,
             state: &self.verification,
         }
+    }
+
+    /// Watches the locks that other programs hold in external replicas.
+    pub fn foreign_locks(self: &Arc<Self>) -> ForeignLocks<'_> {
+        ForeignLocks { replicas: self }
     }
 
     /// Grants and revokes read leases. Only a leader grants any.

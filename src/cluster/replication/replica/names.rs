@@ -72,7 +72,7 @@ impl NameCheck<'_> {
         let Ok(Some(inventory)) = self
             .replicas
             .runtime
-            .timeout(LOOKUP_MAX.get(), lookup)
+            .timeout(LOOKUP_MAX.get() + handle.distance.transit(), lookup)
             .await
         else {
             return Ok(());

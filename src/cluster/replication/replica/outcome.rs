@@ -112,6 +112,7 @@ impl OutcomeLookup<'_> {
             attempt: None,
             committed: None,
             decides: false,
+            may_overlap: false,
         };
         let applied = replicas
             .runtime

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{Replica, ReplicaState, Soundness};
 use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_types::id::{Index, ReplicaId};
 
-use super::{ReplicaHandle, Replicas, RowCheck};
+use super::{ReplicaHandle, Replicas};
 
 /// Compares the position of one replica with the log and the other replicas. Changes nothing.
 #[derive(Clone, Copy)]
@@ -118,23 +118,6 @@ impl PositionCheck<'_> {
         }))
     }
 
-    /// Whether a replica that has replayed the whole log becomes in sync without a comparison:
-    /// all replicas in sync are on missing nodes, and nothing suggests that this one is wrong.
-    /// Otherwise the loss of one node could stop the data cluster.
-    pub(super) fn may_replace_others(self, replica: &Replica) -> bool {
-        let replicas = self.replicas;
-        let missing = replicas.log.node.neighbours.missing();
-        let status = self.handle.status();
-        let is_missing = |replica: &Replica| matches!(replica.location, ReplicaLocation::Embedded(node) if missing.contains_key(&node));
-        let is_suspect = status.must_copy
-            || matches!(status.row_check, RowCheck::Different(_))
-            || replica.divergences(replicas.runtime.unix_micros()) > 0;
-        !is_suspect
-            && replicas
-                .definition()
-                .is_some_and(|definition| definition.in_sync().all(is_missing))
-    }
-
     /// An upper limit for the number of this data cluster's entries that a
     /// position lacks.
     pub(super) fn entries_behind(self, applied: Index, target: Index) -> u64 {
@@ -185,9 +168,12 @@ impl PositionCheck<'_> {
     /// The highest index of this log that a replica can have applied when this node began to lead.
     pub(super) fn common_end(self, position: &ReplicaPosition) -> Index {
         let replicas = self.replicas;
-        let is_unchecked = replicas
-            .replica(self.handle.id)
-            .is_some_and(|replica| replica.incarnation.is_none());
+        let replica = replicas.replica(self.handle.id);
+        // Each start has made the log longer since then.
+        if let Some(Soundness::Ahead(index)) = replica.as_ref().map(|replica| replica.soundness) {
+            return index;
+        }
+        let is_unchecked = replica.is_some_and(|replica| replica.incarnation.is_none());
         let epoch = replicas
             .definition()
             .and_then(|definition| definition.epoch);
@@ -225,7 +211,13 @@ impl PositionCheck<'_> {
         let definition = self.replicas.definition();
         let mut spans = definition
             .iter()
-            .flat_map(|definition| &definition.skip_spans);
-        spans.any(|span| span.contains(&position.applied))
+            .flat_map(|definition| definition.skip_spans.iter());
+        // A long replay takes several deliveries, and one of them may end within a span.
+        let known = {
+            let status = self.handle.status.lock();
+            let is_replayed = status.replayed_to == Some((position.incarnation, position.applied));
+            is_replayed.then_some(status.skips_known)
+        };
+        spans.any(|span| span.contains(&position.applied) && Some(span.end) > known)
     }
 }

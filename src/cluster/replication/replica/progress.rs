@@ -2,12 +2,17 @@
 //! entries that are done, the rate and the time left.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::runtime::Instant;
-use pyql_endpoint::CopyProgress;
+use pyql_endpoint::{CopyProgress, Fault};
 use pyql_types::id::Index;
 
+use super::RowCheck;
 use super::repair::Repair;
+
+/// The time for which a copy may read no row, as while a server builds indexes. Then another source is tried.
+const STALL_MAX: Duration = Duration::from_secs(3600);
 
 /// The phase of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,8 +21,12 @@ pub enum RepairPhase {
     Copying,
     /// The replica loads the rows of the copy.
     Loading,
+    /// The replica has all rows, and builds its indexes and constraints.
+    Finishing,
     /// The replica replays the log.
     CatchingUp,
+    /// The replica's rows are compared with those of a copy, or of the other replicas.
+    Comparing,
 }
 
 impl RepairPhase {
@@ -26,7 +35,9 @@ impl RepairPhase {
         match self {
             RepairPhase::Copying => "copying",
             RepairPhase::Loading => "loading",
+            RepairPhase::Finishing => "finishing",
             RepairPhase::CatchingUp => "catching up",
+            RepairPhase::Comparing => "comparing",
         }
     }
 }
@@ -34,8 +45,7 @@ impl RepairPhase {
 /// The progress of a repair.
 #[derive(Clone, Debug)]
 pub struct RepairProgress {
-    /// What the repair is doing now.
-    pub phase: RepairPhase,
+    phase: RepairPhase,
     /// When the phase began.
     began: Instant,
     /// The number of entries left to replay, now and when the phase began.
@@ -54,43 +64,80 @@ pub struct RepairPace {
     pub of_rows: Option<u64>,
     /// The mean rate of this phase; `None` while the log is replayed.
     pub rows_per_second: Option<f64>,
-    /// The estimated rest of this phase; `None` before any progress.
+    /// The estimated rest of this phase; `None` before any progress, or without a total.
     pub seconds_left: Option<f64>,
 }
 
 impl RepairProgress {
+    /// What the repair is doing now.
+    pub fn phase(&self) -> RepairPhase {
+        match (self.phase, self.rows()) {
+            (RepairPhase::Loading, Some((done, all))) if all > 0 && done >= all => {
+                RepairPhase::Finishing
+            }
+            (phase, _) => phase,
+        }
+    }
+
+    /// The number of rows that are done, and of all rows or 0.
+    fn rows(&self) -> Option<(u64, u64)> {
+        self.copied.as_ref().map(|copied| copied.get())
+    }
+
     /// Computes the rate and the remaining time of the current phase.
     pub fn pace(&self, now: Instant) -> RepairPace {
         let seconds = now.since(self.began).as_secs_f64();
-        let rows = self.copied.as_ref().map(|copied| copied.get());
-        let (done, left) = match (self.phase, rows) {
-            (RepairPhase::Copying | RepairPhase::Loading, Some((done, all))) => {
-                (done, all.saturating_sub(done))
-            }
-            (RepairPhase::Copying | RepairPhase::Loading, None) => (0, 0),
-            (RepairPhase::CatchingUp, _) => {
+        let rows = self.rows();
+        let (done, all) = match self.phase() {
+            RepairPhase::Finishing => (0, 0),
+            RepairPhase::CatchingUp => {
                 let done = self.behind_at_first.saturating_sub(self.behind);
-                (done, self.behind)
+                (done, done + self.behind)
             }
+            _ => rows.unwrap_or_default(),
         };
-        let copies = self.phase != RepairPhase::CatchingUp && seconds > 0.0;
+        let reads_rows = !matches!(
+            self.phase(),
+            RepairPhase::CatchingUp | RepairPhase::Finishing
+        );
+        let left = all.saturating_sub(done);
         RepairPace {
             rows: rows.map(|(done, _)| done),
-            of_rows: rows.map(|(_, all)| all),
-            rows_per_second: if copies {
-                rows.map(|(done, _)| done as f64 / seconds)
-            } else {
-                None
-            },
-            seconds_left: (done > 0).then(|| left as f64 * seconds / done as f64),
+            // A table may have grown since it was counted.
+            of_rows: rows.map(|(done, all)| if all > 0 { all.max(done) } else { 0 }),
+            rows_per_second: (reads_rows && seconds > 0.0).then(|| done as f64 / seconds),
+            seconds_left: (done > 0 && all > 0).then(|| left as f64 * seconds / done as f64),
         }
     }
 }
 
 impl Repair<'_> {
-    /// Records that a phase of a copy begins, and returns the counters for its progress.
-    pub(super) fn begin_phase(self, phase: RepairPhase) -> Arc<CopyProgress> {
+    /// Runs a copy as long as it makes progress.
+    pub(super) async fn unless_stalled<T>(
+        self,
+        mut copy: impl Future<Output = Result<T, Fault>> + Unpin,
+    ) -> Result<T, Fault> {
+        let reached = || {
+            let progress = self.handle.status().progress?;
+            Some((progress.phase(), progress.rows()))
+        };
+        loop {
+            let before = reached();
+            if let Ok(done) = self.replicas.runtime.timeout(STALL_MAX, &mut copy).await {
+                return done;
+            }
+            if reached() == before {
+                let minutes = STALL_MAX.as_secs() / 60;
+                let reason = format!("the copy has made no progress for {minutes} minutes");
+                return Err(Fault::Failed(reason));
+            }
+        }
+    }
+
+    /// Records that a phase with `total` rows begins, and returns the counters for its progress.
+    pub(super) fn begin_phase(self, phase: RepairPhase, total: u64) -> Arc<CopyProgress> {
         let copied = Arc::new(CopyProgress::default());
+        copied.set(0, total);
         let progress = RepairProgress {
             phase,
             began: self.replicas.runtime.now(),
@@ -112,6 +159,7 @@ impl Repair<'_> {
         let now = self.replicas.runtime.now();
         self.handle.update(|status| match &mut status.progress {
             Some(known) if known.phase == RepairPhase::CatchingUp => known.behind = behind,
+            Some(_) if status.row_check == RowCheck::UnderWay => {}
             other => {
                 let copied = other.take().and_then(|known| known.copied);
                 *other = Some(RepairProgress {

@@ -23,6 +23,12 @@ impl ReplicaHandle {
         now.elapsed_since_start().as_micros() < u128::from(self.rests_until.load(Ordering::Relaxed))
     }
 
+    /// The number of reads that the replica has answered for this node.
+    pub fn answered(&self) -> u64 {
+        let counts = self.reads.get();
+        counts.whole + counts.fetched
+    }
+
     /// Whether the replica is known to have a page with a wrong checksum.
     pub(super) fn has_damaged_page(&self) -> bool {
         self.endpoint.has_damaged_page()
@@ -63,7 +69,9 @@ impl Readers<'_> {
         };
         replicas.handles.rcu(|handles| {
             let mut handles = BTreeMap::clone(handles);
-            handles.retain(|id, _| definition.replicas.contains_key(id));
+            // Only the leader has sessions in the databases that follow it.
+            let is_readable = |replica: &Replica| !replica.follows_leader();
+            handles.retain(|id, _| definition.replicas.get(id).is_some_and(is_readable));
             handles
         });
         let here = ReplicaLocation::Embedded(replicas.log.node());
@@ -72,6 +80,7 @@ impl Readers<'_> {
             match (replicas.handle(replica.id), &replica.location) {
                 (Some(known), ReplicaLocation::Remote(agent)) => known.endpoint.moved_to(agent),
                 (Some(_), ReplicaLocation::Embedded(_)) => {}
+                (None, _) if replica.follows_leader() => {}
                 (None, location) => match open(replica) {
                     Some(endpoint) => drop(replicas.insert(replica.id, endpoint, true)),
                     // The node opens its replicas when the leader first calls them.
@@ -98,11 +107,17 @@ impl Readers<'_> {
     pub(super) fn is_read_by_followers(self, handle: &ReplicaHandle) -> bool {
         match handle.endpoint.queries() {
             QueryMode::OnItsNode => true,
-            QueryMode::FetchRows => self
-                .replicas
-                .log
-                .node
-                .with_catalog(|catalog| catalog.nodes.len() > 1),
+            QueryMode::FetchRows => {
+                let log = &self.replicas.log;
+                let has_agent = |cluster: &Arc<ClusterState>| {
+                    !cluster
+                        .replicas
+                        .get(&handle.id)
+                        .is_some_and(Replica::follows_leader)
+                };
+                log.node.with_catalog(|catalog| catalog.nodes.len() > 1)
+                    && log.with_cluster(has_agent) != Some(false)
+            }
             QueryMode::Run | QueryMode::Refuse => false,
         }
     }
@@ -123,6 +138,17 @@ impl Readers<'_> {
     pub fn reads_only_external(self) -> bool {
         let is_own = |handle: &Arc<ReplicaHandle>| handle.endpoint.queries() == QueryMode::Run;
         !self.replicas.leads() && !self.replicas.handles.load().values().any(is_own)
+    }
+
+    /// Whether this is a leader whose lookups go to external replicas, and so take round trips.
+    pub fn looks_up_externally(self) -> bool {
+        let handles = self.replicas.handles.load();
+        let has = |mode| {
+            handles
+                .values()
+                .any(|handle| handle.endpoint.queries() == mode)
+        };
+        !has(QueryMode::Run) && has(QueryMode::FetchRows) && self.replicas.leads()
     }
 
     /// Whether the leader may send queries to this replica when it is in sync.

@@ -37,14 +37,12 @@ const NEW_ENTRIES_MAX: u64 = 64;
 /// The rows of a smaller copy are always compared first, which takes a moment.
 const DEFERRED_BYTES_MIN: u64 = 8 << 20;
 
-/// The timeout for a copy; then another source is tried.
-const COPY_MAX: Duration = Duration::from_secs(3600);
-
 /// The number of failures after which a copy goes through a file, for which neither server waits
 /// for the other.
 const DIRECT_COPIES_MAX: u32 = 3;
 
-/// The timeout for comparing a replica's rows; then it is copied again.
+/// The time for which the comparisons of a replica's rows may fail without getting further; then it
+/// is copied again.
 const ROW_CHECK_MAX: Duration = Duration::from_secs(3600);
 
 /// The pause before the next repair doubles after each copy that failed or had wrong
@@ -70,6 +68,7 @@ impl Repair<'_> {
     /// Does one step of a repair. Returns `true` if the next step may follow at
     /// once.
     pub(super) async fn step(self, replica: &Replica) -> bool {
+        self.replicas.in_sync_set().log_doubt(replica.id).await;
         let step = match replica.state {
             ReplicaState::CatchingUp => self.catch_up(replica).await,
             _ => self.start_repair().await,
@@ -137,7 +136,7 @@ impl Repair<'_> {
             replicas.runtime.sleep(Duration::from_millis(10)).await;
             return Ok(true);
         }
-        handle.update(|status| status.position = None);
+        handle.update(|status| (status.position, status.is_rebuilt) = (None, false));
         let position = if self.copies_managed() && handle.status().failed_copies > 0 {
             self.copy_managed().await?
         } else if replicas.is_protected(handle) {
@@ -164,7 +163,7 @@ impl Repair<'_> {
                 ReplicaState::CatchingUp,
                 incarnation,
                 false,
-                self.reason_of(),
+                replicas.in_sync_set().reason_of(handle.id),
             )
             .await)
     }
@@ -172,7 +171,11 @@ impl Repair<'_> {
     /// Copies the replica if it must not replay the log, and returns its position.
     async fn position_after_any_copy(self) -> Result<ReplicaPosition, Fault> {
         Ok(match self.sender.known_position().await {
-            Ok(position) if self.may_replay(&position) => position,
+            Ok(position) if self.may_replay(&position) => {
+                let is_rebuilt = position.checksum == 0 && self.handle.endpoint.agent().is_none();
+                self.handle.update(|status| status.is_rebuilt = is_rebuilt);
+                position
+            }
             // An unreachable replica cannot take a copy, and may not need one when it returns.
             Err(fault) if fault.is_absence() => return Err(fault),
             Err(Fault::Tampered(_)) => {
@@ -214,16 +217,11 @@ impl Repair<'_> {
         trusted && self.sender.positions().can_replay(position) && !copies
     }
 
-    /// Why the replica is repaired. It is shown until the replica is in sync again.
-    fn reason_of(self) -> Option<String> {
-        let logged = self.replicas.replica(self.handle.id)?.reason?;
-        Some(self.handle.status().private_reason.unwrap_or(logged))
-    }
-
-    async fn copy(self) -> Result<ReplicaPosition, Fault> {
+    pub(super) async fn copy(self) -> Result<ReplicaPosition, Fault> {
         let Self {
             replicas, handle, ..
         } = self;
+        replicas.in_sync_set().log_doubt(handle.id).await;
         let definition = replicas.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let status = handle.status();
@@ -246,7 +244,7 @@ impl Repair<'_> {
             });
         let (_, source) = source.ok_or_else(|| Fault::Failed("no replica to copy from".into()))?;
         if replicas.health.is_stalled() {
-            return Err(Fault::Failed("the only source fails".to_owned()));
+            return Err(Fault::Unreachable("the only source fails".to_owned()));
         }
         replicas
             .in_sync_set()
@@ -255,29 +253,27 @@ impl Repair<'_> {
                 ReplicaState::Copying,
                 None,
                 false,
-                self.reason_of(),
+                replicas.in_sync_set().reason_of(handle.id),
             )
             .await;
         tracing::info!(database = replicas.log.database(), replica = %handle.id, source = %source.id, "a replica is being copied");
         // The log must keep the entries after this index, which the copy will replay.
         let stood = source.applied();
+        let is_file = source.endpoint.agent().is_none();
         handle.update(|status| {
             status.copying_after = Some(stood);
             status.copied_from = Some(source.id);
         });
-        let direct = Box::pin(self.copy_directly(&source, stood)).await?;
-        let (position, row_check) = if let Some(position) = direct {
-            (position, RowCheck::Due)
-        } else {
-            let copied = self.copy_by_file(&source, stood);
-            replicas
-                .runtime
-                .timeout(COPY_MAX, copied)
-                .await
-                .map_err(|_| too_long())??
-        };
+        let copied = Box::pin(async {
+            match self.copy_directly(&source, stood).await? {
+                Some(position) => Ok((position, RowCheck::Due)),
+                None => self.copy_by_file(&source, stood).await,
+            }
+        });
+        let (position, row_check) = self.unless_stalled(copied).await?;
         self.sender.note_position(position.clone());
         handle.update(|status| {
+            status.is_rebuilt = handle.endpoint.agent().is_none() && is_file;
             status.row_check = row_check;
             status.must_copy = false;
             status.may_overwrite = false;
@@ -296,15 +292,17 @@ impl Repair<'_> {
         source: &ReplicaHandle,
         stood: Index,
     ) -> Result<(ReplicaPosition, RowCheck), Fault> {
-        let told = self.begin_phase(RepairPhase::Copying);
+        let told = self.begin_phase(RepairPhase::Copying, 0);
         let chunks = source.endpoint.copy_out(told.clone()).await?;
         self.check_origin(source, stood, chunks.index).await?;
-        if self.handle.status().save_differences {
-            self.save_differences(&chunks).await;
+        if let Some(written) = self.excused_keys(chunks.index, &chunks.schema).await {
+            let endpoint = &self.handle.endpoint;
+            self.report_saved(endpoint.save_differences(&chunks, written).await);
         }
+        self.allow_refill(chunks.index, &chunks.schema).await?;
         let (_, rows) = told.get();
-        let loaded = self.begin_phase(RepairPhase::Loading);
-        loaded.set(0, rows);
+        self.handle.update(|status| status.copied_rows = rows);
+        let loaded = self.begin_phase(RepairPhase::Loading, rows);
         let row_check = self.row_check_for(source, &chunks);
         let position = self.handle.endpoint.copy_in(chunks, loaded.clone()).await?;
         loaded.set(rows, rows);
@@ -330,7 +328,7 @@ impl Repair<'_> {
         }
     }
 
-    /// Fills a mirror without using the disk, if both databases have their agents in this process.
+    /// Fills or repairs a replica without using the disk, if both databases have their agents in this process.
     /// Returns `None` if the copy needs a file.
     async fn copy_directly(
         self,
@@ -340,13 +338,11 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        let status = handle.status();
         let runtime = &replicas.runtime;
-        let is_plain = !status.save_differences
-            && status.failed_copies < DIRECT_COPIES_MAX
-            && !replicas.is_source(handle.id)
-            && handle.endpoint.engine() != EngineKind::Sqlite;
-        let (true, Some(from), Some(to), Some(definition)) = (
+        // A SQLite mirror is replaced by a file.
+        let is_plain = handle.status().failed_copies < DIRECT_COPIES_MAX
+            && (replicas.is_source(handle.id) || handle.endpoint.engine() != EngineKind::Sqlite);
+        let (true, Some(from), Some(agent), Some(definition)) = (
             is_plain,
             source.endpoint.agent(),
             handle.endpoint.agent(),
@@ -354,15 +350,12 @@ impl Repair<'_> {
         ) else {
             return Ok(None);
         };
-        let Some((from, to)) = from.in_process().await.zip(to.in_process().await) else {
+        let Some((from, to)) = from.in_process().await.zip(agent.in_process().await) else {
             return Ok(None);
         };
-        let progress = self.begin_phase(RepairPhase::Loading);
-        let opened = runtime.timeout(
-            COPY_MAX,
-            from.stream_out(definition.schema.clone(), progress.clone()),
-        );
-        let Some(CopyStream { rows, feed }) = opened.await.map_err(|_| too_long())?? else {
+        let progress = self.begin_phase(RepairPhase::Loading, 0);
+        let opened = from.stream_out(definition.schema.clone(), progress.clone());
+        let Some(CopyStream { mut rows, feed }) = opened.await? else {
             return Ok(None);
         };
         let index = rows.log_position().applied;
@@ -373,22 +366,29 @@ impl Repair<'_> {
             stop.run_until_cancelled(feed).await
         });
         let term = Some(replicas.log.own_term());
-        let loaded = progress.clone();
-        let mut loading = runtime.spawn_long("load a copy", async move {
+        let ended = |error: &dyn std::error::Error| Fault::Failed(error.to_string());
+        let (_, total) = progress.get();
+
+        if let Some(written) = self.excused_keys(index, &definition.schema).await {
+            let compared = self.begin_phase(RepairPhase::Comparing, total);
+            let to = to.clone();
+            let saving = runtime.spawn_long("compare with a copy", async move {
+                let saved = to.stream_differences(&mut *rows, written, term, compared);
+                (saved.await, rows)
+            });
+            let saved;
+            (saved, rows) = saving.await.map_err(|error| ended(&error))?;
+            self.report_saved(saved);
+            agent.reload_saved_rows().await?;
+        }
+        self.allow_refill(index, &definition.schema).await?;
+
+        handle.update(|status| status.copied_rows = total);
+        let loaded = self.begin_phase(RepairPhase::Loading, total);
+        let loading = runtime.spawn_long("load a copy", async move {
             to.stream_in(rows, term, loaded).await
         });
-        loop {
-            let before = progress.get();
-            match runtime.timeout(COPY_MAX, &mut loading).await {
-                Ok(ended) => {
-                    return ended
-                        .map_err(|error| Fault::Failed(error.to_string()))?
-                        .map(Some);
-                }
-                Err(_) if progress.get() == before => return Err(too_long()),
-                Err(_) => {}
-            }
-        }
+        loading.await.map_err(|error| ended(&error))?.map(Some)
     }
 
     /// Fails if a copy at `index` must not be used, above all if another program has changed its source.
@@ -466,9 +466,10 @@ impl Repair<'_> {
             replicas, handle, ..
         } = self;
         let _deciding = replicas.deciding.lock().await;
-        // A skip may have been logged since the last delivery. The lock prevents another until the
-        // replica is in sync.
+        // A skip may have been logged since the last delivery, or a source's direct changes accepted.
+        // The lock prevents both until the replica is in sync.
         let back = !self.sender.positions().may_contain_skipped(position)
+            && (handle.status().row_check != RowCheck::Due || self.needs_no_comparison())
             && self.sender.log_in_sync(position).await;
         if back {
             // A failure is logged as a warning, so its end must be seen at that level, too.
@@ -487,6 +488,14 @@ impl Repair<'_> {
             });
         }
         back
+    }
+
+    /// Whether the replica may serve although a comparison is due, since no other replica can take part.
+    fn needs_no_comparison(self) -> bool {
+        let positions = self.sender.positions();
+        let replica = self.replicas.replica(self.handle.id);
+        positions.others_are_lost()
+            || replica.is_some_and(|replica| positions.may_replace_others(&replica))
     }
 
     /// Whether the rows of a replica that has caught up are right, if they have to
@@ -536,16 +545,27 @@ impl Repair<'_> {
             replicas, handle, ..
         } = self;
         let incarnation = handle.incarnation();
-        let deadline = replicas.runtime.now() + ROW_CHECK_MAX;
+        let mut deadline = replicas.runtime.now() + ROW_CHECK_MAX;
+        let mut furthest = 0;
         let is_same = || {
             let replica = replicas.replica(handle.id);
             let catches_up = |replica: Replica| replica.state == ReplicaState::CatchingUp;
             replica.is_some_and(catches_up) && handle.incarnation() == incarnation
         };
         while is_same() {
+            let progress = self.begin_phase(RepairPhase::Comparing, handle.status().copied_rows);
+            let check = replicas
+                .verifier()
+                .check_copy(handle, progress.clone())
+                .await;
+            let (compared, _) = progress.get();
+            // New rows alone must not count as progress.
+            if compared > furthest + furthest / 8 {
+                furthest = compared;
+                deadline = replicas.runtime.now() + ROW_CHECK_MAX;
+            }
             let late = replicas.runtime.now() >= deadline;
             let unknown = || "its rows cannot be compared with the others'".to_owned();
-            let check = replicas.verifier().check_copy(handle).await;
             let check = check.or(late.then(|| RowCheck::Different(unknown())));
             if let Some(check) = check
                 && is_same()
@@ -580,6 +600,9 @@ impl Repair<'_> {
             return Err(Fault::Tampered(
                 "it cannot be repaired from the log".to_owned(),
             ));
+        }
+        if position.lacks_unlogged {
+            return Box::pin(self.refill(position)).await;
         }
         self.handle.update(|status| {
             if std::mem::take(&mut status.must_copy) {
@@ -638,8 +661,4 @@ impl Repair<'_> {
             .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
             .await;
     }
-}
-
-fn too_long() -> Fault {
-    Fault::Failed("the copy took too long".to_owned())
 }

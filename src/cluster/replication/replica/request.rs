@@ -97,6 +97,7 @@ impl DeliveryBuilder<'_> {
         let first = entries.first().map(|entry| entry.index);
         let request = Apply {
             decides: first.is_some_and(|index| self.sender.source_first().mirror_decides(index)),
+            may_overlap: first.is_some() && is_in_sync && self.sender.is_far_behind_source(),
             cluster: replicas.cluster,
             term: replicas.log.own_term(),
             incarnation: position.incarnation,

@@ -4,6 +4,7 @@
 //! Only the replicas in sync are asked. Any other may have applied the transaction, even
 //! without the leader's knowledge. Its applied index then lies between the skipped entry
 //! and the skip command. No leader delivers to it from there or puts it back in sync: it is copied.
+//! The exception is a position to which the leader itself has brought it after the skip.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -89,6 +90,27 @@ impl Skipper<'_> {
             tracing::warn!(database = replicas.log.database(), %index, transaction = %id, "the source refuses a transaction of an earlier leader, so it is skipped");
         }
         veto != Veto::TooLate
+    }
+
+    /// Like [`Self::skip_refused`], for a transaction that a lock keeps from the source or from the last
+    /// replica.
+    pub(super) async fn skip_locked(
+        self,
+        index: Index,
+        id: TransactionId,
+        failure: Failure,
+    ) -> bool {
+        let order = self.sender.source_first();
+        if order.is_first() {
+            return self.skip_refused(index, id, failure).await;
+        }
+        // No replica comes back in sync under this lock.
+        let _deciding = self.replicas.deciding.lock().await;
+        let result = Err(failure);
+        self.sender.is_in_sync()
+            && !order.has_others()
+            && !self.is_acknowledged(index, true)
+            && self.log_skip(index, Outcome { id, result }).await
     }
 
     /// Whether an earlier leader may have acknowledged an entry which the source has lost since. Only
@@ -229,7 +251,7 @@ impl Skipper<'_> {
         first
     }
 
-    fn is_skipped(self, index: Index, id: TransactionId) -> bool {
+    pub(super) fn is_skipped(self, index: Index, id: TransactionId) -> bool {
         self.replicas.definition().is_some_and(|definition| {
             definition
                 .skips

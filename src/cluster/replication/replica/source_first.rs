@@ -75,14 +75,19 @@ impl SourceFirst<'_> {
     /// entry that may have been acknowledged, or that another replica is known to have accepted.
     pub(super) fn mirror_decides(self, index: Index) -> bool {
         let replicas = self.replicas;
-        let has_accepted = |other: &Arc<ReplicaHandle>| {
-            other.id != self.handle.id && other.status.lock().last_reported >= Some(index)
-        };
         self.is_first()
             && !replicas.is_source(self.handle.id)
             && index > replicas.stable()
             && Some(index) > replicas.leases().fencing_index()
-            && !replicas.handles.load().values().any(has_accepted)
+            && !self.is_accepted_elsewhere(index)
+    }
+
+    /// Whether another replica is known to have applied the entry at `index`.
+    pub(super) fn is_accepted_elsewhere(self, index: Index) -> bool {
+        let has_accepted = |other: &Arc<ReplicaHandle>| {
+            other.id != self.handle.id && other.status.lock().last_reported >= Some(index)
+        };
+        self.replicas.handles.load().values().any(has_accepted)
     }
 
     /// Whether this replica is in sync, and another replica too.

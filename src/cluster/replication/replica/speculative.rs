@@ -98,6 +98,7 @@ impl Sender {
             attempt: None,
             committed: None,
             decides: false,
+            may_overlap: false,
         })
     }
 }

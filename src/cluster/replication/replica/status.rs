@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::runtime::Instant;
-use pyql_endpoint::{CopyProgress, ReplicaPosition, Stamp};
+use pyql_endpoint::{CopyProgress, ReaderUsage, ReplicaPosition, Stamp};
 use pyql_types::id::{Incarnation, Index, ReplicaId, TransactionId};
 
 use super::lag::Lag;
@@ -34,10 +34,14 @@ pub struct ReplicaStatus {
     pub save_differences: bool,
     /// The progress of a repair, for status displays.
     pub progress: Option<RepairProgress>,
+    /// The number of rows in its last copy, as the estimate for its comparison; 0 if that is not known.
+    pub copied_rows: u64,
     /// The last applied index that the replica reported.
     pub last_reported: Option<Index>,
     /// When the replica last reported that a strong read had needed its lease.
     pub read_at: Option<Instant>,
+    /// What the agent has last reported of its readers.
+    pub readers: Option<ReaderUsage>,
     /// The stable index of the last delivery.
     pub told_stable: Index,
     /// How far this node had applied the log when it granted the last lease that the
@@ -53,13 +57,31 @@ pub struct ReplicaStatus {
     pub conversion: Option<(Index, Arc<CopyProgress>)>,
     /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
+    /// The position to which this leader's last delivery brought it while it was out of sync.
+    pub replayed_to: Option<(Incarnation, Index)>,
+    /// The end of the log before that delivery, which has left out all that was skipped by then.
+    pub skips_known: Index,
     /// The index since which the source was in sync when this replica last answered a delivery
     /// that was held behind it. No earlier delivery can take effect after that.
     pub held_since: Option<Index>,
+    /// How many of its last deliveries of entries, in succession, could have
+    /// [overlapped](pyql_endpoint::ApplyResult::overlaps) the next.
+    pub overlap_streak: u32,
     /// The applied index at which the replica last refused a delivery, and how often.
     pub refusals: (Index, u32),
     /// Whether the replica has applied entries that the log does not contain.
     pub ahead: bool,
+    /// The last index that it shares with a log that has gone back in time.
+    pub ahead_of: Option<Index>,
+    /// Whether an operator has asked for its repair, and so gives such later entries up.
+    pub is_given_up: bool,
+    /// Whether it is an embedded replica that a repair has just made anew, from the pages of another
+    /// or from the whole log.
+    pub is_rebuilt: bool,
+    /// Since when a source without its unlogged rows waits for a replica that has them.
+    pub awaits_unlogged_since: Option<Instant>,
+    /// The incarnation of that source for which the loss of these rows was logged.
+    pub truncated_for: Option<Incarnation>,
     /// Whether its database is not told of its removal, so that the tables stay a replica's.
     pub keeps_tables: bool,
     /// After its removal, whether its database has confirmed the release of its tables.
@@ -75,6 +97,8 @@ pub struct ReplicaStatus {
     pub compared_incarnation: Option<Incarnation>,
     /// The number of successive copies that failed or had wrong rows.
     pub failed_copies: u32,
+    /// The last failure of a statement that its server has caused, with the time.
+    pub trouble: Option<(Instant, String)>,
     /// Whether its deliveries are always slow.
     pub lag: Lag,
     /// The number of [builds](crate::builds) under way that it has left until their schema change.

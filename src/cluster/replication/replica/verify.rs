@@ -19,12 +19,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, shortened_in_tests};
 use pyql_catalog::{Replica, ReplicaState};
-use pyql_endpoint::HashSubject;
+use pyql_endpoint::{CopyProgress, HashOrder, HashSubject};
 use pyql_types::id::{ColumnId, Index, TableId};
 use pyql_types::{Row, Type};
 
 use super::agreed::AgreedHashes;
-use super::compare::{CHUNK_ROWS, ChunkComparer, ChunkComparison, ChunkVerdict, DivergentReplica};
+use super::compare::{
+    CHUNK_ROWS, ChunkComparer, ChunkComparison, ChunkVerdict, DivergentReplica, describe,
+};
 use super::{ReplicaHandle, Replicas, RowCheck};
 use crate::recurring::RecurringJob;
 
@@ -39,6 +41,9 @@ const THROTTLE_FACTOR: f64 = 30.0;
 pub(super) const THROTTLE_MIN: Duration = Duration::from_millis(2);
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 
+/// Replaces [`THROTTLE_MAX`] after a whole table, which is read without pauses to free its snapshot soon.
+const TABLE_THROTTLE_MAX: Duration = Duration::from_secs(3600);
+
 /// The pause after a chunk as a multiple of its duration, in an urgent round while clients write.
 const HURRY_THROTTLE_FACTOR: f64 = 0.25;
 
@@ -51,6 +56,15 @@ const TRIES_MAX: u32 = 4;
 
 /// The timeout for the rest of a round after damage was found.
 const FINISH_MAX: Duration = Duration::from_secs(20);
+
+/// What follows from the comparison of a chunk.
+enum ChunkResult {
+    /// It was compared at this index, and the next chunk begins after this key.
+    Compared(Index, Option<Row>),
+    /// The replicas have different rows at the same place of their indexes.
+    OrdersMayDiffer,
+    Unknown,
+}
 
 /// One comparison of all tables.
 #[derive(Default)]
@@ -68,6 +82,8 @@ struct VerificationRound {
     /// Whether a copy is also compared in chunks of the usual size. Earlier agreed hashes exist
     /// only for that size.
     is_careful: bool,
+    /// The number of rows that were compared.
+    progress: Arc<CopyProgress>,
 }
 
 impl VerificationRound {
@@ -83,6 +99,18 @@ impl VerificationRound {
         } else {
             CHUNK_ROWS
         }
+    }
+
+    /// The pause after a chunk. The last chunk of a table has one too, because there may be thousands
+    /// of small tables.
+    fn pause(&self, order: HashOrder, took: Duration, is_idle: bool) -> Duration {
+        let (factor, max) = match (self.is_urgent(), order) {
+            (false, HashOrder::Any(_)) => (THROTTLE_FACTOR, TABLE_THROTTLE_MAX),
+            (false, _) => (THROTTLE_FACTOR, THROTTLE_MAX),
+            (true, _) if is_idle => (0.0, THROTTLE_MAX),
+            (true, _) => (HURRY_THROTTLE_FACTOR, THROTTLE_MAX),
+        };
+        took.mul_f64(factor).clamp(THROTTLE_MIN, max)
     }
 
     fn has_found(&self, loser: &DivergentReplica) -> bool {
@@ -226,9 +254,14 @@ impl Verifier<'_> {
 
     /// Compares a copied replica with those in sync, and takes damaged ones out of
     /// sync. Returns `None` if a chunk could not be compared.
-    pub(super) async fn check_copy(self, copy: &Arc<ReplicaHandle>) -> Option<RowCheck> {
+    pub(super) async fn check_copy(
+        self,
+        copy: &Arc<ReplicaHandle>,
+        progress: Arc<CopyProgress>,
+    ) -> Option<RowCheck> {
         let mut round = VerificationRound {
             copy: Some(copy.clone()),
+            progress,
             hurries: true,
             ..VerificationRound::default()
         };
@@ -286,8 +319,20 @@ impl Verifier<'_> {
         )
     }
 
+    fn comparer(&self) -> ChunkComparer<'_> {
+        ChunkComparer {
+            replicas: self.replicas,
+            agreed: &self.state.agreed,
+        }
+    }
+
     async fn compare_subject(self, subject: HashSubject, round: &mut VerificationRound) {
         let replicas = self.replicas;
+        let copy = round.copy.clone();
+        let progress = round.progress.clone();
+        let (before_table, _) = progress.get();
+        let mut before = before_table;
+        let mut order = self.comparer().first_order(subject, copy.as_ref());
         let mut after: Option<Row> = None;
         let mut began: Option<Index> = None;
         let mut tries = 0;
@@ -301,30 +346,36 @@ impl Verifier<'_> {
             }
             let asked = replicas.runtime.now();
             let stable = replicas.stable();
-            let compared = self
-                .compare_chunk(subject, after.as_ref(), earlier_time, round)
-                .await;
-            let took = replicas.runtime.now().since(asked);
-            let factor = match round.is_urgent() {
-                false => THROTTLE_FACTOR,
-                true if replicas.stable() == stable => 0.0,
-                true => HURRY_THROTTLE_FACTOR,
+            let chunk = ChunkComparison {
+                subject,
+                order,
+                after: after.as_ref(),
+                copy: copy.as_ref(),
+                urgent: round.is_urgent(),
+                rows: round.chunk_rows(),
+                earlier: earlier_time,
+                on_rows: &|rows| progress.set(before.saturating_add(rows), 0),
             };
-            // There is also a pause after the last chunk of a table, because
-            // there may be thousands of small tables.
-            let throttle = took.mul_f64(factor).clamp(THROTTLE_MIN, THROTTLE_MAX);
-            replicas.runtime.sleep(shortened_in_tests(throttle)).await;
+            let compared = self.compare_chunk(chunk, round).await;
+            let took = replicas.runtime.now().since(asked);
+            let pause = round.pause(order, took, replicas.stable() == stable);
+            replicas.runtime.sleep(shortened_in_tests(pause)).await;
             match compared {
-                None => {
+                ChunkResult::Unknown => {
                     tries += 1;
                     if tries == TRIES_MAX {
-                        round.incomplete = true;
-                        return;
+                        return self.give_up(subject, round);
                     }
                 }
-                Some((at, next)) => {
+                ChunkResult::OrdersMayDiffer => {
+                    order = self.comparer().any_order();
+                    before = before_table;
+                    after = None;
+                }
+                ChunkResult::Compared(at, next) => {
                     tries = 0;
                     earlier_time += took;
+                    (before, _) = progress.get();
                     let began = *began.get_or_insert(at);
                     after = next;
                     if after.is_none() {
@@ -341,33 +392,35 @@ impl Verifier<'_> {
         }
     }
 
-    /// Compares one chunk and records the damaged replicas. Returns the index of
-    /// the comparison and the key after which the next chunk begins.
+    /// Leaves the rest of a table to the next round. A copy waits for that, so the operator is told.
+    fn give_up(self, subject: HashSubject, round: &mut VerificationRound) {
+        round.incomplete = true;
+        if let Some(copy) = &round.copy {
+            let what = describe(self.replicas, subject);
+            let reason =
+                format!("{what} could not be compared. Check all replicas for locks and load");
+            self.replicas
+                .warn(copy, "a comparison will be repeated", &reason);
+        }
+    }
+
+    /// Compares one chunk and records the damaged replicas.
     async fn compare_chunk(
         self,
-        subject: HashSubject,
-        after: Option<&Row>,
-        earlier: Duration,
+        mut chunk: ChunkComparison<'_>,
         round: &mut VerificationRound,
-    ) -> Option<(Index, Option<Row>)> {
+    ) -> ChunkResult {
         let replicas = self.replicas;
-        let comparer = ChunkComparer {
-            replicas,
-            agreed: &self.state.agreed,
-        };
-        let copy = round.copy.clone();
-        let mut chunk = ChunkComparison {
-            subject,
-            after,
-            copy: copy.as_ref(),
-            urgent: round.is_urgent(),
-            rows: round.chunk_rows(),
-            earlier,
-        };
+        let comparer = self.comparer();
         let mut compared = comparer.compare(chunk).await;
         let is_equal =
             matches!(&compared, ChunkVerdict::Seen { divergent, .. } if divergent.is_empty());
-        if !is_equal && chunk.rows > CHUNK_ROWS {
+        let may_shrink = match chunk.order {
+            HashOrder::Key => true,
+            HashOrder::Index => matches!(compared, ChunkVerdict::Unknown),
+            HashOrder::Any(_) => false,
+        };
+        if !is_equal && chunk.rows > CHUNK_ROWS && may_shrink {
             round.is_careful = true;
             chunk.rows = CHUNK_ROWS;
             compared = comparer.compare(chunk).await;
@@ -378,11 +431,15 @@ impl Verifier<'_> {
             next,
         } = compared
         else {
-            return None;
+            return ChunkResult::Unknown;
         };
+        let is_part = chunk.after.is_some() || next.is_some();
+        if chunk.order == HashOrder::Index && is_part && !divergent.is_empty() {
+            return ChunkResult::OrdersMayDiffer;
+        }
         let compare = || comparer.compare(chunk);
         if divergent.iter().all(|loser| round.has_found(loser)) {
-            return Some((at, next));
+            return ChunkResult::Compared(at, next);
         }
         // A difference counts only if it is found twice.
         let ChunkVerdict::Seen {
@@ -391,8 +448,11 @@ impl Verifier<'_> {
             ..
         } = compare().await
         else {
-            return None;
+            return ChunkResult::Unknown;
         };
+        if chunk.order == HashOrder::Index && next.is_some() {
+            return ChunkResult::OrdersMayDiffer;
+        }
         for loser in again.into_iter().filter(|loser| divergent.contains(loser)) {
             if round.has_found(&loser) {
                 continue;
@@ -404,9 +464,9 @@ impl Verifier<'_> {
                 replicas.leases().revoke(&handle).await;
             }
             round.found_at.get_or_insert_with(|| replicas.runtime.now());
-            round.found.push((loser, subject));
+            round.found.push((loser, chunk.subject));
         }
-        Some((at, next))
+        ChunkResult::Compared(at, next)
     }
 
     /// Takes the damaged replicas out of sync.
@@ -431,17 +491,7 @@ impl Verifier<'_> {
     }
 
     fn reason(self, loser: &DivergentReplica, subject: HashSubject) -> String {
-        let what = match subject {
-            HashSubject::Outcomes => "its stored outcomes".to_owned(),
-            HashSubject::Table(table) => {
-                let name = self.replicas.definition().and_then(|definition| {
-                    let table = definition.schema.table(table)?;
-                    Some(table.name.clone())
-                });
-                let name = name.unwrap_or_else(|| table.to_string());
-                format!("its rows of table \"{name}\"")
-            }
-        };
+        let what = describe(self.replicas, subject);
         if loser.readable {
             format!("{what} differ from the others'")
         } else {

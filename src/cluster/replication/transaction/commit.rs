@@ -1,6 +1,7 @@
 //! COMMIT: logs the changes of a transaction.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
@@ -28,6 +29,7 @@ pub(super) struct AtCommit {
     /// Whether a write to a table that is not temporary was evaluated.
     has_evaluated: bool,
     idempotency_record: Option<Arc<IdempotencyRecord>>,
+    lock_timeout: Option<Duration>,
 }
 
 impl OpenTransaction {
@@ -45,6 +47,11 @@ impl OpenTransaction {
     /// Sets the record that is logged with the changes, by which a retry finds their result.
     pub fn set_idempotency_record(&mut self, record: Option<Arc<IdempotencyRecord>>) {
         self.at_commit.idempotency_record = record;
+    }
+
+    /// Limits the time for which COMMIT waits for other programs' locks in external replicas.
+    pub fn set_lock_timeout(&mut self, timeout: Option<Duration>) {
+        self.at_commit.lock_timeout = timeout;
     }
 
     /// Records that a writing statement reads these tables, which it does without a lease.
@@ -174,7 +181,8 @@ impl OpenTransaction {
             sequence_values: self.sequences.moved(),
             idempotency_record,
         };
-        let decided = submit(&self.cluster, held, order, cancel).await;
+        let lock_timeout = self.at_commit.lock_timeout;
+        let decided = submit(&self.cluster, held, order, cancel, lock_timeout).await;
         self.snapshot = None;
         let (index, _) = decided.map_err(StatementError::into_error)?;
         Ok(Some(index))
@@ -201,7 +209,7 @@ impl OpenTransaction {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let held = HeldLocks::Of(self.locks.transfer());
-            let decided = submit(&self.cluster, held, order, cancel).await;
+            let decided = submit(&self.cluster, held, order, cancel, None).await;
             decided.map(drop).map_err(StatementError::into_error)
         })
     }

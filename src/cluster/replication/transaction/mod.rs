@@ -19,8 +19,9 @@ use pyql_catalog::schema::Schema;
 use pyql_endpoint::{FollowerSnapshot, SnapshotId};
 use pyql_parser::command::Isolation;
 use pyql_transaction::conversion::TableConversion;
-use pyql_transaction::error::{StatementError, cancelled};
+use pyql_transaction::error::{StatementError, cancelled, lock_timed_out};
 use pyql_transaction::lock::{Acquired, ChangeWatch, Contended, LockKey, Mode, Owner};
+use pyql_transaction::prefetched::Prefetched;
 use pyql_transaction::read_set::ReadSet;
 use pyql_transaction::sequence::OwnSequences;
 use pyql_transaction::state::{
@@ -46,6 +47,7 @@ pub struct OpenTransaction {
     pub cluster: Arc<DataCluster>,
     options: Options,
     locks: TransactionLocks,
+    prefetched: Option<Box<Prefetched>>,
     draft: SchemaDraft,
     builds: Vec<Build>,
     rows: WrittenRows,
@@ -143,10 +145,7 @@ impl WaitLimits {
             () = cluster.replicas.stopped().cancelled() => {
                 Err(Error::unavailable("this node no longer leads"))
             }
-            () = lock_timeout(cluster, self.lock_timeout) => {
-                let message = "canceling statement due to lock timeout";
-                Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message))
-            }
+            () = lock_timeout(cluster, self.lock_timeout) => Err(lock_timed_out()),
         }
     }
 }
@@ -160,6 +159,7 @@ impl OpenTransaction {
     ) -> OpenTransaction {
         OpenTransaction {
             locks: TransactionLocks::new(&cluster.locks),
+            prefetched: None,
             cluster,
             options: Options {
                 user: None,
@@ -259,6 +259,23 @@ impl OpenTransaction {
     /// Like [`Self::locks`], for recording a table lock.
     pub fn locks_mut(&mut self) -> &mut TransactionLocks {
         &mut self.locks
+    }
+
+    /// The answers to lookups that were fetched in advance, if there may be any.
+    pub fn prefetched(&self) -> Option<&Prefetched> {
+        self.prefetched.as_deref()
+    }
+
+    /// Like [`Self::prefetched`], for adding answers and predicting keys.
+    pub fn prefetched_mut(&mut self) -> &mut Prefetched {
+        self.prefetched.get_or_insert_default()
+    }
+
+    /// Drops what was prefetched, unless a pipeline goes on. While answers are kept, the keys of all
+    /// commits are recorded, so a transaction must not keep them when it waits for its client.
+    pub fn end_prefetching(&mut self) {
+        self.prefetched
+            .take_if(|prefetched| !prefetched.predictor.expects_more());
     }
 
     /// The constraint checks that wait for COMMIT.

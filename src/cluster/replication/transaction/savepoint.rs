@@ -77,6 +77,9 @@ impl OpenTransaction {
         };
         self.return_to(&savepoint.undo_point);
         self.locks.undo_to(&savepoint.locks, &self.cluster.locks);
+        if let Some(prefetched) = &mut self.prefetched {
+            prefetched.forget_answers();
+        }
         self.reads.note_released_locks();
         self.savepoints.push(savepoint);
         true

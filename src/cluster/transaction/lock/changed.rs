@@ -15,6 +15,9 @@ use super::mode::Mode;
 /// oldest snapshots are invalidated, and their transactions fail with 40001.
 const RECENT_KEYS_MAX: usize = 1 << 20;
 
+/// The number of written tables beyond which those that no snapshot asks about are removed.
+const TABLES_MAX: usize = 1 << 14;
+
 #[derive(Default)]
 pub(super) struct RecentChanges {
     /// The number of snapshots in use, by log index.
@@ -23,6 +26,8 @@ pub(super) struct RecentChanges {
     /// changed them.
     recent: HashMap<LockKey, KeyChange, KeyHash>,
     order: VecDeque<(Index, LockKey)>,
+    /// The last entry of a transaction that has locked a table in [`Mode::Intent`].
+    tables: HashMap<LockKey, Index, KeyHash>,
     /// For snapshots older than this it is unknown whether a key changed.
     forgotten: Index,
 }
@@ -57,6 +62,7 @@ impl RecentChanges {
             None => {
                 self.recent.clear();
                 self.order.clear();
+                self.tables.clear();
             }
         }
     }
@@ -75,7 +81,16 @@ impl RecentChanges {
         index < self.forgotten || changed > index
     }
 
+    /// Whether an entry after `index` may have written single rows of a table.
+    pub(super) fn has_writes_since(&self, table: LockKey, index: Index) -> bool {
+        index < self.forgotten || self.tables.get(&table) > Some(&index)
+    }
+
     pub(super) fn remember(&mut self, index: Index, keys: &[(LockKey, Mode)]) {
+        for (table, _) in keys.iter().filter(|(_, mode)| *mode == Mode::Intent) {
+            let last = self.tables.entry(*table).or_default();
+            *last = index.max(*last);
+        }
         for (key, mode) in keys.iter().filter(|(_, mode)| mode.writes()) {
             let change = self.recent.entry(*key).or_default();
             // Point writes share a key, and may release it in another order than that of the log.
@@ -97,6 +112,9 @@ impl RecentChanges {
 
     /// Removes the changes up to and including an index.
     fn forget(&mut self, upto: Index) {
+        if self.tables.len() > TABLES_MAX {
+            self.tables.retain(|_, last| *last > upto);
+        }
         while let Some((index, key)) = self.order.front().copied() {
             if index > upto {
                 break;

@@ -13,6 +13,7 @@ mod changed;
 mod key;
 mod mode;
 mod overview;
+mod passing;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ pub use key::Owner;
 pub use mode::Mode;
 use mode::Modes;
 pub use overview::{SessionLocks, Wait};
+pub use passing::PassedRow;
 use slot::{LockWaiter, OwnerLocks, Slot};
 
 /// All locks of a data cluster.
@@ -293,6 +295,16 @@ impl LockManager {
     /// Releases locks. `written` is the entry that changed the keys locked in
     /// a writing mode, if there is one.
     pub fn release(&self, held: &HeldLocks, written: Option<Index>) {
+        self.release_with_rows(held, written, Vec::new());
+    }
+
+    /// Like [`LockManager::release`], and gives committed rows to the owners that get their locks.
+    pub fn release_with_rows(
+        &self,
+        held: &HeldLocks,
+        written: Option<Index>,
+        rows: Vec<PassedRow>,
+    ) {
         let mut state = self.state.lock();
         // Without an open snapshot, nobody will ask which keys have changed.
         let written = if state.changed.is_watched() {
@@ -313,6 +325,7 @@ impl LockManager {
                 for (key, _) in holding.keys {
                     state.weaken(*owner, key, Modes::default());
                 }
+                rows.into_iter().for_each(|row| state.pass(row));
             }
             HeldLocks::Point(keys) => {
                 if let Some(index) = written {
@@ -365,6 +378,33 @@ impl LockManager {
     /// of the key in this mode. Also true if this is no longer known.
     pub fn changed_since(&self, key: LockKey, mode: Mode, index: Index) -> bool {
         self.state.lock().changed.since(key, mode, index)
+    }
+
+    /// Whether no entry after `index` has changed these keys, and no other owner may be changing one.
+    pub fn are_unchanged(
+        &self,
+        owner: Owner,
+        mut keys: impl Iterator<Item = LockKey>,
+        index: Index,
+    ) -> bool {
+        let state = self.state.lock();
+        keys.all(|key| {
+            let slot = state.slots.get(&key);
+            slot.is_none_or(|slot| !slot.excludes(owner, Mode::Look))
+                && !state.changed.since(key, Mode::Update, index)
+        })
+    }
+
+    /// Whether an entry after `index` may have written single rows of a table.
+    pub fn has_writes_since(&self, table: LockKey, index: Index) -> bool {
+        self.state.lock().changed.has_writes_since(table, index)
+    }
+
+    /// Whether the owner has locked a key in this mode.
+    pub fn holds(&self, owner: Owner, key: LockKey, mode: Mode) -> bool {
+        let state = self.state.lock();
+        let slot = state.slots.get(&key);
+        slot.is_some_and(|slot| slot.modes_of(owner).has(mode))
     }
 
     /// Returns what each session holds and waits for. Only locks on `tables` are listed

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::key::Owner;
 use super::mode::{MODES, Mode, Modes};
+use super::passing::PassedRow;
 
 /// A locked key.
 ///
@@ -169,6 +170,8 @@ pub(super) struct OwnerLocks {
     /// can release the later ones.
     pub(super) keys: Vec<(LockKey, Mode)>,
     pub(super) waits_for: Option<LockKey>,
+    /// The row that has come with the last such lock.
+    pub(super) passed: Option<Box<PassedRow>>,
     /// For a transaction: the owner that stands for its session, and the time of its first lock.
     pub(super) origin: Option<(Owner, Instant)>,
 }

@@ -26,7 +26,7 @@ use pyql_types::write::RowHash;
 use pyql_types::{Row, Value, encode};
 use tokio::sync::oneshot;
 
-use super::changes::ChunkChanges;
+use super::changes::{ChunkChanges, weight};
 use super::scratch::Scratch;
 use crate::ClusterServices;
 use crate::chunks::{abandon, log_chunk};
@@ -256,13 +256,14 @@ impl SpilledWrites {
 
     /// Writes a row, or deletes it if `row` is `None`. `committed` is the hash
     /// of the row on the replicas. It is used only for the first change of a
-    /// key.
+    /// key. `weight` is the [`weight`] of the change.
     pub(crate) fn put(
         &mut self,
         rules: &Arc<Rules>,
         key: Vec<Value>,
         committed: Option<RowHash>,
         row: Option<Row>,
+        weight: usize,
     ) -> Result<()> {
         self.check()?;
         let table = rules.table.id;
@@ -286,7 +287,7 @@ impl SpilledWrites {
         };
         self.note_uniques(rules, &key, row.as_ref())?;
         self.number = number;
-        self.changes.push(table, key, before, row);
+        self.changes.push(table, key, before, row, weight);
         Ok(())
     }
 
@@ -302,7 +303,8 @@ impl SpilledWrites {
             if previous.is_some_and(|version| version.row.is_some()) {
                 return Ok(Some(row));
             }
-            self.put(rules, key, None, Some(row))?;
+            let weight = weight(None, Some(&row));
+            self.put(rules, key, None, Some(row), weight)?;
             return Ok(None);
         }
         if rules.uniques.len() > 1 {

@@ -14,6 +14,16 @@ use pyql_types::{Row, Value, encode};
 /// The approximate size of a change in addition to its values.
 const CHANGE_OVERHEAD: usize = 24;
 
+/// The log has only the hash of a replaced row, but a replica in a server loads the row. So the
+/// row counts towards the size of its chunk or transaction, divided by this.
+const REPLACED_DIVISOR: usize = 4;
+
+/// What the rows of a change count towards the size of a chunk or of a transaction.
+pub(super) fn weight(before: Option<&Row>, after: Option<&Row>) -> usize {
+    let bytes = |row: Option<&Row>| row.map_or(0, |row| estimated_bytes(row));
+    bytes(after).max(bytes(before) / REPLACED_DIVISOR)
+}
+
 #[derive(Default)]
 pub(super) struct ChunkChanges {
     writes: Vec<Write>,
@@ -21,6 +31,8 @@ pub(super) struct ChunkChanges {
     keys: HashSet<Vec<u8>>,
     count: u64,
     bytes: usize,
+    /// The [`weight`] of each change in a [`Write::Rows`], with its key.
+    sizes: Vec<usize>,
 }
 
 impl ChunkChanges {
@@ -65,6 +77,7 @@ impl ChunkChanges {
                 }
             }
         };
+        let mut sizes = std::mem::take(&mut self.sizes).into_iter();
         for write in self.take() {
             match write {
                 Write::Insert { table, rows } => {
@@ -75,12 +88,7 @@ impl ChunkChanges {
                     }
                 }
                 Write::Rows { table, changes } => {
-                    let sized = |change: &RowChange| {
-                        let after = change.after.as_ref().map_or(0, |row| estimated_bytes(row));
-                        CHANGE_OVERHEAD + estimated_bytes(&change.key) + after
-                    };
-                    for changes in runs(changes, limit, sized) {
-                        let size = changes.iter().map(sized).sum();
+                    for (changes, size) in runs(changes, limit, &mut sizes) {
                         put(Write::Rows { table, changes }, size);
                     }
                 }
@@ -91,26 +99,27 @@ impl ChunkChanges {
     }
 
     /// Adds the change of a row. `before` is `None` for an insertion, `after`
-    /// for a deletion.
+    /// for a deletion. `weight` is their [`weight`].
     pub(super) fn push(
         &mut self,
         table: TableId,
         key: Vec<Value>,
         before: Option<RowHash>,
         after: Option<Row>,
+        weight: usize,
     ) {
         let after = match (before, after) {
             (None, Some(row)) => return self.add(table, row),
             (_, after) => after,
         };
         self.count += 1;
-        self.bytes += CHANGE_OVERHEAD
-            + estimated_bytes(&key)
-            + after.as_ref().map_or(0, |row| estimated_bytes(row));
-        match before {
-            None => self.nothing(),
-            before => self.change(table, RowChange { key, before, after }),
+        let size = CHANGE_OVERHEAD + estimated_bytes(&key) + weight;
+        self.bytes += size;
+        if before.is_none() {
+            return self.nothing();
         }
+        self.sizes.push(size);
+        self.change(table, RowChange { key, before, after });
     }
 
     /// Adds the insertion of a row.
@@ -197,6 +206,11 @@ impl ChunkChanges {
             };
             self.count -= gone as u64;
         }
+        let changed = self.writes.iter().map(|write| match write {
+            Write::Rows { changes, .. } => changes.len(),
+            _ => 0,
+        });
+        self.sizes.truncate(changed.sum());
         self.keys = match self.writes.last() {
             Some(Write::Rows { changes, .. }) => {
                 let keys = changes.iter().map(|change| &change.key);
@@ -207,22 +221,21 @@ impl ChunkChanges {
     }
 }
 
-/// Splits changes into groups that end once they exceed `limit` bytes.
+/// Splits changes into groups that end once they exceed `limit` bytes, each with its size.
 fn runs(
     changes: Vec<RowChange>,
     limit: usize,
-    size: impl Fn(&RowChange) -> usize,
-) -> Vec<Vec<RowChange>> {
-    let mut runs = vec![Vec::new()];
-    let mut bytes = 0;
+    sizes: &mut impl Iterator<Item = usize>,
+) -> Vec<(Vec<RowChange>, usize)> {
+    let mut runs: Vec<(Vec<RowChange>, usize)> = Vec::new();
     for change in changes {
-        if bytes > limit {
-            runs.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size(&change);
-        if let Some(run) = runs.last_mut() {
-            run.push(change);
+        let size = sizes.next().unwrap_or_default();
+        match runs.last_mut() {
+            Some((run, bytes)) if *bytes <= limit => {
+                run.push(change);
+                *bytes += size;
+            }
+            _ => runs.push((vec![change], size)),
         }
     }
     runs
@@ -238,7 +251,7 @@ mod tests {
 
     fn push(changes: &mut ChunkChanges, key: i64, before: Option<u128>, after: Option<i64>) {
         let row = after.map(|value| vec![Value::Int(key), Value::Int(value)]);
-        changes.push(T, vec![Value::Int(key)], before.map(RowHash), row);
+        changes.push(T, vec![Value::Int(key)], before.map(RowHash), row, 0);
     }
 
     #[test]

@@ -16,8 +16,8 @@ use super::{Undo, WriteSet};
 pub(super) struct History {
     /// The rows that were loaded, or written before that schema change.
     pub(super) earlier: BTreeMap<TableId, Arc<OverlayTable>>,
-    /// The changes in their order. `None` stands for a TRUNCATE.
-    pub(super) changes: Vec<(TableId, Option<RowChange>)>,
+    /// The changes in their order, each with its weight. `None` stands for a TRUNCATE.
+    pub(super) changes: Vec<(TableId, Option<(RowChange, usize)>)>,
 }
 
 impl WriteSet {
@@ -35,6 +35,7 @@ impl WriteSet {
                     key,
                     previous,
                     first,
+                    weight,
                 } => {
                     let before = match &previous {
                         Some(previous) => previous.row.as_ref().map(|row| row_hash(row)),
@@ -51,7 +52,7 @@ impl WriteSet {
                         before,
                         after: row,
                     };
-                    changes.push((table, Some(change)));
+                    changes.push((table, Some((change, weight))));
                 }
                 Undo::Table {
                     table, previous, ..
@@ -76,7 +77,9 @@ impl WriteSet {
         let mut writes = ChunkChanges::default();
         for (table, change) in self.take_history()?.changes {
             match change {
-                Some(change) => writes.push(table, change.key, change.before, change.after),
+                Some((change, weight)) => {
+                    writes.push(table, change.key, change.before, change.after, weight);
+                }
                 None => writes.truncate(table),
             }
         }

@@ -76,6 +76,8 @@ enum Undo {
         previous: Option<OverlayRow>,
         /// Whether this was the first change of the key.
         first: bool,
+        /// See [`changes::weight`].
+        weight: usize,
     },
     Table {
         table: TableId,
@@ -279,8 +281,10 @@ impl WriteSet {
         if let Some(temporary) = self.temporary_with(rules.table.id) {
             return temporary.put(rules.table.id, &key, row);
         }
+        let weight = changes::weight(committed, row.as_ref());
         if let Some(bulk) = &mut self.bulk {
-            return bulk.put(rules, key, committed.map(|row| encode::row_hash(row)), row);
+            let committed = committed.map(|row| encode::row_hash(row));
+            return bulk.put(rules, key, committed, row, weight);
         }
 
         let table = rules.table.id;
@@ -304,8 +308,7 @@ impl WriteSet {
         };
 
         // Overwritten rows stay in the undo log, so every write adds to the size.
-        self.bytes +=
-            ROW_OVERHEAD + bytes.len() + row.as_ref().map_or(0, |row| estimated_bytes(row));
+        self.bytes += ROW_OVERHEAD + bytes.len() + weight;
         if self.bytes > TRANSACTION_BYTES_MAX {
             return Err(Error::new(
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
@@ -319,6 +322,7 @@ impl WriteSet {
             key: bytes,
             previous,
             first,
+            weight,
         });
         Ok(())
     }
@@ -504,6 +508,7 @@ impl WriteSet {
                     key,
                     previous,
                     first,
+                    ..
                 }) => {
                     if first {
                         // Its lock may be released, and then other
@@ -571,10 +576,10 @@ impl WriteSet {
         for (table, change) in history.changes {
             match change {
                 None => bulk.truncate(table),
-                Some(RowChange { key, before, after }) => {
+                Some((RowChange { key, before, after }, weight)) => {
                     let rules = self.rules.get(&table);
                     let rules = rules.ok_or_else(|| Error::internal("rules are lost"))?;
-                    bulk.put(rules, key, before, after)?;
+                    bulk.put(rules, key, before, after, weight)?;
                 }
             }
         }

@@ -84,6 +84,7 @@ impl Fake {
             term: Term(0),
             schema: SchemaVersion(0),
             is_damaged: false,
+            lacks_unlogged: false,
         };
         Arc::new(Fake {
             runtime: runtime.clone(),
@@ -141,6 +142,8 @@ impl Fake {
         position.durable = request.upto;
         let asks = Stamp(1);
         Ok(ApplyResult {
+            overlaps: false,
+            readers: None,
             retained_bytes: 0,
             position: position.clone(),
             outcomes,
@@ -480,9 +483,16 @@ impl Bench {
 
     /// Logs a write without waiting for its outcome.
     pub(super) async fn log_write(&mut self) -> tokio::sync::oneshot::Receiver<Decided> {
+        self.log_writes(vec![Write::EndOfStatement]).await
+    }
+
+    /// Like [`Bench::log_write`], for these writes.
+    pub(super) async fn log_writes(
+        &mut self,
+        writes: Vec<Write>,
+    ) -> tokio::sync::oneshot::Receiver<Decided> {
         let id = self.next_id();
         let decided = self.replicas.acks.register(id, self.replicas.runtime.now());
-        let writes = vec![Write::EndOfStatement];
         let definition = self.replicas.definition().expect("it is there");
         let batch = Batch {
             cluster: CLUSTER,

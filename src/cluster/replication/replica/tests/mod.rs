@@ -5,12 +5,15 @@ mod bench;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_types::id::SchemaVersion;
+use pyql_raft::command::Command;
+use pyql_types::Value;
+use pyql_types::id::{SchemaVersion, TableId};
+use pyql_types::write::Write;
 
 use super::acks::STALLED_ANSWER_MAX;
 use super::truncation::LogExtent;
 use super::*;
-use bench::{Bench, InjectedFaults, simulate};
+use bench::{Bench, CLUSTER, InjectedFaults, simulate};
 
 #[test]
 fn slow_and_silent_replicas_leave_and_come_back() {
@@ -159,6 +162,39 @@ fn new_replicas_replay_little_and_are_copied_otherwise() {
 }
 
 #[test]
+fn a_replay_may_pause_between_an_entry_and_its_skip() {
+    simulate(3, async |bench| {
+        let incarnation = bench.fakes[1].position.lock().incarnation;
+        bench.fakes[1].inject(InjectedFaults {
+            silent: true,
+            ..InjectedFaults::default()
+        });
+        bench.write().await;
+        bench.write().await;
+        let index = *bench.replicas.log.applied().borrow();
+
+        // These entries do not fit into one delivery.
+        for _ in 0..12 {
+            let rows = vec![vec![Value::Bytes(vec![0u8; 512 << 10].into())]];
+            let table = TableId(16384);
+            let decided = bench.log_writes(vec![Write::Insert { table, rows }]).await;
+            decided.await.expect("it is answered");
+        }
+        let skip = Command::Skip {
+            cluster: CLUSTER,
+            index,
+            transaction: bench.next_id(),
+        };
+        bench.replicas.log.propose(skip).await.expect("it leads");
+
+        bench.fakes[1].inject(InjectedFaults::default());
+        bench.await_all_in_sync().await;
+        // A copy begins a new incarnation.
+        assert_eq!(bench.fakes[1].position.lock().incarnation, incarnation);
+    });
+}
+
+#[test]
 fn replica_longest_in_sync_wins_a_tie() {
     simulate(2, async |bench| {
         // The first replica has not been reachable since then.
@@ -225,7 +261,7 @@ fn truncation_keeps_entries_that_replicas_need() {
         let applied = bench.fakes[0].position.lock().applied;
         let mut reach = LogExtent {
             end,
-            bytes_after: Index(0),
+            ..LogExtent::default()
         };
         assert_eq!(
             bench.replicas.retention().truncation_index(reach),
