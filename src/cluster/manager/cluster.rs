@@ -68,6 +68,10 @@ impl ClusterManager {
                 indirect_route::choose_routes(group.clone(), replicas.clone()),
             );
             group.spawn(
+                "compare proxies",
+                crate::proxies::keep_comparing(group.clone(), replicas.clone()),
+            );
+            group.spawn(
                 "transfer leadership",
                 leadership_transfer::run(group.clone(), Some(replicas.clone())),
             );

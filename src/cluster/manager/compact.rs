@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_catalog::{Replica, ReplicaState};
-use pyql_raft::Log;
 use pyql_replication::recurring::RecurringJob;
 use pyql_replication::replica::Replicas;
-use pyql_replication::replica::truncation::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, LogExtent};
+use pyql_replication::replica::truncation::{FLUSH_MAX, LogExtent, WINDOW, WINDOW_BYTES_MAX};
 use pyql_types::id::Index;
 
 use super::archive::ArchiveProgress;
 use super::group::GroupHandle;
+use super::log_budget::{EarlierEnds, LogShare};
 use super::retention::{LogHold, Retention};
 use super::ticker::Ticker;
 
@@ -35,12 +34,11 @@ const WORTHWHILE_AT_CLOSING: CompactionThreshold = CompactionThreshold {
 /// snapshot. It keeps fewer if they have more bytes than are worth a compaction.
 const SYSTEM_ENTRIES_KEPT: u64 = 256;
 
-/// The removable bytes of all logs of a node. Its groups share them, and also those that are kept
-/// for replicas that are away.
+/// The removable bytes of all logs of a node. Its groups share them.
 const REMOVABLE_BYTES_MAX: u64 = 64 << 20;
 
 /// The least share of these bytes that a group gets.
-const SHARE_BYTES_MIN: u64 = 1 << 20;
+pub(super) const SHARE_BYTES_MIN: u64 = 1 << 20;
 
 /// The number of removable entries or bytes at which the log is compacted.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +53,8 @@ pub struct Compactor {
     /// `None` in the system group.
     replicas: Option<Arc<Replicas>>,
     retention: Retention,
+    share: LogShare,
+    earlier_ends: EarlierEnds,
     /// `None` in the system group, whose log is not archived, and without an archive.
     pub(super) archive: Option<Arc<ArchiveProgress>>,
     pub(super) progress: RecurringJob,
@@ -68,6 +68,8 @@ impl Compactor {
             archive: replicas.as_ref().and_then(|_| ArchiveProgress::of(group)),
             replicas,
             retention: Retention::new(wanted.unwrap_or_default()),
+            share: LogShare::default(),
+            earlier_ends: EarlierEnds::default(),
             progress: RecurringJob::default(),
         }
     }
@@ -82,7 +84,11 @@ impl Compactor {
         let mut last_error = None;
         let mut ticker = Ticker::new(&self.group, self.replicas.clone(), POLL_EVERY);
         loop {
-            ticker.next().await;
+            tokio::select! {
+                biased;
+                () = ticker.next() => {}
+                () = LogShare::may_shrink(&self.group) => {}
+            }
             let worthwhile = CompactionThreshold {
                 bytes: self.worthwhile_bytes(),
                 ..WORTHWHILE
@@ -100,7 +106,8 @@ impl Compactor {
     /// Compacts the log if enough entries or bytes can be removed.
     async fn compact(&self, worthwhile: CompactionThreshold) -> Result<()> {
         let GroupHandle { log, runtime, .. } = &*self.group;
-        let Some(truncation_index) = self.truncation_index().await? else {
+        let share = self.share.bytes(&self.group).await?;
+        let Some(truncation_index) = self.truncation_index(share).await? else {
             return Ok(());
         };
         let archived = self
@@ -109,7 +116,7 @@ impl Compactor {
             .and_then(|archive| archive.state.lock().needs_after);
         let lowered = self
             .retention
-            .lower(truncation_index, archived, log, runtime);
+            .lower(truncation_index, archived, share, log, runtime);
         let truncation_index = lowered.await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= worthwhile.entries;
@@ -129,27 +136,30 @@ impl Compactor {
         share(REMOVABLE_BYTES_MAX, self.group.parts.logs.open_count()).min(WORTHWHILE.bytes)
     }
 
-    /// How far back the log is kept for replicas that are away.
-    async fn extent(&self, end: Index) -> Result<LogExtent> {
-        let log = &self.group.log;
-        let bytes_after = if is_bounded(log) {
-            let logs = self.group.parts.logs.all();
-            let bytes = share(
-                AWAY_BYTES_MAX,
-                logs.iter().filter(|log| is_bounded(log)).count(),
-            );
-            log.bytes_after(bytes, AWAY_ENTRIES_MAX).await?
-        } else {
-            Index(0)
-        };
-        Ok(LogExtent { end, bytes_after })
+    /// How far back the log can be kept for the replicas, within its `share` of the node's budget.
+    async fn extent(&self, end: Index, share: u64) -> Result<LogExtent> {
+        let GroupHandle { log, runtime, .. } = &*self.group;
+        // Nobody has asked for this part of the log, so it must not fill the disk.
+        let free = log.node.disk_bytes().map_or(u64::MAX, |[free, _]| free);
+        let room = free.saturating_add(log.size_up_to(end).await?) / 2;
+        let bytes = share.min(room.max(SHARE_BYTES_MIN));
+        let now = runtime.now();
+        self.earlier_ends.note(now, end);
+        Ok(LogExtent {
+            end,
+            budget: log.bytes_after(bytes, u64::MAX).await?,
+            bytes_after: log
+                .bytes_after(bytes.min(WINDOW_BYTES_MAX), u64::MAX)
+                .await?,
+            window: self.earlier_ends.before(now, WINDOW),
+            flushed: self.earlier_ends.before(now, FLUSH_MAX),
+        })
     }
 
     /// Returns the last index that no replica needs any more, or `None` while this is unknown.
-    async fn truncation_index(&self) -> Result<Option<Index>> {
+    async fn truncation_index(&self, share: u64) -> Result<Option<Index>> {
         let log = &self.group.log;
         let state = log.state();
-        let reach = self.extent(state.applied).await?;
         // Idle replicas must pass this index. A few large entries can fill the disk before a replica
         // lags by many entries.
         let old = log
@@ -159,16 +169,10 @@ impl Compactor {
             let by_count = Index(state.applied.0.saturating_sub(SYSTEM_ENTRIES_KEPT));
             return Ok(Some(by_count.max(old).min(state.applied)));
         };
+        let reach = self.extent(state.applied, share).await?;
         replicas.retention().advance_past(old);
         Ok(replicas.retention().truncation_index(reach))
     }
-}
-
-/// Whether a log is kept for a replica that may never need it.
-fn is_bounded(log: &Log) -> bool {
-    let is_away =
-        |replica: &Replica| replica.state != ReplicaState::InSync || replica.location.is_remote();
-    log.with_cluster(|cluster| cluster.replicas.values().any(is_away)) == Some(true)
 }
 
 fn share(bytes: u64, groups: usize) -> u64 {

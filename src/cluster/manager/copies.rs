@@ -71,8 +71,8 @@ pub(super) fn place_of(
     applicant: &Applicant,
     found: &DatabaseDescription,
 ) -> DatabasePlace {
-    let location = &found.location[..found.location.floor_char_boundary(LOCATION_BYTES_MAX)];
-    let location = printable(location);
+    let shown = |text: &str| printable(&text[..text.floor_char_boundary(LOCATION_BYTES_MAX)]);
+    let location = shown(&found.location);
     let earlier = known_replica(cluster, found.database).and_then(Replica::place);
     let moves = earlier.map_or(0, |earlier| {
         let has_moved = earlier.location != location || earlier.lineage != found.lineage;
@@ -84,6 +84,15 @@ pub(super) fn place_of(
         run: found.run,
         imports: matches!(applicant.intent, Intent::Import),
         moves,
+        follows_leader: matches!(
+            applicant.intent,
+            Intent::Proxy {
+                follows_leader: true,
+                ..
+            }
+        ),
+        proxied_server: matches!(applicant.intent, Intent::Proxy { .. })
+            .then(|| shown(&found.server)),
     }
 }
 
@@ -121,7 +130,7 @@ impl Candidate<'_> {
     fn is_reconfigured(&self) -> bool {
         let known = self.replica.place();
         match (&self.applicant.intent, known) {
-            (Intent::Proxy(locations), _) => {
+            (Intent::Proxy { locations, .. }, _) => {
                 let is_still_given = known.is_some_and(|known| locations.contains(&known.location));
                 let is_first = locations.first() == Some(&self.found.location);
                 !is_still_given && (is_first || !self.is_source)

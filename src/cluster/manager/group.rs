@@ -70,6 +70,8 @@ pub struct NodeParts {
     pub is_taking_over: AtomicBool,
     /// In a proxy, the id of the source's data cluster, and the name by which applications find it.
     pub proxied: OnceLock<(ClusterId, String)>,
+    /// Set in one of several proxies, once further proxies may join it.
+    pub proxy_identity: OnceLock<super::proxies::ProxyIdentity>,
     /// The counters of the whole node, which `/metrics` shows.
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
@@ -120,12 +122,21 @@ impl NodeParts {
         }
     }
 
-    /// The databases of a proxy that neither another node nor a database server has.
+    /// Whether this node is a proxy, to which no ordinary nodes were added.
+    fn has_only_proxies(&self) -> bool {
+        self.proxy_identity.get().is_some()
+            || self.is_proxy && self.logs.node.catalog().nodes.len() <= 1
+    }
+
+    /// The databases of a proxy that neither an ordinary node nor a database server has.
     pub fn only_in_directory(&self) -> Vec<String> {
         let catalog = self.logs.node.catalog();
-        let (Some((own, _)), 1) = (self.proxied.get(), catalog.nodes.len()) else {
+        let Some((own, _)) = self.proxied.get() else {
             return Vec::new();
         };
+        if !self.has_only_proxies() {
+            return Vec::new();
+        }
         let all = catalog.clusters.values();
         all.filter(|cluster| cluster.joined.is_empty() && cluster.id != *own)
             .map(|cluster| catalog.qualified_name(cluster))
@@ -135,7 +146,7 @@ impl NodeParts {
     /// Fails with 0A000 if a new database would exist only in the directory of a proxy, whose owner
     /// expects all data to be in the source.
     pub fn check_stores_databases(&self, name: &str) -> Result<()> {
-        if !self.is_proxy || self.logs.node.catalog().nodes.len() > 1 {
+        if !self.has_only_proxies() {
             return Ok(());
         }
         let message = format!(

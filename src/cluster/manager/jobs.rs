@@ -94,7 +94,7 @@ fn job_of(replica: ReplicaView) -> Option<JobView> {
     let (kind, state) = match (replica.id, &*replica.state) {
         (None, _) | (_, "in_sync" | "followed") => return None,
         (_, "copying" | "catching_up") => ("repair", "running"),
-        (_, "quarantined" | "lost") => ("repair", "waiting"),
+        (_, "quarantined" | "lost" | "failing") => ("repair", "waiting"),
         _ => ("repair", "queued"),
     };
     Some(JobView {

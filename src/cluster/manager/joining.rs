@@ -44,8 +44,13 @@ pub enum Intent {
     Mirror,
     /// An agent brings the database's tables, so it is meant to be a source.
     Import,
-    /// It is one of a proxy's databases. These are their locations, with the source's first.
-    Proxy(Vec<String>),
+    /// It is one of a proxy's databases.
+    Proxy {
+        /// The locations of all its databases, with the source's first.
+        locations: Vec<String>,
+        /// See [`pyql_catalog::DatabasePlace::follows_leader`].
+        follows_leader: bool,
+    },
 }
 
 impl Intent {
@@ -188,10 +193,12 @@ impl JoinManager {
             others.push((replica.endpoint, name));
         }
         let remote = self.connect_to_replica(cluster, source)?;
+        let handle = self.open.get()?.replicas.source_in(source);
+        let transit = handle.map_or(Duration::ZERO, |handle| handle.distance.transit());
         let stored = self
             .group
             .runtime
-            .timeout(LIST_MAX, remote.list_replicas(others));
+            .timeout(LIST_MAX + transit, remote.list_replicas(others));
         Ok(matches!(stored.await, Ok(true)))
     }
 

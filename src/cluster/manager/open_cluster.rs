@@ -109,8 +109,9 @@ impl OpenCluster {
     /// contain all acknowledged writes.
     pub fn followed(&self) -> Option<Arc<DataCluster>> {
         let here = ReplicaLocation::Embedded(self.group.node);
-        let is_readable =
-            |replica: &Replica| replica.location == here || replica.location.is_remote();
+        let is_readable = |replica: &Replica| {
+            replica.location == here || replica.location.is_remote() && !replica.follows_leader()
+        };
         let has_one = self
             .group
             .log
@@ -129,6 +130,7 @@ impl OpenCluster {
     /// Opens the data cluster for the term of its leader.
     pub(super) async fn lead(&self) -> Result<Arc<DataCluster>> {
         let cluster = self.get()?;
+        crate::proxies::permit_transfers(&self.group, &cluster.replicas);
         self.refresh().await?;
         cluster.replicas.verifier().start();
         cluster.replicas.start_conversions();

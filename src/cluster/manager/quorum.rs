@@ -1,10 +1,13 @@
 //! Checks whether this node is part of a majority of the system group, and ready for clients.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::runtime::{Runtime, Scaled};
+use pyql_catalog::Cluster;
 use pyql_raft::Log;
+use pyql_replication::replica::{ReplicaHandle, Replicas};
 use pyql_types::id::NodeId;
 
 use super::group::{GroupHandle, NodeParts};
@@ -99,16 +102,27 @@ fn is_worse_for_clients(parts: &NodeParts) -> bool {
     lacks_lease || logs.system.is_stuck() || logs.misses_leaders()
 }
 
-/// Whether a node that works alone has a data cluster with a replica that can serve it, or has none.
-/// In a group, a data cluster that fails on every node makes no node unready.
+/// Whether the node has a data cluster that can serve, or has none. Only a proxy depends on external
+/// replicas. Among other nodes, a data cluster that fails on every node makes no node unready.
 fn serves_data(parts: &NodeParts) -> bool {
     let led = parts.all_led();
+    if parts.is_proxy {
+        let catalog = parts.logs.node.catalog();
+        let can_serve = |entry: &Cluster| match led.iter().find(|own| own.id == entry.id) {
+            Some(own) => !own.replicas.health.is_stalled(),
+            None => !entry.group.report.is_stalled,
+        };
+        let mut all = catalog.clusters.values();
+        return catalog.clusters.is_empty() || all.any(|entry| can_serve(entry));
+    }
+    let fails_here = |replicas: &Replicas| {
+        let is_embedded = |handle: &Arc<ReplicaHandle>| handle.endpoint.agent().is_none();
+        replicas.health.is_stalled() && replicas.handles_in_sync().iter().all(is_embedded)
+    };
     parts.peers.is_some()
         || led.is_empty()
         || parts.logs.stored().len() > parts.logs.open_count()
-        || led
-            .iter()
-            .any(|cluster| !cluster.replicas.health.is_stalled())
+        || !led.iter().all(|cluster| fails_here(&cluster.replicas))
 }
 
 /// Whether a majority confirms this leader. Slow disks can fail a proof, so it is retried until

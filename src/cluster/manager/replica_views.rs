@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use pyql_catalog::source::Phase;
-use pyql_catalog::{ClusterState, Replica, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaState, Soundness};
 use pyql_replication::replica::lease::LEASE;
 use pyql_system_views::ReplicaView;
 use pyql_system_views::source::SourceView;
@@ -14,6 +14,12 @@ use crate::joining::known_replica;
 /// The state shown for the last replica in sync if it lacks log entries that no
 /// longer exist, so that an operator has to act.
 const LOST: &str = "lost";
+
+/// The state shown for the last replica in sync while it takes no writes.
+const FAILING: &str = "failing";
+
+/// The state shown for an external replica that has writes which the log has lost.
+const AHEAD: &str = "ahead";
 
 impl ClusterManager {
     /// Returns the replicas of the data cluster, or none if it was dropped.
@@ -64,6 +70,7 @@ impl ClusterManager {
                 .name()
                 .to_owned(),
             location: source.location.clone(),
+            is_shared: definition.schema.is_shared(),
             verified: verified
                 .map(|verification| (verification.time, verification.unequal().count() as u64)),
             error: status.error.clone().or(out_of_sync),
@@ -82,6 +89,30 @@ impl ClusterManager {
         }
     }
 
+    fn shown_state(&self, definition: &ClusterState, replica: &Replica) -> &'static str {
+        if matches!(replica.soundness, Soundness::Ahead(_)) {
+            return AHEAD;
+        }
+        let replicas = &self.cluster.replicas;
+        if replica.state == ReplicaState::InSync && replicas.health.is_stalled() {
+            FAILING
+        } else {
+            replicas.shown_state(definition, replica).name()
+        }
+    }
+
+    /// What keeps an in-sync replica from serving fully, if anything does.
+    fn reason_in_sync(&self, replica: &Replica) -> Option<String> {
+        let replicas = &self.cluster.replicas;
+        let trouble = || replicas.trouble(&replicas.handle(replica.id)?);
+        let mark = if replica.is_uncompared() {
+            replica.reason.clone()
+        } else {
+            None
+        };
+        replicas.health.stall_reason().or_else(trouble).or(mark)
+    }
+
     fn replica_view(
         &self,
         name: &str,
@@ -94,15 +125,16 @@ impl ClusterManager {
             .as_ref()
             .map(|member| member.status())
             .unwrap_or_default();
+        let now = self.group.runtime.now();
+        let is_slow = member.as_ref().is_some_and(|member| member.is_slow(now));
         let position = status.position;
         let reached = position.as_ref().map_or(0, |position| position.applied.0);
         let last_known = status.last_reported.map_or(reached, |reported| reported.0);
         let progress = status.progress.as_ref();
-        let pace = progress.map(|progress| progress.pace(self.group.runtime.now()));
+        let pace = progress.map(|progress| progress.pace(now));
         let pace = pace.unwrap_or_default();
         let granted = status.lease_granted_at;
-        let lease =
-            granted.and_then(|at| LEASE.get().checked_sub(self.group.runtime.now().since(at)));
+        let lease = granted.and_then(|at| LEASE.get().checked_sub(now.since(at)));
         let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
         let is_source = definition.schema.is_source(replica.endpoint);
         ReplicaView {
@@ -124,8 +156,7 @@ impl ClusterManager {
             state: if status.lost {
                 LOST.into()
             } else {
-                let shown = cluster.replicas.shown_state(definition, replica);
-                shown.name().into()
+                self.shown_state(definition, replica).into()
             },
             lease_seconds: lease.map(|lease| lease.as_secs_f64()),
             applied: reached,
@@ -135,22 +166,23 @@ impl ClusterManager {
                 _ => definition.last_write.0.saturating_sub(last_known),
             },
             in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
-            phase: status.progress.map(|progress| progress.phase.name().into()),
+            phase: status
+                .progress
+                .map(|progress| progress.phase().name().into()),
             rows_done: pace.rows,
             rows_total: pace.of_rows,
             rows_per_second: pace.rows_per_second,
             seconds_left: pace.seconds_left,
-            address: self.group.catalog().address_of(replica).to_owned(),
+            address: self.group.catalog().shown_address_of(replica).to_owned(),
+            role: Some(definition.schema.role_of(replica).into()),
+            location: replica.place().map(|place| place.location.clone()),
+            is_proxied: replica
+                .place()
+                .is_some_and(|place| place.proxied_server.is_some()),
+            is_slow,
             reason: match status.lost {
                 true => cluster.replicas.health.advice(),
-                false if replica.state == ReplicaState::InSync => {
-                    let mark = if replica.is_uncompared() {
-                        replica.reason.clone()
-                    } else {
-                        None
-                    };
-                    cluster.replicas.health.stall_reason().or(mark)
-                }
+                false if replica.state == ReplicaState::InSync => self.reason_in_sync(replica),
                 false => replica.reason.clone(),
             },
         }

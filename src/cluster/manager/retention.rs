@@ -20,15 +20,25 @@ const SEARCH_EVERY: Duration = Duration::from_secs(60);
 const DROPPED_LOG_MIN: Duration = Duration::from_secs(20);
 
 /// How much of the log an operator wants to keep.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct LogRetention {
     /// The age up to which entries are kept.
     pub age: Duration,
     /// Whether entries are kept until they are in the archive.
     pub is_archived: bool,
-    /// The maximum size of the retained entries. Beyond it, the oldest are deleted regardless of
-    /// their age and of the archive.
+    /// The maximum size of the retained entries of all open logs. Beyond it, the oldest are deleted
+    /// regardless of their age, of the archive and of external replicas.
     pub bytes: u64,
+}
+
+impl Default for LogRetention {
+    fn default() -> LogRetention {
+        LogRetention {
+            age: Duration::ZERO,
+            is_archived: false,
+            bytes: RETAINED_BYTES,
+        }
+    }
 }
 
 impl LogRetention {
@@ -50,14 +60,7 @@ pub(super) struct Retention {
     wanted: LogRetention,
     holds: Mutex<Vec<Weak<Index>>>,
     /// The time and the result of the last search.
-    found: Mutex<Option<(Instant, Expired)>>,
-}
-
-/// The last entries that are too old to be kept, and for which there is no room.
-#[derive(Clone, Copy)]
-struct Expired {
-    by_age: Index,
-    by_size: Index,
+    found: Mutex<Option<(Instant, Index)>>,
 }
 
 impl Retention {
@@ -76,17 +79,19 @@ impl Retention {
     }
 
     /// Lowers a truncation index as far as the retention policy and the holds require. The archive
-    /// needs the entries after `archived`.
+    /// needs the entries after `archived`. `share` is this log's part of [`LogRetention::bytes`].
     pub(super) async fn lower(
         &self,
         mut truncation_index: Index,
         archived: Option<Index>,
+        share: u64,
         log: &Log,
         runtime: &Runtime,
     ) -> Result<Index> {
         let archived = archived.unwrap_or(truncation_index);
         if !self.wanted.age.is_zero() || archived < truncation_index {
-            let Expired { by_age, by_size } = self.expired(log, runtime).await?;
+            let by_age = self.expired(log, runtime).await?;
+            let by_size = log.bytes_after(share, u64::MAX).await?;
             truncation_index = truncation_index.min(by_age.min(archived).max(by_size));
         }
         let mut holds = self.holds.lock();
@@ -97,7 +102,8 @@ impl Retention {
         }))
     }
 
-    async fn expired(&self, log: &Log, runtime: &Runtime) -> Result<Expired> {
+    /// The last entry that is too old to be kept.
+    async fn expired(&self, log: &Log, runtime: &Runtime) -> Result<Index> {
         let now = runtime.now();
         let found = *self.found.lock();
         if let Some((_, expired)) = found.filter(|search| now.since(search.0) < SEARCH_EVERY) {
@@ -108,10 +114,8 @@ impl Retention {
             Some(time) => last_before(log, time).await?,
             None => Index(0),
         };
-        let by_size = log.bytes_after(self.wanted.bytes, u64::MAX).await?;
-        let expired = Expired { by_age, by_size };
-        *self.found.lock() = Some((now, expired));
-        Ok(expired)
+        *self.found.lock() = Some((now, by_age));
+        Ok(by_age)
     }
 }
 

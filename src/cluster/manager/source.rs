@@ -56,6 +56,8 @@ pub enum Order {
     },
     /// Closes the data cluster for writes, and gives all its external replicas back.
     ReleaseAll(ReleaseOptions),
+    /// Accepts writes again after [`Order::Release`] or [`Order::ReleaseAll`].
+    Reopen,
 }
 
 /// The flags of `pyql release`.

@@ -93,6 +93,7 @@ pub(crate) fn report(
         reason: (replica.state != ReplicaState::InSync).then(|| "its node is missing".to_owned()),
         address: catalog.address_of(replica).to_owned(),
         weight: Some(replica.weight),
+        role: (!replica.location.is_remote()).then(|| "embedded".into()),
         ..ReplicaView::default()
     };
     let in_sync = replicas
