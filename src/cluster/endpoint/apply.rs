@@ -18,7 +18,8 @@ pub trait ApplyEndpoint: Send + Sync {
     /// The position of the replica in the log, read from its own database.
     async fn position(&self) -> Result<ReplicaPosition, Fault>;
 
-    /// Succeeds if the replica responds, even while it applies a delivery.
+    /// Succeeds if the replica responds, even while it applies a delivery. Fails with
+    /// [`Fault::Locked`] if that delivery waits for something that may never come.
     async fn alive(&self) -> Result<(), Fault>;
 
     /// Applies entries in order, as described at [`Apply`].
@@ -56,6 +57,9 @@ pub struct ReplicaPosition {
     /// Whether this incarnation has read a page with a wrong checksum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_damaged: bool,
+    /// Whether the server has emptied unlogged tables, so that `applied` does not hold for these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_unlogged: bool,
 }
 
 /// A delivery. It is refused unless the replica's applied index is `after`. If
@@ -85,6 +89,8 @@ pub struct Apply {
     pub committed: Option<EntryId>,
     /// Whether a mirror decides first, and so may refuse the entries as a source would.
     pub decides: bool,
+    /// Whether the leader may send the next delivery before this one is answered.
+    pub may_overlap: bool,
 }
 
 impl Apply {
@@ -170,6 +176,27 @@ pub struct ApplyResult {
     pub is_unread: bool,
     /// [`crate::ReadEndpoint::retained_bytes`], if a node answers the leader.
     pub retained_bytes: u64,
+    /// How busy the readers are, if an agent answers the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readers: Option<ReaderUsage>,
+    /// Whether the replica could have begun the next delivery while its server worked on this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overlaps: bool,
+}
+
+/// The queries and the connections with which an agent reads one replica, for the metrics.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Msgpack)]
+pub struct ReaderUsage {
+    /// The number of queries that the database works on.
+    pub running: u64,
+    /// The number of queries that wait for their turn.
+    pub waiting: u64,
+    /// How often a query had to wait for its turn.
+    pub waits: u64,
+    /// How often a query has outlasted a short turn, and had to start again.
+    pub restarts: u64,
+    /// The connections to the server that are in use, and their limit. `None` for a file.
+    pub connections: Option<[u64; 2]>,
 }
 
 impl Delivery {

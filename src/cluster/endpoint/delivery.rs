@@ -9,6 +9,10 @@ use crate::{Delivery, DeliveryContent};
 /// The maximum size of the entries in a delivery, as bytes in the log.
 pub const DELIVERY_BYTES_MAX: usize = 4 << 20;
 
+/// The number of changed rows up to which an agent applies a delivery in its caller's task, and so in
+/// the order of the calls.
+pub const SHORT_DELIVERY_ROWS: u64 = 500;
+
 /// Converts an entry to a delivery; `None` if it does not concern the replicas
 /// of the data cluster.
 pub fn delivery(log: &Log, cluster: ClusterId, entry: LogEntry) -> Option<Delivery> {

@@ -10,7 +10,7 @@ use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
 use pyql_macros::boxed_async;
 use pyql_types::id::NodeId;
 
-use crate::{Endpoint, LocalEndpoint};
+use crate::{Endpoint, Fault, LocalEndpoint};
 
 /// A node's connection to the agent of an external replica.
 #[boxed_async]
@@ -25,6 +25,12 @@ pub trait AgentEndpoint: Send + Sync {
 
     /// The replica, if an agent in this process has it open.
     async fn in_process(&self) -> Option<Arc<dyn LocalEndpoint>>;
+
+    /// Asks again for [`crate::CopyEndpoint::saved_rows`], after the replica has saved rows in this process.
+    async fn reload_saved_rows(&self) -> Result<(), Fault>;
+
+    /// Makes the next snapshot read the rows from the database again, which may have changed behind the log.
+    async fn forget_fetched_rows(&self);
 
     /// A format that the agent is certain to know.
     fn format(&self) -> Format;

@@ -41,7 +41,7 @@ pub enum Fault {
     Locked {
         /// The error text, for operators.
         message: String,
-        /// The log entry and transaction of the blocked schema change; `None` for other work.
+        /// The log entry and the blocked transaction, which is rolled back; `None` for other work.
         change: Option<(Index, TransactionId)>,
     },
     /// One transaction has failed several times in a row, or a server refuses it.

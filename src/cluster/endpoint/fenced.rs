@@ -14,8 +14,10 @@ use pyql_expression::monitor::Stored;
 use pyql_macros::boxed_async;
 use pyql_types::Row;
 use pyql_types::difference::{ChangedKeys, Difference};
+use pyql_types::fetch::FetchedRows;
 use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 
+use super::message::Fetch;
 use super::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyProgress, CopySource,
     EmbeddedEndpoint, Endpoint, Fault, FollowerSnapshot, HashRequest, LeaseEndpoint, LeaseGrant,
@@ -176,6 +178,10 @@ impl ReadEndpoint for Fenced {
 
     fn read_now(&self, request: &ReadNow<'_>) -> Option<Vec<Row>> {
         self.admitted().ok()?.read_now(request)
+    }
+
+    async fn look_up(&self, request: Fetch) -> Option<Vec<FetchedRows>> {
+        self.admitted().ok()?.look_up(request).await
     }
 
     async fn explain(&self, request: Read) -> Result<crate::Explanation> {

@@ -39,7 +39,8 @@ use pyql_catalog::EngineKind;
 
 pub use answer::CallHandler;
 pub use apply::{
-    Apply, ApplyEndpoint, ApplyResult, Delivery, DeliveryAttempt, DeliveryContent, ReplicaPosition,
+    Apply, ApplyEndpoint, ApplyResult, Delivery, DeliveryAttempt, DeliveryContent, ReaderUsage,
+    ReplicaPosition,
 };
 pub use copy::{CopyEndpoint, CopyProgress, CopySource, CopyStream};
 pub use copy_file::CopyFile;
@@ -58,7 +59,7 @@ pub use read::{
 pub use running::RunningCalls;
 pub use shared_index::SharedIndex;
 pub use statement_count::{RunningCount, RunningGuard};
-pub use verify::{HashRequest, HashSubject, TableHash, VerifyEndpoint};
+pub use verify::{HashOrder, HashRequest, HashSubject, TableHash, VerifyEndpoint};
 
 /// One replica of a data cluster as a node uses it, wherever the replica is.
 ///

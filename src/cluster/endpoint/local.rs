@@ -11,6 +11,7 @@ use pyql_catalog::schema::Schema;
 use pyql_engine::release::{Losses, ReleaseMode};
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
+use pyql_types::difference::ChangedKeys;
 use pyql_types::id::{ClusterId, Index, Term};
 
 use crate::message::{CallResult, EndpointAnswer, EndpointRequest};
@@ -50,6 +51,17 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
         _progress: Arc<CopyProgress>,
     ) -> Result<Option<CopyStream>, Fault> {
         Ok(None)
+    }
+
+    /// Like [`CopyEndpoint::save_differences`], for a replica in a database server. It blocks its thread.
+    async fn stream_differences(
+        &self,
+        _rows: &mut dyn CopyReader,
+        _written: ChangedKeys,
+        _term: Option<Term>,
+        _progress: Arc<CopyProgress>,
+    ) -> Result<u64, Fault> {
+        Err(Fault::Failed("the replica only compares files".to_owned()))
     }
 
     /// Like [`CopyEndpoint::copy_in`], for a replica in a database server. It blocks its thread.

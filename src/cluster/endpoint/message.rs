@@ -229,6 +229,9 @@ pub struct DeliveryHeader {
     /// See [`super::Apply::decides`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decides: bool,
+    /// See [`super::Apply::may_overlap`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_overlap: bool,
 }
 
 impl DeliveryHeader {
@@ -246,6 +249,7 @@ impl DeliveryHeader {
             attempt: self.attempt,
             committed: self.committed,
             decides: self.decides,
+            may_overlap: self.may_overlap,
         }
     }
 }
@@ -313,6 +317,27 @@ pub struct Fetch {
     pub wanted: Vec<RowRequest>,
     /// Whether the caller needs the schema.
     pub is_new: bool,
+}
+
+impl Fetch {
+    /// The request of a caller that keeps no rows, and looks up lists of values.
+    pub fn of_keys(
+        incarnation: Incarnation,
+        level: ReadLevel,
+        schema: SchemaVersion,
+        wanted: Vec<RowRequest>,
+    ) -> Fetch {
+        Fetch {
+            incarnation,
+            level,
+            schema,
+            known: Vec::new(),
+            partial: Vec::new(),
+            since: Index(0),
+            wanted,
+            is_new: false,
+        }
+    }
 }
 
 /// An operation on a snapshot that stays open for a transaction.
@@ -436,6 +461,9 @@ pub struct DatabaseDescription {
     pub source_of: Option<ClusterId>,
     /// The location of the database without the password.
     pub location: String,
+    /// The host and port of the database's server. An agent of 0.5.0 does not tell.
+    #[serde(default)]
+    pub server: String,
     /// What the answers of a PostgreSQL database depend on; `None` for other engines.
     pub profile: Option<ServerProfile>,
     /// The endpoint ids of all table shards in the database.

@@ -1,6 +1,7 @@
 //! Queries on a replica: consistency levels, snapshots, results and errors.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
@@ -11,6 +12,7 @@ use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
 use pyql_macros::{Msgpack, boxed_async};
+use pyql_types::fetch::FetchedRows;
 use pyql_types::id::{Incarnation, Index, ReplicaId, SchemaVersion, UserId};
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value};
@@ -19,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::LeasedPosition;
+use crate::message::Fetch;
 
 /// Runs queries on a replica, and holds the snapshots of transactions.
 #[boxed_async]
@@ -43,6 +46,12 @@ pub trait ReadEndpoint: Send + Sync {
     /// waiting. `None` if it cannot, for whatever reason: then use
     /// [`ReadEndpoint::read`], which also returns the errors.
     fn read_now(&self, request: &ReadNow<'_>) -> Option<Vec<Row>>;
+
+    /// Returns the rows for [`Fetch::of_keys`], which need not come from one snapshot. `None` unless
+    /// an external replica returns all of them at once.
+    async fn look_up(&self, _request: Fetch) -> Option<Vec<FetchedRows>> {
+        None
+    }
 
     /// Describes how the replica would answer a read, without running it.
     async fn explain(&self, request: Read) -> Result<Explanation>;
@@ -164,13 +173,17 @@ pub fn sees_overlay(overlay: Option<&Overlay>, query: &Query) -> bool {
 /// The terms on which a replica in another process answers a query.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delegation {
-    /// Whether the query has row policies or a security barrier. No agent gets it then:
+    /// Whether the query may have row policies or a security barrier. No agent gets it as it is:
     /// another optimizer could evaluate a condition on a hidden row, and show it in an error.
     pub is_guarded: bool,
+    /// Whether an agent may get a guarded query in a form that keeps its hidden rows hidden.
+    pub may_leave: bool,
     /// Whether to fail with [`ReadError::NotSent`] where rows would have to be fetched.
     pub pushdown_only: bool,
     /// Whether a busy replica turns the query away, instead of letting it wait.
     pub unless_busy: bool,
+    /// The time that a request to a distant database may spend on round trips.
+    pub transit: Duration,
     /// On a follower, the index of the last change of users or the schema that it knows. The
     /// replica refuses a strong read if its lease names a later one. `None` on the leader.
     pub catalog: Option<Index>,

@@ -27,8 +27,10 @@ pub struct HashRequest {
     pub incarnation: Incarnation,
     /// Whether to hash a table or the stored outcomes.
     pub subject: HashSubject,
-    /// Hashing starts after the row with this key, in key order. `None` starts
-    /// at the first row.
+    /// The order of a table's rows. Version 0.5.0 ignores it.
+    #[serde(default)]
+    pub order: HashOrder,
+    /// Hashing starts after the row with this key. `None` starts at the first row.
     pub after: Option<Row>,
     /// The maximum number of rows. Fewer are hashed when they are large.
     pub limit: u64,
@@ -41,6 +43,19 @@ pub struct HashRequest {
     /// Whether a repair waits for the result, so that the work must not run at
     /// low priority.
     pub urgent: bool,
+}
+
+/// The order in which the rows of a table are divided into chunks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub enum HashOrder {
+    /// By the key, with texts in the order of their bytes. A server may sort the table for each chunk.
+    #[default]
+    Key,
+    /// As in the replica's index of the key. Equal rows give different chunks under different collations.
+    Index,
+    /// Whichever order is cheapest, so only the sum of all chunks can be compared. The chunks come
+    /// from one snapshot, which the replica keeps under this number.
+    Any(u64),
 }
 
 /// The data to hash.
@@ -62,4 +77,13 @@ pub struct TableHash {
     pub hash: u128,
     /// The key of the last row, if there may be more rows.
     pub last: Option<Row>,
+}
+
+impl TableHash {
+    /// Adds the rows that follow these.
+    pub fn extend(&mut self, next: TableHash) {
+        self.rows = self.rows.saturating_add(next.rows);
+        self.hash = self.hash.wrapping_add(next.hash);
+        self.last = next.last;
+    }
 }

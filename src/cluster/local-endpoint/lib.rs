@@ -12,9 +12,11 @@ mod open;
 mod pushdown;
 mod reads;
 mod saved_rows;
+mod scans;
 mod server;
 
 pub use applied::{applied_by_most, applied_in_file};
 pub use open::{OpenReplica, open_embedded};
 pub use pushdown::service::QueryService;
+pub use pyql_db_server::pool::{CONNECTIONS_DEFAULT, set_connections_max};
 pub use reads::ReadService;

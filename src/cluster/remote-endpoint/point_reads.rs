@@ -6,6 +6,7 @@
 //! under way, reads wait; the first of them then asks for the others, too.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_catalog::EngineKind;
@@ -20,7 +21,7 @@ use pyql_types::{Row, Type};
 use tokio::sync::{Semaphore, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::calls::ReplicaClient;
+use super::calls::{ReplicaClient, TRANSIT_MAX};
 
 /// The number of requests that are under way at once, each for other tables. With two for
 /// one table, each would carry half as many keys and cost as much.
@@ -107,7 +108,10 @@ impl PointReads {
             table: query.table.id,
             catalog: read.delegation.catalog,
         };
-        let fetched = self.look_up(target, &positions, query.key.clone()).await?;
+        let timeout = TRANSIT_MAX.get() + read.delegation.transit;
+        let fetched = self
+            .look_up(target, &positions, query.key.clone(), timeout)
+            .await?;
         let columns = &query.table.columns;
         let is_it = |row: &&Row| {
             let mut parts = positions.iter().zip(&query.key);
@@ -168,6 +172,7 @@ impl PointReads {
         target: PointReadGroup,
         positions: &[usize],
         key: Row,
+        timeout: Duration,
     ) -> Option<Arc<FetchedSnapshot>> {
         let (answer, mut answered) = oneshot::channel();
         let key = Arc::new(key);
@@ -189,7 +194,7 @@ impl PointReads {
                 drop(turn);
                 return answered.await.ok();
             };
-            let fetched = Arc::new(Box::pin(self.fetch(target, positions, keys)).await?);
+            let fetched = Arc::new(Box::pin(self.fetch(target, positions, keys, timeout)).await?);
             for answer in answers {
                 let _ = answer.send(fetched.clone());
             }
@@ -221,28 +226,21 @@ impl PointReads {
         target: PointReadGroup,
         positions: &[usize],
         values: Vec<Row>,
+        timeout: Duration,
     ) -> Option<FetchedSnapshot> {
         let positions = positions.to_vec();
-        let request = Fetch {
-            incarnation: target.incarnation,
-            level: target.level,
-            schema: target.schema,
-            known: Vec::new(),
-            partial: Vec::new(),
-            since: Index(0),
-            wanted: vec![RowRequest {
-                table: target.table,
-                rows: RowFilter::With { positions, values },
-                or_all: false,
-            }],
-            is_new: false,
-        };
+        let wanted = vec![RowRequest {
+            table: target.table,
+            rows: RowFilter::With { positions, values },
+            or_all: false,
+        }];
+        let request = Fetch::of_keys(target.incarnation, target.level, target.schema, wanted);
         let request = if self.calls.is_leader() {
             EndpointRequest::Fetch(request)
         } else {
             EndpointRequest::LookUp(request, target.catalog)
         };
-        match self.calls.exchange(request).await? {
+        match self.calls.exchange_within(timeout, request).await.ok()? {
             EndpointAnswer::Fetched(Fetched::Snapshot(fetched)) if fetched.more.is_none() => {
                 Some(fetched)
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::network::transfer_max;
-use pyql_base::runtime::{Instant, TaskSet};
+use pyql_base::runtime::{Instant, KeyedLocks, TaskSet};
 use pyql_catalog::EngineKind;
 use pyql_catalog::group::Format;
 use pyql_endpoint::message::{EndpointAnswer, EndpointRequest};
@@ -27,12 +27,11 @@ use pyql_executor::read::{ReadFailure, cancelled};
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
-use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calls::{ReplicaClient, TRANSIT_MAX};
-use crate::memory_tables;
+use crate::rewrite::{barriers, local_tables};
 use crate::transport::shortened;
 
 /// The time for which a query is not pushed down after the agent has refused it. It is short, since the
@@ -45,6 +44,10 @@ const REFUSALS_IN_A_ROW: u32 = 2;
 
 /// The maximum number of queries whose refusals are remembered.
 const REFUSED_MAX: usize = 1024;
+
+/// The maximum number of one account's queries that wait for their first rows in another process.
+/// Each has a network connection, so the others wait here.
+const SENT_MAX: usize = 128;
 
 /// The largest announced size that extends the timeout of a call, in bytes.
 const ANNOUNCED_BYTES_MAX: u64 = 16 << 20;
@@ -69,6 +72,8 @@ pub(crate) struct PushdownClient {
     /// By the hash of the encoded query.
     refusals: Mutex<HashMap<u64, Refusal>>,
     encodings: codec::Encodings,
+    /// The places of [`SENT_MAX`].
+    sent: KeyedLocks<QueryAccount, Semaphore>,
     tasks: TaskSet,
 }
 
@@ -86,6 +91,7 @@ impl PushdownClient {
             calls: calls.clone(),
             refusals: Mutex::default(),
             encodings: codec::Encodings::default(),
+            sent: KeyedLocks::default(),
             tasks: TaskSet::new(&calls.runtime),
         }
     }
@@ -93,6 +99,56 @@ impl PushdownClient {
     /// Runs a query at the agent. Fails with [`ReadError::NotSent`] if its rows must be fetched.
     /// Dropping the future or the stream ends the query.
     pub(crate) async fn read(&self, read: &Read) -> Begun {
+        match self.begin(read).await {
+            // A planner may try a condition on its statistics, which know the hidden rows.
+            Err(ReadError::Statement(_)) if self.is_guarded(read) => {
+                Err(ReadError::NotSent("its error there".to_owned()))
+            }
+            begun => begun,
+        }
+    }
+
+    /// Whether the replica's optimizer knows nothing of the query's barriers.
+    fn is_guarded(&self, read: &Read) -> bool {
+        read.delegation.is_guarded && !self.calls.transport.has_log()
+    }
+
+    /// Fails with the reason if neither the query nor any part of it may be sent.
+    pub(crate) fn check_allowed(&self, read: &Read) -> Result<(), &'static str> {
+        if self.calls.transport.has_log() && !read.delegation.pushdown_only {
+            Err("a replica of another node")
+        } else if self.is_guarded(read) && !read.delegation.may_leave {
+            Err("a system relation")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the replica is a PostgreSQL server, which takes more queries than the others.
+    pub(crate) fn is_postgres(&self) -> bool {
+        self.engine == EngineKind::Postgres
+    }
+
+    /// Whether several queries can run in one pinned snapshot.
+    pub(crate) fn shares_snapshots(&self) -> bool {
+        self.engine != EngineKind::Mysql
+    }
+
+    /// Whether all that the transaction has written to the query's stored tables can be sent.
+    pub(crate) fn can_send_writes(&self, read: &Read) -> bool {
+        let Some(overlay) = &read.overlay else {
+            return true;
+        };
+        let mut written = tables(&read.query);
+        written.retain(|id| overlay.table(*id) == Some(false));
+        self.takes_pending_rows(read) && PendingRows::of(overlay, &written).is_ok()
+    }
+
+    fn takes_pending_rows(&self, read: &Read) -> bool {
+        self.is_postgres() && read.context.schema.stored().version == read.schema
+    }
+
+    async fn begin(&self, read: &Read) -> Begun {
         let request = self.request(read).map_err(ReadError::NotSent)?;
         // Uncommitted rows may be the only reason for a refusal.
         let hash = xxh3_64(&request.query) ^ request.pending.len() as u64;
@@ -103,6 +159,7 @@ impl PushdownClient {
         {
             return Err(ReadError::NotSent(refusal.reason.clone()));
         }
+        let _place = self.place(&request).await;
         let mut query = PushedQuery::new(&self.calls, request, &read.query);
         let mut open = OpenQuery(self, Some(query.id));
         let id = query.id;
@@ -127,7 +184,7 @@ impl PushdownClient {
         let stream = if part.is_last {
             RowStream::Ready(part.rows)
         } else {
-            self.stream(query, part.rows, read.cancel.clone())
+            self.stream(query, part.rows, read)
         };
         let rows = QueryRows {
             index: part.applied,
@@ -137,13 +194,20 @@ impl PushdownClient {
         Ok((rows, part.changed))
     }
 
+    /// Waits until a query may be sent, in the order of arrival. `None` if it needs no place.
+    async fn place(&self, request: &QueryRequest) -> Option<OwnedSemaphorePermit> {
+        if !request.may_wait || self.calls.transport.in_process().is_some() {
+            return None;
+        }
+        let create = || Semaphore::new(SENT_MAX);
+        let places = self.sent.get_or_create(request.account, create);
+        places.acquire_owned().await.ok()
+    }
+
     /// Passes on a large result in a task, until it ends or is no longer wanted.
-    fn stream(
-        &self,
-        mut query: PushedQuery,
-        first: Vec<Row>,
-        cancel: CancellationToken,
-    ) -> RowStream {
+    fn stream(&self, mut query: PushedQuery, first: Vec<Row>, read: &Read) -> RowStream {
+        let cancel = read.cancel.clone();
+        let is_guarded = self.is_guarded(read);
         // One place is for rows, and one for an error.
         let (sender, receiver) = mpsc::channel(2);
         let end = StreamEnd(sender.clone().try_reserve_owned().ok());
@@ -154,7 +218,7 @@ impl PushdownClient {
                 biased;
                 () = cancel.cancelled() => Err(cancelled().into()),
                 () = sender.closed() => Ok(()),
-                streamed = query.stream(first, &sender) => streamed,
+                streamed = query.stream(first, &sender, is_guarded) => streamed,
                 never = keep(&calls, id) => match never {},
             });
             drop(sender);
@@ -186,9 +250,8 @@ impl PushdownClient {
 
     /// The rows of its own transaction that a read must see, or the reason why they cannot be sent.
     fn pending_rows(&self, read: &Read, query: &Query) -> Result<Vec<PendingRows>, &'static str> {
-        let is_unaltered = read.context.schema.stored().version == read.schema;
         match read.overlay.as_deref() {
-            Some(overlay) if self.engine == EngineKind::Postgres && is_unaltered => {
+            Some(overlay) if self.takes_pending_rows(read) => {
                 PendingRows::of(overlay, &tables(query))
             }
             overlay if sees_overlay(overlay, query) => Err("rows that only this session has"),
@@ -196,30 +259,28 @@ impl PushdownClient {
         }
     }
 
+    /// The form in which a query is sent, unless that is its own.
+    fn rewritten(&self, read: &Read) -> Result<Option<Query>, &'static str> {
+        let mut query = match &read.overlay {
+            Some(overlay) if self.is_postgres() => local_tables::as_values(&read.query, overlay),
+            _ => None,
+        };
+        if self.is_guarded(read) {
+            let query = query.get_or_insert_with(|| Query::clone(&read.query));
+            barriers::prepare(query, &read.parameters, &read.context, self.engine);
+            if !self.is_postgres() && barriers::has_barrier(query) {
+                return Err("row policies or a security barrier");
+            }
+        }
+        Ok(query)
+    }
+
     /// Returns the request for a read, or the reason why it is not pushed down.
     fn request(&self, read: &Read) -> Result<QueryRequest, String> {
+        self.check_allowed(read)?;
         let is_node = self.calls.transport.has_log();
         let folds = is_node || read.context.schema.native.is_on();
-        let reasons = [
-            (
-                is_node && !read.delegation.pushdown_only,
-                "a replica of another node",
-            ),
-            (
-                read.delegation.is_guarded && !is_node,
-                "row policies, a security barrier or a system relation",
-            ),
-        ];
-        if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
-            return Err(reason.to_owned());
-        }
-        let overlay = if read.context.schema.native.is_on() {
-            read.overlay.as_deref()
-        } else {
-            None
-        };
-        let with_values =
-            overlay.and_then(|overlay| memory_tables::as_values(&read.query, overlay));
+        let rewritten = self.rewritten(read)?;
         Ok(QueryRequest {
             format: Format::own(),
             account: QueryAccount {
@@ -239,8 +300,8 @@ impl PushdownClient {
             knows_stable: self.calls.is_leader(),
             may_wait: !read.delegation.unless_busy,
             explains: false,
-            pending: self.pending_rows(read, with_values.as_ref().unwrap_or(&read.query))?,
-            query: match &with_values {
+            pending: self.pending_rows(read, rewritten.as_ref().unwrap_or(&read.query))?,
+            query: match &rewritten {
                 Some(query) => codec::encode_in(query, &read.parameters, &read.context, folds)?,
                 None => self
                     .encodings
@@ -329,12 +390,25 @@ impl PushedQuery {
         }
     }
 
-    async fn stream(&mut self, first: Vec<Row>, to: &mpsc::Sender<Result<Vec<Row>>>) -> Result<()> {
+    /// Passes on all rows. If the query `is_guarded`, its error loses the texts, which may quote a row.
+    async fn stream(
+        &mut self,
+        first: Vec<Row>,
+        to: &mpsc::Sender<Result<Vec<Row>>>,
+        is_guarded: bool,
+    ) -> Result<()> {
         let mut rows = first;
         let mut is_last = false;
         while (rows.is_empty() || to.send(Ok(rows)).await.is_ok()) && !is_last {
             let answer = self.next().await;
-            let part = self.rows_of(answer).map_err(late_error)?;
+            let part = self.rows_of(answer).map_err(|error| match error {
+                ReadError::Statement(error) if is_guarded => {
+                    Error::new(error.state(), "the query has failed in an external replica").detail(
+                        "The server's message is not shown, because a policy or a view hides rows.",
+                    )
+                }
+                other => late_error(other),
+            })?;
             (rows, is_last) = (part.rows, part.is_last);
         }
         Ok(())
@@ -468,7 +542,7 @@ fn late_error(error: ReadError) -> Error {
         ReadError::NotSent(reason) => {
             let message = format!("the replica cannot finish the query because of {reason}");
             Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-                .hint("Behind a view with security_barrier, the query runs on a node.")
+                .hint("With the condition random() >= 0, the query runs on a node.")
         }
         ReadError::Failed(cause) => ReadFailure::Database(cause).into(),
         other => Error::unavailable(other.to_string()),

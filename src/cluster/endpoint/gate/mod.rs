@@ -235,7 +235,11 @@ impl Gate {
             changes.baseline = index;
             changes.tables.clear();
         }
-        changes.tables.extend(change.tables);
+        // Row caches share a gate, and one with older rows may finish last.
+        for (table, index) in change.tables {
+            let last = changes.tables.entry(*table).or_default();
+            *last = (*last).max(*index);
+        }
     }
 
     /// Records the rows that a delivery is about to change in a replica with this schema.

@@ -49,7 +49,7 @@ use pyql_executor::read::{Reader, SlowReads};
 use pyql_macros::boxed_async;
 use pyql_sqlite::background::{Background, Throttle};
 use pyql_sqlite::checkpoint::Checkpointer;
-use pyql_sqlite::hash::{HashConnection, outcomes};
+use pyql_sqlite::hash::{HashConnection, HashSnapshot, outcomes};
 use pyql_sqlite::{copy, difference, transfer};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Index, Term};
@@ -59,6 +59,7 @@ use tokio::sync::oneshot;
 use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
+use super::scans::PausedScans;
 use conversion::ConversionState;
 use idle::Idle;
 use job::{JobReply, SnapshotRequest, WriterJob};
@@ -111,6 +112,8 @@ pub(crate) struct Embedded {
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
     saved_rows: Arc<SavedRows>,
+    /// Each snapshot with the [`wal_index::losses`] before its first rows were read.
+    scans: PausedScans<(HashSnapshot, u64)>,
     idle: Arc<Idle>,
     conversion: ConversionState,
 }
@@ -173,6 +176,7 @@ impl Embedded {
                 reader,
                 reads,
                 sent_queries: OnceLock::new(),
+                scans: PausedScans::default(),
                 writer: writer.map_err(started)?,
                 checkpoints: checkpoints.map_err(started)?,
                 retained_bytes,
@@ -233,6 +237,22 @@ impl Embedded {
         } else {
             self.background.run(job).await
         }
+    }
+
+    /// Takes a snapshot when the replica has reached the index of a request.
+    async fn snapshot_at(&self, request: &HashRequest) -> Result<HashSnapshot, Fault> {
+        let path = self.path.clone();
+        let opened = self.beside(request.urgent, move || HashConnection::open(&path));
+        let pin = SnapshotRequest {
+            incarnation: request.incarnation,
+            from: request.from,
+            at: request.at,
+            waiting: opened.await.map_err(unreadable)?,
+        };
+        let pinned = self.ask(|reply| WriterJob::Pin(Box::new(pin), reply));
+        let pinned = self.runtime.timeout(PIN_WAIT.get(), pinned).await;
+        let late = |_| Fault::Failed(format!("it does not come to entry {}", request.at));
+        pinned.map_err(late)?
     }
 
     async fn ask<T>(&self, job: impl FnOnce(JobReply<T>) -> WriterJob) -> Result<T, Fault> {
@@ -480,39 +500,34 @@ impl VerifyEndpoint for Embedded {
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
-        let path = self.path.clone();
-        let opened = self.beside(request.urgent, move || HashConnection::open(&path));
-        let waiting = opened.await;
-        let from = request.from;
-        let at = request.at;
-        let pin = SnapshotRequest {
-            incarnation: request.incarnation,
-            from,
-            at,
-            waiting: waiting.map_err(unreadable)?,
+        let (pinned, losses) = match self.scans.resume(&request)? {
+            Some(paused) => paused,
+            None => (self.snapshot_at(&request).await?, wal_index::losses()),
         };
-        let pinned = self.ask(|reply| WriterJob::Pin(Box::new(pin), reply));
-        let pinned = self.runtime.timeout(PIN_WAIT.get(), pinned).await;
-        let late = |_| Fault::Failed(format!("it does not come to entry {at}"));
-        let pinned = pinned.map_err(late)??;
-        let after = request.after;
-        let limit = request.limit;
-        let losses = wal_index::losses();
-        let sum = self.beside(request.urgent, move || match request.subject {
-            HashSubject::Table(table) => pinned.sum(&TableChunk {
-                table,
-                after,
-                limit,
-            }),
-            HashSubject::Outcomes => outcomes::sum(&pinned, at, after.as_deref(), limit).map(Some),
+        let HashRequest {
+            subject, limit, at, ..
+        } = request;
+        let after = request.after.clone();
+        let sum = self.beside(request.urgent, move || {
+            let sum = match subject {
+                HashSubject::Table(table) => pinned.sum(&TableChunk {
+                    table,
+                    after,
+                    limit,
+                })?,
+                HashSubject::Outcomes => Some(outcomes::sum(&pinned, at, after.as_deref(), limit)?),
+            };
+            Ok((sum, pinned))
         });
         let sum = sum.await;
         if wal_index::losses() != losses {
             let lost = "the index of its log was truncated meanwhile";
             return Err(Fault::Failed(lost.to_owned()));
         }
-        let sum = sum.map_err(unreadable)?;
-        let sum = sum.ok_or_else(|| Fault::Failed(format!("no {:?}", request.subject)))?;
+        let (sum, pinned) = sum.map_err(unreadable)?;
+        let sum = sum.ok_or_else(|| Fault::Failed(format!("no {subject:?}")))?;
+        self.scans
+            .pause(&request, sum.last.as_ref(), (pinned, losses), &self.runtime);
         Ok(TableHash {
             rows: sum.rows,
             hash: sum.hash,

@@ -91,6 +91,7 @@ impl QuerySource for FileQueries {
             let text = self.reader.explain(&self.runtime, read).await?;
             return job.send(QueryAnswer::Text(text)).await;
         }
+        job.begin_work();
         let losses = wal_index::losses();
         let (snapshot, answer) = self.reader.read(read, admit).await?;
         if wal_index::losses() != losses {

@@ -243,6 +243,7 @@ impl WriterThread {
 
     fn position_of(&self, log_position: &LogPosition) -> ReplicaPosition {
         ReplicaPosition {
+            lacks_unlogged: false,
             incarnation: self.gate.incarnation(),
             applied: log_position.applied,
             durable: self.gate.durable().min(log_position.applied),
@@ -349,6 +350,8 @@ impl WriterThread {
                     gate.take_grant(grant, log_position.applied);
                 }
                 Ok(ApplyResult {
+                    overlaps: false,
+                    readers: None,
                     retained_bytes: 0,
                     position: self.position_of(&log_position),
                     outcomes,

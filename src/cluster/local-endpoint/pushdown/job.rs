@@ -16,15 +16,15 @@ use pyql_endpoint::pushdown::codec;
 use pyql_endpoint::pushdown::message::{
     QueryAccount, QueryAnswer, QueryRequest, ResultPart, UNANNOUNCED_BYTES_MAX,
 };
-use pyql_endpoint::{Gate, ReadLevel};
+use pyql_endpoint::{Gate, ReadLevel, ReaderUsage};
 use pyql_executor::read::Admit;
-use pyql_expression::context::Context;
+use pyql_expression::context::{Context, RandomState};
 use pyql_expression::query::Query;
 use pyql_macros::boxed_async;
 use pyql_types::id::{Index, SchemaVersion};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, row_bytes};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::{QueryAdmission, QueryTurn};
@@ -33,6 +33,9 @@ use crate::reads::source::SharedSnapshot;
 
 /// The time for which a query waits for others to return their connections.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// The time for which the database works on a query in a short turn.
+const SHORT_TURN_MAX: Duration = Duration::from_secs(1);
 
 /// The size in bytes from which collected rows are sent.
 const PART_BYTES: usize = 1 << 20;
@@ -46,6 +49,11 @@ pub(crate) trait QuerySource: Send + Sync {
     /// Runs or explains a query in a snapshot that `admit` accepts, and passes the result to the
     /// job. An error is the job's last answer. Returns soon after the job was cancelled.
     async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer>;
+
+    /// See [`ReaderUsage::connections`].
+    fn connections(&self) -> Option<[u64; 2]> {
+        None
+    }
 }
 
 /// What the queries of one replica share.
@@ -67,6 +75,34 @@ struct DecodedQueries {
     bytes: usize,
 }
 
+/// The turn of a running query, which can become a regular turn meanwhile.
+#[derive(Default)]
+struct Seat {
+    turn: Mutex<Option<QueryTurn>>,
+    /// Notified when the database begins to work on the query.
+    began: Notify,
+    /// Notified when the query gives up its turn.
+    left: Notify,
+}
+
+impl Seat {
+    fn with(turn: Option<QueryTurn>) -> Seat {
+        Seat {
+            turn: Mutex::new(turn),
+            ..Seat::default()
+        }
+    }
+
+    fn is_short(&self) -> bool {
+        matches!(*self.turn.lock(), Some(QueryTurn::Short { .. }))
+    }
+
+    fn leave(&self) {
+        *self.turn.lock() = None;
+        self.left.notify_one();
+    }
+}
+
 /// A query that is running.
 pub(crate) struct QueryJob<'a> {
     pub(crate) request: &'a QueryRequest,
@@ -74,7 +110,7 @@ pub(crate) struct QueryJob<'a> {
     pub(crate) cancel: &'a CancellationToken,
     runner: &'a QueryRunner,
     answers: &'a mpsc::Sender<QueryAnswer>,
-    turn: Option<QueryTurn<'a>>,
+    seat: &'a Seat,
     /// The snapshot whose rows the query must see, unless it reads the newest.
     pinned: Option<Arc<Pinned>>,
     /// See [`ResultPart`].
@@ -113,21 +149,119 @@ impl QueryRunner {
         cancel: &CancellationToken,
     ) {
         let _running = self.gate.begin_read();
+        if let Err(answer) = self.run_in_turn(request, answers, cancel).await {
+            // This fails only if nobody waits for it.
+            let _ = cancel.run_until_cancelled(answers.send(answer)).await;
+        }
+    }
+
+    async fn run_in_turn(
+        &self,
+        request: &QueryRequest,
+        answers: &mpsc::Sender<QueryAnswer>,
+        cancel: &CancellationToken,
+    ) -> Result<(), QueryAnswer> {
+        if !(Format::OLDEST..=Format::own()).contains(&request.format) {
+            let reason = "an agent of another release";
+            return Err(QueryAnswer::Refused(reason.to_owned()));
+        }
+        let free = self.admission.try_turn(request.account);
+        if free.is_some() || request.explains {
+            return self
+                .run_once(request, answers, cancel, &Seat::with(free))
+                .await;
+        }
+        if !request.may_wait {
+            return Err(QueryAnswer::Busy);
+        }
+
+        // The query keeps its place in the queue during a short turn.
+        let mut regular = Box::pin(self.admission.turn(request.account));
+        let either = async {
+            tokio::select! {
+                biased;
+                turn = &mut regular => turn,
+                turn = self.admission.short_turn() => Some(turn),
+            }
+        };
+        let seat = Seat::with(Some(self.queue(either, cancel).await?));
+        if seat.is_short() {
+            let trial = cancel.child_token();
+            let run = self.run_once(request, answers, &trial, &seat);
+            let (ran, place) = tokio::join!(run, self.limit_short_turn(&seat, regular, &trial));
+            let Some(place) = place else { return ran };
+            self.admission.count_restart();
+            let turn = self.queue(place, cancel).await?;
+            let seat = Seat::with(Some(turn));
+            return self.run_once(request, answers, cancel, &seat).await;
+        }
+        self.run_once(request, answers, cancel, &seat).await
+    }
+
+    /// Lets a query go on if its regular turn comes during its short turn. If the short turn ends
+    /// first, cancels the query and returns its place in the queue.
+    async fn limit_short_turn<Place: Future<Output = Option<QueryTurn>> + Unpin>(
+        &self,
+        seat: &Seat,
+        mut regular: Place,
+        trial: &CancellationToken,
+    ) -> Option<Place> {
+        let is_over = async {
+            seat.began.notified().await;
+            self.runtime.sleep(SHORT_TURN_MAX).await;
+        };
+        tokio::select! {
+            biased;
+            () = seat.left.notified() => None,
+            turn = &mut regular => {
+                *seat.turn.lock() = turn;
+                None
+            }
+            () = is_over => {
+                trial.cancel();
+                Some(regular)
+            }
+        }
+    }
+
+    /// Waits for a turn. The statement's timeout bounds the wait.
+    async fn queue(
+        &self,
+        turn: impl Future<Output = Option<QueryTurn>>,
+        cancel: &CancellationToken,
+    ) -> Result<QueryTurn, QueryAnswer> {
+        let turn = cancel.run_until_cancelled(self.admission.counted(turn));
+        turn.await.flatten().ok_or_else(ended)
+    }
+
+    async fn run_once(
+        &self,
+        request: &QueryRequest,
+        answers: &mpsc::Sender<QueryAnswer>,
+        cancel: &CancellationToken,
+        seat: &Seat,
+    ) -> Result<(), QueryAnswer> {
         let mut job = QueryJob {
             request,
             cancel,
             runner: self,
             answers,
-            turn: None,
+            seat,
             pinned: None,
             applied: Index(0),
             changed: Index(0),
             rows: Vec::new(),
             bytes: 0,
         };
-        if let Err(answer) = job.run().await {
-            // This fails only if nobody waits for it.
-            let _ = job.send(answer).await;
+        let ran = job.run().await;
+        seat.leave();
+        ran
+    }
+
+    pub(super) fn usage(&self) -> ReaderUsage {
+        ReaderUsage {
+            connections: self.source.connections(),
+            ..self.admission.usage()
         }
     }
 }
@@ -136,16 +270,6 @@ impl QueryJob<'_> {
     async fn run(&mut self) -> Result<(), QueryAnswer> {
         let request = self.request;
         let runner = self.runner;
-        if !(Format::OLDEST..=Format::own()).contains(&request.format) {
-            let reason = "an agent of another release";
-            return Err(QueryAnswer::Refused(reason.to_owned()));
-        }
-        if request.may_wait {
-            self.wait_for_turn().await?;
-        } else if !request.explains {
-            let turn = runner.admission.try_turn(request.account);
-            self.turn = Some(turn.ok_or(QueryAnswer::Busy)?);
-        }
         let _connection = self.count_connection().await?;
         let level = request.level;
         let incarnation = request.incarnation;
@@ -166,12 +290,17 @@ impl QueryJob<'_> {
         runner.source.run(self, admit).await
     }
 
-    /// Waits until the database may work on the query. The statement's timeout bounds the wait.
+    /// Waits until the database may go on with the query.
     async fn wait_for_turn(&mut self) -> Result<(), QueryAnswer> {
         let turn = self.runner.admission.turn(self.request.account);
-        let turn = self.cancel.run_until_cancelled(turn);
-        self.turn = Some(turn.await.flatten().ok_or_else(ended)?);
+        let turn = self.runner.queue(turn, self.cancel).await?;
+        *self.seat.turn.lock() = Some(turn);
         Ok(())
+    }
+
+    /// Starts the time of a short turn, which does not include that for opening a connection.
+    pub(crate) fn begin_work(&self) {
+        self.seat.began.notify_one();
     }
 
     /// Waits until the account may have another connection. After [`CONNECTION_WAIT`] the query is
@@ -195,6 +324,8 @@ impl QueryJob<'_> {
             request, runner, ..
         } = self;
         let context = request.context.restore(schema, &runner.limits, self.cancel);
+        // Each run of `ORDER BY random()` needs other numbers.
+        *context.random.lock() = RandomState(runner.runtime.random_u64());
         let known = runner.decoded.lock().get(schema.version, &request.query);
         if let Some(query) = known {
             return Ok((query, context));
@@ -250,7 +381,7 @@ impl QueryJob<'_> {
             self.rows.push(row);
             if self.bytes >= PART_BYTES {
                 self.send_rows(false).await?;
-                if self.turn.is_none() {
+                if self.seat.turn.lock().is_none() {
                     self.wait_for_turn().await?;
                 }
             }
@@ -260,7 +391,7 @@ impl QueryJob<'_> {
 
     /// Sends the last rows.
     pub(crate) async fn finish(&mut self) -> Result<(), QueryAnswer> {
-        self.turn = None;
+        self.seat.leave();
         self.send_rows(true).await
     }
 
@@ -285,8 +416,12 @@ impl QueryJob<'_> {
 
     /// Queues an answer. If it must wait for the node, another query gets its turn.
     pub(crate) async fn send(&mut self, answer: QueryAnswer) -> Result<(), QueryAnswer> {
-        if self.answers.capacity() == 0 {
-            self.turn = None;
+        // A query that has outlasted its short turn starts again, so it must not have answered.
+        if self.cancel.is_cancelled() {
+            return Err(ended());
+        }
+        if self.answers.capacity() == 0 || self.seat.is_short() {
+            self.seat.leave();
         }
         let sent = self.cancel.run_until_cancelled(self.answers.send(answer));
         sent.await.and_then(Result::ok).ok_or_else(ended)

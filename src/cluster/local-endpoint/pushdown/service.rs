@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Runtime, Shares, TaskSet};
-use pyql_endpoint::Gate;
 use pyql_endpoint::message::{EndpointAnswer, Fetched};
 use pyql_endpoint::pushdown::message::{
     ABANDONED_AFTER, PENDING_AFTER, QueryAccount, QueryAnswer, QueryId, QueryRequest, QueryStep,
 };
+use pyql_endpoint::{Gate, ReaderUsage};
 use pyql_macros::boxed_async;
 use pyql_types::id::Index;
 use tokio::sync::{Notify, mpsc};
@@ -24,8 +24,8 @@ use super::job::{QueryRunner, QuerySource, ended};
 use crate::reads::pinned::PinnedSnapshots;
 
 /// The maximum number of queries that run, wait for their turn or wait for their clients; see
-/// [`Shares`].
-const OPEN_MAX: usize = 512;
+/// [`Shares`]. One user's half has room for all sessions of a node.
+const OPEN_MAX: usize = 8192;
 
 /// The number of answers that wait for the node: one part and its announcement.
 const ANSWERS_AHEAD: usize = 2;
@@ -166,6 +166,11 @@ impl QueryService {
             |error| Fetched::CannotServe(error.to_string()),
             |()| fetched,
         )
+    }
+
+    /// How busy the replica's readers are.
+    pub fn usage(&self) -> ReaderUsage {
+        self.runner.usage()
     }
 
     /// Ends all queries.

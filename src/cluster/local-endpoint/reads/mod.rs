@@ -19,7 +19,7 @@ use pyql_endpoint::apply_batch::failed;
 use pyql_endpoint::message::{
     CallResult, EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedMore, FetchedSnapshot,
 };
-use pyql_endpoint::{Fault, Gate, SnapshotId};
+use pyql_endpoint::{Fault, Gate, ReadLevel, SnapshotId};
 use pyql_engine::recent::ChangeHistory;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::Admit;
@@ -145,6 +145,7 @@ impl ReadService {
             Some((table, keys)) if keys.len() <= LOOK_UPS_MAX => {
                 self.look_up_keys(&request, (table, keys), reached).await
             }
+            _ if is_for_write(&request) => self.look_up_for_write(&request, reached, &recent).await,
             _ => self.look_up(&request, reached, &recent).await,
         };
         if let Some(fetched) = found {
@@ -155,6 +156,25 @@ impl ReadService {
             reads.fetch_snapshot(request, admit).await
         })
         .await
+    }
+
+    /// Looks up rows while their tables may change, since the leader checks the conflicts of a write.
+    async fn look_up_for_write(
+        &self,
+        request: &Fetch,
+        reached: SnapshotPosition,
+        recent: &ChangeHistory,
+    ) -> Option<FetchedSnapshot> {
+        if reached.schema != request.schema {
+            return None;
+        }
+        let found = self.source.look_up(&request.wanted, reached).await?;
+        let last_change = |wanted: &RowRequest| (wanted.table, recent.last_change(wanted.table));
+        Some(FetchedSnapshot {
+            changed: request.wanted.iter().map(last_change).collect(),
+            found,
+            ..FetchedSnapshot::unchanged(reached.applied)
+        })
     }
 
     /// Looks up rows by primary key while their table may change. The answer has a lower bound of the
@@ -272,10 +292,22 @@ impl ReadService {
     }
 }
 
-/// The table and the primary keys, if the request is that of point reads. A row cache either needs
-/// the schema, or names the index at which it has got the schema.
+/// Whether a request is that of a row cache, which either needs the schema, or names the index at
+/// which it has got the schema.
+fn is_of_cache(request: &Fetch) -> bool {
+    request.is_new || request.since.0 > 0
+}
+
+/// Whether a request has only the lookups of writing statements, each of a limited size.
+fn is_for_write(request: &Fetch) -> bool {
+    let is_short = |wanted: &RowRequest| matches!(&wanted.rows, RowFilter::With { values, .. } if values.len() <= LOOK_UPS_MAX);
+    matches!(request.level, ReadLevel::Evaluate(_))
+        && !is_of_cache(request)
+        && request.wanted.iter().all(is_short)
+}
+
+/// The table and the primary keys, if the request is that of point reads.
 fn keys_of_point_reads(request: &Fetch) -> Option<(TableId, &[Row])> {
-    let is_of_cache = request.is_new || request.since.0 > 0;
     match &request.wanted[..] {
         [
             RowRequest {
@@ -283,7 +315,7 @@ fn keys_of_point_reads(request: &Fetch) -> Option<(TableId, &[Row])> {
                 rows: RowFilter::With { values, .. },
                 or_all: false,
             },
-        ] if !is_of_cache => Some((*table, &values[..])),
+        ] if !is_of_cache(request) => Some((*table, &values[..])),
         _ => None,
     }
 }

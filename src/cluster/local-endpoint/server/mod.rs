@@ -10,6 +10,9 @@
 
 mod blocking;
 mod builds;
+mod completion;
+mod counted;
+mod differences;
 mod query;
 mod source;
 mod stream;
@@ -19,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use builds::IndexBuilds;
+use counted::CountedRows;
 use futures::future::BoxFuture;
-use pyql_base::runtime::{Instant, Runtime};
+use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
@@ -31,8 +35,8 @@ use pyql_endpoint::apply_batch::{FailureStreak, batch_of, failed, moved_sequence
 use pyql_endpoint::message::{CallResult, EndpointRequest};
 use pyql_endpoint::{
     Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress, CopySource,
-    CopyStream, Fault, Gate, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant, LocalEndpoint,
-    ReplicaPosition, Stamp, TableHash, VerifyEndpoint,
+    CopyStream, Fault, Gate, HashOrder, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant,
+    LocalEndpoint, ReplicaPosition, Stamp, TableHash, VerifyEndpoint,
 };
 use pyql_engine::apply::ApplyBatch;
 use pyql_engine::copy::copy_path;
@@ -44,8 +48,8 @@ use pyql_engine::transfer::CopyReader;
 use pyql_engine::{StorageError, may_be_transient};
 use pyql_macros::boxed_async;
 use pyql_sqlite::apply::partial_replica;
+use pyql_sqlite::copy;
 use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
-use pyql_sqlite::{copy, difference};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
@@ -55,9 +59,7 @@ use tokio::sync::{Mutex, MutexGuard, oneshot};
 use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
-
-/// The interval at which the server is asked how much of its log is on disk.
-const DURABLE_PERIOD: Duration = Duration::from_millis(500);
+use super::scans::PausedScans;
 
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(5);
@@ -80,11 +82,16 @@ pub(crate) struct ServerEndpoint {
     /// The path from which the names of copy files are derived.
     copies: PathBuf,
     saved_rows: Arc<SavedRows>,
+    scans: PausedScans<ServerSnapshot>,
     /// `None` if the engine builds indexes only when it applies their schema change.
     builds: Option<IndexBuilds>,
     state: Mutex<ServerWriterState>,
     /// A second connection, which checks that the server responds while the writer is busy.
     heartbeat: Mutex<Option<IdleReader>>,
+    /// The connection on which the server is asked whom a slow writer waits for.
+    inquirer: Arc<Mutex<Option<IdleReader>>>,
+    standby_wait: blocking::StandbyWait,
+    tasks: TaskSet,
 }
 
 struct ServerWriterState {
@@ -98,8 +105,12 @@ struct ServerWriterState {
     /// Whether a caller has learned of another program's edit. Its marks stay until the database is
     /// used again, so that a single look, as by a dry run, changes nothing.
     has_reported_edits: bool,
+    /// See [`ReplicaPosition::lacks_unlogged`].
+    lacks_unlogged: bool,
     durable: Index,
     durable_asked: Option<Instant>,
+    /// When the server last committed a delivery that could [overlap](completion) others.
+    overlapped_at: Option<Instant>,
     /// Snapshots that are to be taken when the replica reaches their index.
     pins: Vec<PendingSnapshot>,
 }
@@ -138,6 +149,7 @@ impl ServerEndpoint {
             server,
             cluster,
             saved_rows: Arc::new(SavedRows::open(&copies)),
+            scans: PausedScans::default(),
             copies,
             state: Mutex::new(ServerWriterState {
                 writer: None,
@@ -145,11 +157,16 @@ impl ServerEndpoint {
                 term: Term(0),
                 failures: FailureStreak::default(),
                 has_reported_edits: false,
+                lacks_unlogged: false,
                 durable: Index(0),
                 durable_asked: None,
+                overlapped_at: None,
                 pins: Vec::new(),
             }),
             heartbeat: Mutex::new(None),
+            inquirer: Arc::default(),
+            standby_wait: blocking::StandbyWait::default(),
+            tasks: TaskSet::new(runtime),
         }
     }
 
@@ -209,7 +226,9 @@ impl ServerEndpoint {
             let later = found.applied > reached.applied;
             later || (found.applied, found.checksum) == (reached.applied, reached.checksum)
         };
-        if !state.reached.is_none_or(same) {
+        let has_lost_rows = open.lacks_unlogged() && !state.lacks_unlogged;
+        state.lacks_unlogged = open.lacks_unlogged();
+        if !state.reached.is_none_or(same) || has_lost_rows {
             self.begin_incarnation(state);
         }
         *self.readers.recent.lock() = Some(open.recent().clone());
@@ -230,12 +249,6 @@ impl ServerEndpoint {
         state.durable_asked = None;
         // The waiting callers get an error.
         state.pins.clear();
-    }
-
-    /// Whether it is time to ask the server how much of its log is durable.
-    fn is_due(&self, state: &ServerWriterState) -> bool {
-        let asked = state.durable_asked;
-        asked.is_none_or(|asked| self.runtime.now().since(asked) >= DURABLE_PERIOD)
     }
 
     async fn check_in(&self, state: &mut ServerWriterState) -> Result<(), Fault> {
@@ -266,6 +279,7 @@ impl ServerEndpoint {
             term: state.term.max(log_position.term),
             schema: log_position.schema,
             is_damaged: false,
+            lacks_unlogged: state.lacks_unlogged,
         })
     }
 
@@ -288,6 +302,11 @@ impl ServerEndpoint {
                 take_pins(pins, batch.upto).await;
                 return Ok(outcomes);
             };
+            // The snapshot needs the deliveries that this one has overlapped, and they may fail.
+            writer.await_answers().await;
+            if batch.after > writer.log_position().applied {
+                return Err(StorageError::WrongPosition);
+            }
             let before = batch.entries.partition_point(|entry| entry.index <= at);
             let later = batch.entries.split_off(before);
             if !batch.entries.is_empty() {
@@ -350,6 +369,7 @@ impl ServerEndpoint {
         };
         {
             let mut state = self.state.lock().await;
+            self.writer(&mut state).await?.await_answers().await;
             let position = self.position_in(&mut state).await?;
             if position.incarnation != request.incarnation {
                 return Err(Fault::Incarnation(position.incarnation));
@@ -383,8 +403,17 @@ async fn take_pins(pins: &mut Vec<PendingSnapshot>, at: Index) {
 impl ApplyEndpoint for ServerEndpoint {
     async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let mut state = self.lock_soon(&self.state).await?;
-        self.check_in(&mut state).await?;
-        self.position_in(&mut state).await
+        let position = match self.check_in(&mut state).await {
+            Ok(()) => self.position_in(&mut state).await,
+            Err(fault) => Err(fault),
+        };
+        match position {
+            // A lost connection casts no doubt on the rows.
+            Err(Fault::Failed(reason)) if state.writer.as_ref().is_some_and(Writer::is_closed) => {
+                Err(Fault::Unreachable(reason))
+            }
+            position => position,
+        }
     }
 
     async fn alive(&self) -> Result<(), Fault> {
@@ -401,12 +430,12 @@ impl ApplyEndpoint for ServerEndpoint {
                     .map_err(failed)?,
             );
         }
-        Ok(())
+        self.standby_wait.check(self.runtime.now())
     }
 
     async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
-        let mut state = self.state.lock().await;
-        let state = &mut *state;
+        let mut locked = self.state.lock().await;
+        let state = &mut *locked;
 
         // The first delivery claims the database, so that no other data cluster can use it.
         let writer = self.writer(state).await?;
@@ -439,6 +468,16 @@ impl ApplyEndpoint for ServerEndpoint {
             self.check_in(state).await?;
         }
 
+        // A snapshot needs the writer to stop at its index.
+        if request.may_overlap
+            && state.pins.iter().all(|pin| pin.at > request.upto)
+            && let Some(writer) = &mut state.writer
+            && let Some(sent) =
+                (self.ahead_of_readers(Box::pin(writer.send(&batch_of(&request))))).await
+        {
+            return Box::pin(self.finish_sent(locked, &request, sent)).await;
+        }
+
         // An index that is only being built ahead must not fail a delivery, which then gets a
         // second try.
         let mut applied = self
@@ -456,23 +495,7 @@ impl ApplyEndpoint for ServerEndpoint {
             Ok(outcomes) => outcomes,
             Err(error) => return Err(self.fault(state, error).await),
         };
-
-        // A later connection must find at least this position, or the server has lost commits.
-        state.failures = FailureStreak::default();
-        state.reached = state.writer.as_ref().map(Writer::log_position);
-        let position = self.position_in(state).await?;
-        self.gate.applied_to(position.applied);
-        self.gate.stable_at(request.stable);
-        if let Some(grant) = &request.grant {
-            self.gate.take_grant(grant, position.applied);
-        }
-        Ok(ApplyResult {
-            retained_bytes: 0,
-            position,
-            outcomes,
-            asks: self.gate.now(),
-            is_unread: self.gate.take_unread(),
-        })
+        self.result_of(state, &request, outcomes).await
     }
 
     /// Its agent calls [`LocalEndpoint::prepare`] instead.
@@ -577,18 +600,9 @@ impl CopyEndpoint for ServerEndpoint {
         source: &CopySource,
         since: ChangedKeys,
     ) -> Result<u64, Fault> {
-        let own = self.copy_out(Arc::default()).await?.file;
-        let agreed = source.file.path().to_owned();
-        let saved_rows = self.saved_rows.clone();
-        let now = self.runtime.unix_micros();
-        let find = move || difference::find(own.path(), &agreed, &since, now);
-        let found = self.runtime.blocking(find).await.map_err(failed)?;
-        // Rows that a later leader has written meanwhile are no damage.
-        self.gate.check_term(source.term)?;
-        self.runtime
-            .blocking(move || saved_rows.add(found))
+        let mut rows = TransferSource::open(source.file.path()).map_err(failed)?;
+        self.stream_differences(&mut rows, since, source.term, Arc::default())
             .await
-            .map_err(failed)
     }
 
     fn saved_rows(&self) -> Vec<Difference> {
@@ -604,15 +618,22 @@ impl VerifyEndpoint for ServerEndpoint {
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
-        let mut snapshot = self.snapshot_at(&request).await?;
+        let mut snapshot = match self.scans.resume(&request)? {
+            Some(paused) => paused,
+            None => self.snapshot_at(&request).await?,
+        };
         let sum = match request.subject {
             HashSubject::Table(table) => {
                 let chunk = TableChunk {
                     table,
-                    after: request.after,
+                    after: request.after.clone(),
                     limit: request.limit,
                 };
-                snapshot.sum(&chunk).await
+                match request.order {
+                    HashOrder::Key => snapshot.sum(&chunk).await,
+                    HashOrder::Index => snapshot.sum_by_index(&chunk).await,
+                    HashOrder::Any(_) => snapshot.sum_in_any_order(&chunk).await,
+                }
             }
             HashSubject::Outcomes => {
                 let after = request.after.as_deref();
@@ -627,7 +648,10 @@ impl VerifyEndpoint for ServerEndpoint {
                 .expect_unaltered(snapshot.schema.version, [table])
                 .map_err(failed)?;
         }
-        self.readers.pool.end(snapshot).await;
+        let last = sum.as_ref().and_then(|sum| sum.last.as_ref());
+        if let Some(done) = self.scans.pause(&request, last, snapshot, &self.runtime) {
+            self.readers.pool.end(done).await;
+        }
         let sum = sum.ok_or_else(|| Fault::Failed(format!("no {:?}", request.subject)))?;
         Ok(TableHash {
             rows: sum.rows,
@@ -687,6 +711,27 @@ impl LocalEndpoint for ServerEndpoint {
         self.readers.stream(schema, &progress).await.map(Some)
     }
 
+    async fn stream_differences(
+        &self,
+        reader: &mut dyn CopyReader,
+        written: ChangedKeys,
+        term: Option<Term>,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<u64, Fault> {
+        let mut snapshot = self.readers.snapshot().await?;
+        let mut rows = CountedRows::new(reader, &copy_progress);
+        let now = self.runtime.unix_micros();
+        let found = differences::find(&mut snapshot, &mut rows, &written, now).await;
+        let found = found.map_err(failed)?;
+        // Rows that a later leader has written meanwhile are no damage.
+        self.gate.check_term(term)?;
+        let saved_rows = self.saved_rows.clone();
+        self.runtime
+            .blocking(move || saved_rows.add(found))
+            .await
+            .map_err(failed)
+    }
+
     async fn stream_in(
         &self,
         mut reader: Box<dyn CopyReader>,
@@ -697,10 +742,12 @@ impl LocalEndpoint for ServerEndpoint {
         let state = &mut *state;
         let copied = async {
             let writer = self.open(state).await?;
-            let copied = writer
-                .copy_in(&mut *reader, &|rows| copy_progress.set(rows, 0))
-                .await;
-            copied.map_err(failed)?;
+            // The tables of a copy that breaks off must be known as this data cluster's.
+            if writer.cluster().is_none() {
+                writer.set_cluster(self.cluster).await.map_err(failed)?;
+            }
+            let mut rows = CountedRows::new(&mut *reader, &copy_progress);
+            writer.copy_in(&mut rows).await.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
         };
         let copied = tokio::select! {
@@ -709,7 +756,7 @@ impl LocalEndpoint for ServerEndpoint {
             copied = self.ahead_of_readers(copied) => copied,
         };
         if matches!(copied, Err(Fault::StaleTerm(_))) {
-            // Closing the connection takes back what was loaded.
+            // Closing the connection takes back what is not committed.
             state.writer = None;
         }
         copied?;

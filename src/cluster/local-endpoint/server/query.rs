@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use pyql_catalog::schema::Schema;
+use pyql_db_server::pool::connections_max;
 use pyql_db_server::query::{
     Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
 };
@@ -87,6 +88,10 @@ impl QuerySource for Readers {
         };
         // The node has its answer before the round trip that ends the snapshot.
         futures::future::join(answer, end).await.0
+    }
+
+    fn connections(&self) -> Option<[u64; 2]> {
+        Some([self.pool.in_use(), connections_max()].map(|count| count as u64))
     }
 }
 
@@ -186,6 +191,7 @@ impl Run<'_, '_> {
             Ok(query) if request.explains => Ok(Err(QueryAnswer::Text(query.text))),
             Ok(query) => {
                 self.cancellation = Some(connection.cancellation());
+                self.job.begin_work();
                 Ok(Ok(query))
             }
             Err(QueryFailure::Statement(error)) => Ok(Err(error.into())),

@@ -1,4 +1,4 @@
-//! Passes the rows of a snapshot to a mirror of the same process, a page at a time.
+//! Passes the rows of a snapshot to a replica of the same process, a page at a time.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -65,11 +65,7 @@ impl Readers {
             return Err(Fault::Failed("the copy has other tables".to_owned()));
         }
         snapshot.schema = schema.clone();
-        let mut total = 0;
-        for table in schema.tables.values() {
-            total += snapshot.connection().count(table).await.map_err(failed)?;
-        }
-        progress.set(0, total);
+        progress.set(0, snapshot.count_rows().await.map_err(failed)?);
         let (requests, received) = channel(1);
         let (report, failure) = mpsc::sync_channel(1);
         let rows = Box::new(StreamedRows {
@@ -104,9 +100,8 @@ impl Readers {
                     let _ = reply.send(found);
                 }
                 Ok(Some(Request::Table(id, mut reply))) => {
-                    let mut pages = connection
-                        .scan(table_of(&schema, id)?, None, i64::MAX as u64)
-                        .await?;
+                    connection.unlock_tables().await?;
+                    let mut pages = connection.scan_all(table_of(&schema, id)?).await?;
                     let mut next = pages.try_next().await?;
                     while let Some(page) = next.filter(|page| !page.is_empty()) {
                         let _ = reply.send(page);

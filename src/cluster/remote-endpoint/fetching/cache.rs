@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use pyql_base::limits::{Limits, TemporaryFile};
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::schema::Schema;
@@ -28,7 +29,15 @@ pub(super) struct SharedRowCache {
     /// Whether some table is so large that only a part of it was fetched.
     pub(super) is_partial: AtomicBool,
     /// Locked while rows are fetched.
-    pub(super) state: tokio::sync::Mutex<RowCacheState>,
+    pub(super) state: Arc<tokio::sync::Mutex<RowCacheState>>,
+    pub(super) usage: Mutex<Usage>,
+}
+
+/// The last query that has locked the state of a cache.
+pub(super) struct Usage {
+    pub(super) since: Instant,
+    /// The tables that it fetches whole. `None` once it has unlocked the state.
+    pub(super) whole: Option<Vec<TableId>>,
 }
 
 /// What is known about the rows of a cache.
@@ -65,12 +74,16 @@ impl SharedRowCache {
             queue: LookupQueue::default(),
             evictions: AtomicU64::new(0),
             is_partial: AtomicBool::new(false),
-            state: tokio::sync::Mutex::new(RowCacheState {
+            state: Arc::new(tokio::sync::Mutex::new(RowCacheState {
                 applied: Index(0),
                 schema: None,
                 contents: CachedTables::default(),
                 confirmed: None,
                 file: TemporaryFile::new(limits),
+            })),
+            usage: Mutex::new(Usage {
+                since: runtime.now(),
+                whole: None,
             }),
         })
     }

@@ -7,8 +7,8 @@
 //! rows are fetched that it needs in addition, and all rows that have changed since. So
 //! the cache stays complete for every search that was made before. All tables in it are
 //! at the same index of the log, so each of its snapshots is a state that the replica
-//! had. One request is under way at a time; the next one carries the lookups of all
-//! queries that have waited for it.
+//! had. One request is under way for a cache at a time; the next one carries the lookups of all
+//! queries that have waited for it. No query waits for a long request; see [`pool`].
 //!
 //! A table's rows are removed when its columns change, and when the replica does not
 //! know all changes any more. A cache is replaced by an empty one when the incarnation
@@ -17,6 +17,7 @@
 mod cache;
 mod contents;
 mod limited;
+mod pool;
 mod queue;
 mod refresh;
 mod spec;
@@ -29,23 +30,31 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use pyql_base::limits::{Limits, NodeLimits};
 use pyql_base::runtime::Runtime;
-use pyql_endpoint::{Gate, LocalEndpoint, QueryRows, Read, ReadError, ReadLevel, SnapshotId};
+use pyql_endpoint::{
+    Gate, LocalEndpoint, Overlay, QueryRows, Read, ReadError, ReadLevel, SnapshotId,
+};
 use pyql_executor::dialect;
 use pyql_executor::read::{Admit, Answer, HeldId, ReadRequest};
+use pyql_expression::query::Query;
 use pyql_expression::text_order;
 use pyql_macros::boxed_async;
 use pyql_plan::pushdown::with_key_order;
+use pyql_types::fetch::RowFilter;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, UserId};
 use pyql_vfs::wal_index;
 
 use super::calls::ReplicaClient;
 use super::transport::Transport;
-use cache::{QuerySnapshot, SharedRowCache, keep, until_eviction};
+use cache::{QuerySnapshot, RowCacheState, SharedRowCache, keep, until_eviction};
+use pool::CachePool;
 use refresh::{CacheDefect, Refresh};
 use spec::{FetchSpec, stored_rows};
 
 /// The maximum number of row caches that are started for one query.
 const CACHES_MAX: usize = 3;
+
+/// See [`FetchEstimate::is_cache_small`].
+const SMALL_CACHE_BYTES: u64 = 1 << 20;
 
 const HINT: &str = "Queries run on rows that are fetched from the database of a replica. Let the \
                     nodes keep copies of the data cluster (docs/guides/external-replicas.md), or raise \
@@ -55,14 +64,24 @@ const HINT: &str = "Queries run on rows that are fetched from the database of a 
 pub struct RowFetcher {
     calls: Arc<ReplicaClient>,
     runtime: Runtime,
-    directory: PathBuf,
-    /// The limits of all files of fetched rows.
-    limits: Arc<Limits>,
     /// Delays results until the other replicas have applied their changes.
     pub(super) gate: Gate,
-    /// Locked while a cache is created.
-    current: tokio::sync::Mutex<Option<Arc<SharedRowCache>>>,
+    pool: CachePool,
+    /// A cache that stays without tables, for [`RowFetcher::read_in_memory`].
+    empty: tokio::sync::OnceCell<Arc<SharedRowCache>>,
     snapshots: Mutex<HashMap<SnapshotId, HeldCacheSnapshot>>,
+}
+
+/// What fetching the rows of a query would take.
+pub(super) struct FetchEstimate {
+    /// Whether it would read a whole table, or all rows that satisfy some comparisons.
+    pub(super) is_wide: bool,
+    /// Whether it would read only the first rows of a table in an order.
+    pub(super) stops_early: bool,
+    /// Whether a cache has the rows, so that only changes would be fetched.
+    pub(super) is_cached: bool,
+    /// Whether that cache is so small that a query needs no index of the database.
+    pub(super) is_cache_small: bool,
 }
 
 /// A snapshot that a transaction holds.
@@ -120,10 +139,9 @@ impl RowFetcher {
         RowFetcher {
             calls: calls.clone(),
             gate: Gate::new(runtime.clone(), Index(0)),
+            pool: CachePool::new(runtime.clone(), directory, limits),
             runtime,
-            directory,
-            limits,
-            current: tokio::sync::Mutex::default(),
+            empty: tokio::sync::OnceCell::new(),
             snapshots: Mutex::default(),
         }
     }
@@ -132,9 +150,15 @@ impl RowFetcher {
         self.gate.stable_at(stable);
     }
 
+    /// Makes later queries fetch their rows again.
+    pub(super) async fn forget_rows(&self) {
+        self.pool.clear().await;
+    }
+
     /// Returns a fetcher for the same replica, with an empty cache.
     pub(super) fn sibling(&self) -> RowFetcher {
-        RowFetcher::within(&self.calls, self.directory.clone(), self.limits.clone())
+        let pool = &self.pool;
+        RowFetcher::within(&self.calls, pool.directory.clone(), pool.limits.clone())
     }
 
     /// Runs a query on the newest rows, or on a snapshot of this cache.
@@ -170,6 +194,63 @@ impl RowFetcher {
             (request.level, filled.index),
         )
         .await
+    }
+
+    /// Runs a query whose rows are all in an overlay, with the parameters and the context of `request`.
+    /// `kept` is dropped when the query has returned its last row.
+    pub(super) async fn read_in_memory(
+        &self,
+        request: &Read,
+        query: &Arc<Query>,
+        overlay: &Arc<Overlay>,
+        kept: impl Send + Sync + 'static,
+    ) -> Result<QueryRows, ReadError> {
+        let create = || self.pool.create(request.incarnation);
+        let cache = self.empty.get_or_try_init(create).await?;
+        let read = ReadRequest {
+            query: query.clone(),
+            parameters: request.parameters.clone(),
+            context: request.context.clone(),
+            overlay: Some(overlay.clone()),
+            snapshot: None,
+            cancel: request.cancel.clone(),
+        };
+        let admit: Admit = Arc::new(move |_| {
+            let _kept = &kept;
+            Ok(())
+        });
+        self.run(admit, cache, read, (ReadLevel::Any, Index(0)))
+            .await
+    }
+
+    /// Whether a query reads a table of which the replica may have rows.
+    pub(super) fn needs_rows(request: &Read) -> bool {
+        let overlay = request.overlay.as_deref();
+        let is_stored = |id| overlay.and_then(|overlay| overlay.table(id)) != Some(true);
+        dialect::tables(&request.query).into_iter().any(is_stored)
+    }
+
+    /// Tells what fetching the rows of a query would take.
+    pub(super) fn estimate(&self, request: &Read) -> FetchEstimate {
+        let needed = stored_rows(&on_cache(request));
+        let is_search =
+            |rows: &RowFilter| matches!(rows, RowFilter::With { .. } | RowFilter::Collated { .. });
+        let first = self.pool.first();
+        let first = first.filter(|cache| cache.incarnation == request.incarnation);
+        let state = first.as_ref().and_then(|cache| cache.state.try_lock().ok());
+        let has_rows = |state: &RowCacheState| {
+            let mut tables = needed.rows.iter();
+            let mut others = (needed.joined.iter().map(|join| join.table))
+                .chain(needed.limited.iter().map(|scan| scan.table));
+            tables.all(|(table, rows)| state.contents.missing(*table, rows).is_empty())
+                && others.all(|table| state.contents.has_all(table))
+        };
+        FetchEstimate {
+            is_wide: !needed.rows.values().flatten().all(is_search),
+            stops_early: !needed.limited.is_empty(),
+            is_cached: state.as_deref().is_some_and(has_rows),
+            is_cache_small: state.is_some_and(|state| state.file.bytes() <= SMALL_CACHE_BYTES),
+        }
     }
 
     /// Fetches the rows of a query.
@@ -237,9 +318,10 @@ impl RowFetcher {
             rows: None,
             read: None,
             pinned: None,
-            limits: &self.limits,
+            limits: &self.pool.limits,
         };
-        if self.cache(&spec).await?.is_partial.load(Ordering::Relaxed) {
+        let first = self.pool.get(0, incarnation).await?;
+        if first.is_partial.load(Ordering::Relaxed) {
             return Ok(None);
         }
         let filled = self.refresh_cache(&spec).await?;
@@ -271,7 +353,7 @@ impl RowFetcher {
             let (id, snapshot) = reader.open_snapshot(user, &filled.admit)?;
             (id, filled.index.max(snapshot.applied))
         };
-        let opened = SnapshotId(self.runtime.random_u64());
+        let opened = self.new_snapshot_id();
         let held = HeldCacheSnapshot {
             cache: filled.cache,
             id,
@@ -280,6 +362,10 @@ impl RowFetcher {
         };
         self.snapshots.lock().insert(opened, held);
         Ok((opened, index))
+    }
+
+    pub(super) fn new_snapshot_id(&self) -> SnapshotId {
+        SnapshotId(self.runtime.random_u64())
     }
 
     pub(super) fn close_snapshot(&self, id: SnapshotId) {
@@ -292,29 +378,22 @@ impl RowFetcher {
     async fn refresh_cache(&self, spec: &FetchSpec<'_>) -> Result<FilledCache, ReadError> {
         let began = self.runtime.now();
         for attempt in 1.. {
-            let cache = self.cache(spec).await?;
-            let mut state = match cache.state.try_lock() {
-                Ok(state) => state,
-                Err(_) => {
-                    if let Some(needed) = &spec.rows {
-                        cache.queue.add(spec.schema, needed);
-                    }
-                    cache.state.lock().await
-                }
-            };
+            let mut locked = self.pool.lock(spec).await?;
+            let cache = locked.cache.clone();
+            let state = &mut *locked.state;
             let was_empty = state.contents.is_empty();
             let refresh = Refresh {
                 calls: &self.calls,
                 gate: &self.gate,
                 cache: &cache,
-                state: &mut state,
+                state,
                 spec,
             };
             let refreshed = refresh.run(began).await?;
             let index = state.applied;
             let is_partial = !state.contents.partial().is_empty();
             cache.is_partial.store(is_partial, Ordering::Relaxed);
-            let changes = !spec.unlimited(&state).is_empty();
+            let changes = !spec.unlimited(state).is_empty();
             match refreshed {
                 Ok(()) => {
                     let snapshot = changes
@@ -324,7 +403,7 @@ impl RowFetcher {
                         Some(_) => keep(&cache, spec.schema),
                         None => until_eviction(&cache, spec.schema),
                     };
-                    drop(state);
+                    drop(locked);
                     return Ok(FilledCache {
                         cache,
                         admit,
@@ -334,42 +413,20 @@ impl RowFetcher {
                     });
                 }
                 Err(CacheDefect::Full(error)) if was_empty || attempt == CACHES_MAX => {
-                    self.discard(&cache).await;
+                    self.pool.discard(&cache, false).await;
                     return Err(error.hint(HINT).into());
                 }
                 Err(CacheDefect::Worn) if attempt == CACHES_MAX => {
                     let reason = "its tables change faster than they are fetched";
                     return Err(ReadError::CannotServe(reason));
                 }
-                Err(_) => self.discard(&cache).await,
+                Err(defect) => {
+                    let needs_room = matches!(defect, CacheDefect::Full(_));
+                    self.pool.discard(&cache, needs_room).await;
+                }
             }
         }
         Err(ReadError::CannotServe("its rows were not fetched"))
-    }
-
-    /// Returns the current cache, or a new one without tables.
-    async fn cache(&self, spec: &FetchSpec<'_>) -> Result<Arc<SharedRowCache>, ReadError> {
-        let mut current = self.current.lock().await;
-        let fits = |cache: &&Arc<SharedRowCache>| cache.incarnation == spec.incarnation;
-        if let Some(cache) = current.as_ref().filter(fits) {
-            return Ok(cache.clone());
-        }
-        let directory = self.directory.clone();
-        let cache =
-            SharedRowCache::create(spec.incarnation, directory, &self.limits, &self.runtime);
-        let cache = Arc::new(cache.await?);
-        *current = Some(cache.clone());
-        Ok(cache)
-    }
-
-    async fn discard(&self, useless: &Arc<SharedRowCache>) {
-        let mut current = self.current.lock().await;
-        if current
-            .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, useless))
-        {
-            *current = None;
-        }
     }
 }
 

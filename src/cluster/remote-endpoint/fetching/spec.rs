@@ -125,6 +125,13 @@ impl FetchSpec<'_> {
         missing
     }
 
+    /// The tables of which the query needs all rows.
+    pub(super) fn whole_tables(&self) -> Vec<TableId> {
+        let tables = self.rows.iter().flat_map(|needed| &needed.rows);
+        let whole = tables.filter(|(_, rows)| rows.contains(&RowFilter::All { after: None }));
+        whole.map(|(table, _)| *table).collect()
+    }
+
     fn limited(&self) -> &[LimitedScan] {
         self.rows.as_ref().map_or(&[], |rows| &rows.limited)
     }

@@ -4,6 +4,7 @@
 //! The replica takes part in every write. [`reads`] decides how it answers a query.
 
 mod copies;
+mod partial;
 mod pins;
 mod reads;
 
@@ -22,7 +23,7 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_endpoint::message::{
     CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointRequest, EntryChunk,
-    EntryContent, OrderedEntry, PinRequest,
+    EntryContent, Fetch, OrderedEntry, PinRequest,
 };
 use pyql_endpoint::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyProgress, CopySource,
@@ -38,6 +39,7 @@ use pyql_expression::monitor::Stored;
 use pyql_macros::boxed_async;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
+use pyql_types::fetch::FetchedRows;
 use pyql_types::id::{
     ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, Term, UserId,
 };
@@ -51,8 +53,12 @@ use reads::RemoteReads;
 
 pub use copies::{Expectation, ExpectedCopy};
 
-/// The timeout for describing a database, which may have to be opened first.
-const DESCRIBE_MAX: Duration = Duration::from_secs(15);
+/// The timeout for a request for which the database may have to be opened first.
+const OPEN_MAX: Duration = Duration::from_secs(15);
+
+/// The timeout for describing a database while its agent answers. That takes several connections, and
+/// about a hundred round trips.
+const DESCRIBE_MAX: Duration = Duration::from_secs(180);
 
 /// The timeout for a request to a source that does not read whole tables.
 const SOURCE_STEP_MAX: Duration = Duration::from_secs(600);
@@ -149,7 +155,8 @@ impl Remote {
     #[boxed_async]
     pub async fn describe(&self) -> Result<DatabaseDescription, Fault> {
         match self
-            .ask_within(DESCRIBE_MAX, EndpointRequest::Describe)
+            .calls
+            .ask_for_rows(DESCRIBE_MAX, EndpointRequest::Describe)
             .await?
         {
             EndpointAnswer::Described(description) => Ok(*description),
@@ -160,7 +167,7 @@ impl Remote {
     /// Tells the database where to send other programs whose writes it refuses.
     #[boxed_async]
     pub async fn set_write_to(&self, location: String) -> Result<(), Fault> {
-        self.ask_within(DESCRIBE_MAX, EndpointRequest::WriteTo(location))
+        self.ask_within(OPEN_MAX, EndpointRequest::WriteTo(location))
             .await
             .map(drop)
     }
@@ -184,7 +191,9 @@ impl Remote {
     }
 
     /// Sends a delivery with the content of its entries.
-    async fn deliver(&self, apply: Apply) -> CallResult {
+    async fn deliver(&self, mut apply: Apply) -> CallResult {
+        // Calls over the network would overtake each other.
+        apply.may_overlap = apply.may_overlap && self.calls.transport.in_process().is_some();
         let mut contents = Vec::with_capacity(apply.entries.len());
         for entry in &apply.entries {
             let (content, chunks) = match &entry.content {
@@ -244,6 +253,7 @@ fn order(apply: Apply) -> DeliveryHeader {
         attempt: apply.attempt,
         committed: apply.committed,
         decides: apply.decides,
+        may_overlap: apply.may_overlap,
     }
 }
 
@@ -269,19 +279,15 @@ impl Endpoint for Remote {
 impl ApplyEndpoint for Remote {
     async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let asked = self.saved_rows.lock().is_some();
-        if !asked
-            && let EndpointAnswer::SavedRows { rows, .. } = self
-                .ask_within(SHORT_MAX.get(), EndpointRequest::SavedRows)
-                .await?
-        {
-            self.keep(rows);
+        if !asked {
+            self.reload_saved_rows().await?;
         }
         let request = EndpointRequest::Position;
         let answer = if self.calls.transport.has_log() {
             self.ask_within(SHORT_MAX.get(), request).await
         } else {
             // The agent may have to connect, and to check all tables.
-            self.calls.ask_for_rows(DESCRIBE_MAX, request).await
+            self.calls.ask_for_rows(OPEN_MAX, request).await
         };
         match answer? {
             EndpointAnswer::Position(position) => Ok(position),
@@ -478,6 +484,14 @@ impl ReadEndpoint for Remote {
         None
     }
 
+    async fn look_up(&self, request: Fetch) -> Option<Vec<FetchedRows>> {
+        tokio::select! {
+            biased;
+            found = reads::look_up(&self.calls, request) => found,
+            () = self.revoked.notified() => None,
+        }
+    }
+
     async fn explain(&self, request: Read) -> Result<Explanation> {
         self.reads.explain(&request).await
     }
@@ -534,6 +548,10 @@ impl ReadEndpoint for Remote {
 
 #[boxed_async]
 impl AgentEndpoint for Remote {
+    async fn forget_fetched_rows(&self) {
+        self.reads.forget_fetched_rows().await;
+    }
+
     fn format(&self) -> Format {
         self.calls.transport.format()
     }
@@ -572,6 +590,14 @@ impl AgentEndpoint for Remote {
             .await?;
         replica.admit(self.calls.term?).ok()?;
         Some(replica)
+    }
+
+    async fn reload_saved_rows(&self) -> Result<(), Fault> {
+        let asked = self.ask_within(SHORT_MAX.get(), EndpointRequest::SavedRows);
+        if let EndpointAnswer::SavedRows { rows, .. } = asked.await? {
+            self.keep(rows);
+        }
+        Ok(())
     }
 
     fn moved_to(&self, to: &Agent) {

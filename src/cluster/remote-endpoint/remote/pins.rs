@@ -129,6 +129,11 @@ impl Pins {
         })
     }
 
+    /// Makes later snapshots fetch their rows again.
+    pub(super) fn forget_spares(&self) {
+        self.spares.lock().clear();
+    }
+
     pub(super) fn close(&self, id: SnapshotId) {
         let removed = self.open.lock().remove(&id);
         // A cache that a query still uses must not move on.

@@ -144,8 +144,13 @@ impl AgentTransport {
         if self.needs_network {
             return None;
         }
-        let found = in_process::find(&target.agent.token)?;
+        let found = in_process::find(&target.agent)?;
         Some(target.in_process.get_or_init(|| found).clone())
+    }
+
+    /// See [`Agent::follows_leader`].
+    pub(super) fn follows_leader(&self) -> bool {
+        self.target.load().agent.follows_leader()
     }
 
     /// Whether the agent still has to get the cluster's current key, which only requests carry.
@@ -162,8 +167,9 @@ impl AgentTransport {
         }
     }
 
+    /// The address for messages to operators.
     pub(super) fn address(&self) -> String {
-        self.target.load().agent.address.clone()
+        self.target.load().agent.shown_address().to_owned()
     }
 
     /// Uses another address or token from now on.
@@ -179,6 +185,11 @@ impl AgentTransport {
 
     /// Sends a call as a request of its own.
     pub(super) async fn post(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        if self.follows_leader() {
+            let reason =
+                "the leading node has no connection to this database: check its --db and --mirror";
+            return Err(Fault::Unreachable(reason.to_owned()));
+        }
         let broken = |error: reqwest::Error| self.unreachable(&reason(&error));
         let call = Bytes::from(call);
         let mut answer = self.send(call.clone()).await?;

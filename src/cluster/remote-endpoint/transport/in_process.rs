@@ -6,13 +6,23 @@ use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use pyql_catalog::{Agent, Replica, ReplicaLocation};
 use pyql_endpoint::LocalEndpoint;
 use pyql_endpoint::message::{CallResult, EndpointCall};
 use pyql_types::id::ClusterId;
 
-/// The agents by their tokens, so that a caller needs the same secret as over the network.
-static AGENTS: LazyLock<RwLock<HashMap<String, Arc<dyn InProcessAgent>>>> =
+static AGENTS: LazyLock<RwLock<HashMap<InProcessKey, Arc<dyn InProcessAgent>>>> =
     LazyLock::new(RwLock::default);
+
+/// How a node finds an agent of its process.
+#[derive(PartialEq, Eq, Hash)]
+pub enum InProcessKey {
+    /// By its token, so that a caller needs the same secret as over the network.
+    Token(String),
+    /// By the location of its database, for a replica that [follows the leader](Agent::follows_leader).
+    /// Only a proxy logs such replicas.
+    Location(String),
+}
 
 /// An agent that the node of the same process calls directly.
 pub trait InProcessAgent: Send + Sync {
@@ -25,13 +35,32 @@ pub trait InProcessAgent: Send + Sync {
         cluster: ClusterId,
         database: uuid::Uuid,
     ) -> BoxFuture<'_, Option<Arc<dyn LocalEndpoint>>>;
+
+    /// Whether the agent serves this database, and can open a session there. Changes nothing.
+    fn reaches(&self, database: uuid::Uuid) -> BoxFuture<'_, bool>;
 }
 
-/// Sends the calls for the agent with this token directly to `agent`, until the process ends.
-pub fn register_in_process(token: String, agent: Arc<dyn InProcessAgent>) {
-    AGENTS.write().insert(token, agent);
+/// Sends the calls for the agent with this key directly to `agent`, until the process ends.
+pub fn register_in_process(key: InProcessKey, agent: Arc<dyn InProcessAgent>) {
+    AGENTS.write().insert(key, agent);
 }
 
-pub(super) fn find(token: &str) -> Option<Arc<dyn InProcessAgent>> {
-    AGENTS.read().get(token).cloned()
+pub(super) fn find(agent: &Agent) -> Option<Arc<dyn InProcessAgent>> {
+    let key = match &agent.place {
+        Some(place) if place.follows_leader => InProcessKey::Location(place.location.clone()),
+        _ => InProcessKey::Token(agent.token.clone()),
+    };
+    AGENTS.read().get(&key).cloned()
+}
+
+/// Whether an agent of this process can open a session in the database of a replica.
+#[pyql_macros::boxed_async]
+pub async fn reaches_in_process(replica: &Replica) -> bool {
+    let ReplicaLocation::Remote(agent) = &replica.location else {
+        return false;
+    };
+    match find(agent) {
+        Some(found) => found.reaches(replica.endpoint).await,
+        None => false,
+    }
 }

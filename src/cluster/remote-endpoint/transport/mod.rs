@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 pub use agent::{AgentTransport, CONNECT_MAX, is_address};
 pub(crate) use bounds::{shortened, with_short_fault};
-pub use in_process::{InProcessAgent, register_in_process};
+pub use in_process::{InProcessAgent, InProcessKey, reaches_in_process, register_in_process};
 pub use route::{AgentRoute, IndirectCall};
 
 /// The connection to the process that serves a replica.
@@ -51,6 +51,11 @@ impl Transport {
 
     /// A format that the process is certain to know.
     pub(super) fn format(&self) -> Format {
+        // Simulated answers have no header that would tell it.
+        #[cfg(debug_assertions)]
+        if pyql_base::runtime::scheduler::carrier().is_some() {
+            return Format::own();
+        }
         match self {
             Transport::Node { .. } => Format::OLDEST,
             Transport::Agent(transport, _) => transport.format(),

@@ -81,6 +81,9 @@ impl AgentRoute {
         if pyql_base::runtime::scheduler::carrier().is_some() {
             return;
         }
+        if transport.follows_leader() {
+            return;
+        }
         if transport.in_process().is_some() {
             // It needs no route. But it also listens for other nodes, so it must be paired.
             if transport.lacks_keys() {

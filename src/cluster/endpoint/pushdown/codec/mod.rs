@@ -79,16 +79,31 @@ pub fn encode_in(
         return encoded;
     }
     let mut folded = query.clone();
-    visit::each_expression_mut(&mut folded, &mut |part| {
-        if let Some(value) = session_value(part, parameters, context) {
-            part.kind = ExpressionKind::Constant(value);
-        }
-    });
+    fold_session_values(&mut folded, parameters, context);
     encode(&folded, parameters, &context.schema)
 }
 
+/// Replaces the parts of a query that need the session but no row by their values.
+/// Returns whether any of them fails.
+pub fn fold_session_values(query: &mut Query, parameters: &[Value], context: &Context) -> bool {
+    let mut has_failed = false;
+    visit::each_expression_mut(
+        query,
+        &mut |part| match session_value(part, parameters, context) {
+            Some(Ok(value)) => part.kind = ExpressionKind::Constant(value),
+            Some(Err(_)) => has_failed = true,
+            None => {}
+        },
+    );
+    has_failed
+}
+
 /// The value of an expression that only a node can evaluate, if it is the same for all rows.
-fn session_value(part: &Expression, parameters: &[Value], context: &Context) -> Option<Value> {
+fn session_value(
+    part: &Expression,
+    parameters: &[Value],
+    context: &Context,
+) -> Option<pyql_base::error::Result<Value>> {
     need_for_node(part, true)?;
     let mut is_harmless = |expression: &Expression| match &expression.kind {
         ExpressionKind::Call { function, .. } => {
@@ -102,7 +117,7 @@ fn session_value(part: &Expression, parameters: &[Value], context: &Context) -> 
         return None;
     }
     let entered = scope::enter_brief(SESSION_VALUE_UNITS);
-    let value = evaluate(part, parameters, context).ok()?;
+    let value = evaluate(part, parameters, context);
     entered.ended().is_none().then_some(value)
 }
 
@@ -134,7 +149,15 @@ pub fn encode(
 fn check_expressions(query: &Query, is_native: bool) -> Result<(), String> {
     let mut bytes = 0;
     let mut reason = None;
+    // Nothing depends on which numbers shuffle the rows.
+    let mut shuffles = Vec::new();
+    visit::each_query(query, &mut |inner| {
+        shuffles.extend(inner.sort_expressions().filter(|key| key.is_random()));
+    });
     visit::any_within(query, &mut |part| {
+        if part.is_random() && shuffles.iter().any(|key| std::ptr::eq(*key, part)) {
+            return false;
+        }
         bytes += EXPRESSION_BYTES_MIN;
         if let ExpressionKind::Constant(value) = &part.kind {
             bytes += value.heap_bytes();
@@ -147,7 +170,7 @@ fn check_expressions(query: &Query, is_native: bool) -> Result<(), String> {
 }
 
 /// The reason why only a node can evaluate an expression, apart from its operands.
-fn need_for_node(part: &Expression, is_native: bool) -> Option<String> {
+pub fn need_for_node(part: &Expression, is_native: bool) -> Option<String> {
     use ExpressionKind as Kind;
     use std::slice::from_ref;
     if prints_names(&part.ty) {

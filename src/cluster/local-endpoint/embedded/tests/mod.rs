@@ -161,6 +161,7 @@ impl Replica {
             attempt: None,
             committed: None,
             decides: false,
+            may_overlap: false,
         }
     }
 
@@ -248,6 +249,7 @@ fn hash_request(position: &ReplicaPosition, at: Index, limit: u64) -> HashReques
     HashRequest {
         incarnation: position.incarnation,
         subject: HashSubject::Table(TABLE),
+        order: pyql_endpoint::HashOrder::Key,
         after: None,
         limit,
         from: at,

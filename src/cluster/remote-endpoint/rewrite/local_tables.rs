@@ -1,6 +1,9 @@
-//! Puts the rows that one part of a statement returns to another into the query, so that it can be
-//! pushed down. An example is `WITH gone AS (DELETE … RETURNING id) SELECT … FROM gone JOIN …`.
+//! Puts the rows of small tables that no replica has into the query, so that it can be pushed down.
+//!
+//! These are temporary tables, and the rows that one part of a statement returns to another, as in
+//! `WITH gone AS (DELETE … RETURNING id) SELECT … FROM gone JOIN …`.
 
+use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_endpoint::Overlay;
 use pyql_executor::dialect::tables;
@@ -8,21 +11,22 @@ use pyql_expression::query::{Body, From, OutputColumn, Query};
 use pyql_expression::visit;
 use pyql_plan::locking_subquery::constant_rows;
 use pyql_types::Row;
+use pyql_types::overlay::RowSearch;
 
 /// The maximum number of values that one query gets.
 const VALUES_MAX: usize = 4096;
 
-/// Replaces the small tables in memory by VALUES. `None` unless the query reads both tables in
-/// memory and others.
+/// Replaces the small local tables by VALUES. `None` unless the query reads both local tables and
+/// others.
 pub(crate) fn as_values(query: &Query, overlay: &Overlay) -> Option<Query> {
-    if overlay.memory_tables.is_empty() {
+    if overlay.memory_tables.is_empty() && overlay.temporary.is_none() {
         return None;
     }
     let all = tables(query);
-    let in_memory = all
+    let local = all
         .iter()
-        .filter(|table| overlay.memory_tables.contains_key(*table));
-    (1..all.len()).contains(&in_memory.count()).then(|| {
+        .filter(|table| table.is_temporary() || overlay.memory_tables.contains_key(*table));
+    (1..all.len()).contains(&local.count()).then(|| {
         let mut query = query.clone();
         let mut room = VALUES_MAX;
         replace_in_query(&mut query, overlay, &mut room);
@@ -50,8 +54,7 @@ fn replace_in_item(item: &mut From, overlay: &Overlay, room: &mut usize) {
             table,
             alias,
         } => {
-            let rows = overlay.memory_tables.get(&table.id);
-            if let Some(values) = rows.and_then(|rows| values_of(table, rows, room)) {
+            if let Some(values) = values_of(table, overlay, room) {
                 *item = From::Subquery {
                     relation: *relation,
                     query: Box::new(values),
@@ -64,8 +67,20 @@ fn replace_in_item(item: &mut From, overlay: &Overlay, room: &mut usize) {
     }
 }
 
-fn values_of(table: &Table, rows: &[Row], room: &mut usize) -> Option<Query> {
+fn values_of(table: &Table, overlay: &Overlay, room: &mut usize) -> Option<Query> {
     let width = table.columns.len();
+    // One row more than fits tells that the table is too large.
+    let count = *room / width.max(1) + 1;
+    let rows: Vec<Row> = if table.id.is_temporary() {
+        let found = overlay
+            .temporary
+            .as_ref()?
+            .rows(table.id, RowSearch::default());
+        found.ok()?.take(count).collect::<Result<_>>().ok()?
+    } else {
+        let rows = overlay.memory_tables.get(&table.id)?;
+        rows.iter().take(count).cloned().collect()
+    };
     *room = room.checked_sub(rows.len() * width.max(1))?;
     let columns = table.columns.iter().map(|column| OutputColumn {
         name: column.name.clone(),
@@ -75,5 +90,5 @@ fn values_of(table: &Table, rows: &[Row], room: &mut usize) -> Option<Query> {
         domain: None,
     });
     let fits = rows.iter().all(|row| row.len() == width);
-    fits.then(|| constant_rows(rows.to_vec(), columns.collect()))
+    fits.then(|| constant_rows(rows, columns.collect()))
 }
