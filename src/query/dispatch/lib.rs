@@ -18,6 +18,8 @@ mod damage;
 mod drawn;
 mod evaluate;
 mod explain;
+mod key_sets;
+mod locked;
 mod partitions;
 mod point;
 mod read;

@@ -469,7 +469,15 @@ pub(crate) async fn run(
             ))
         }),
     };
-    let decided = submit(caller.cluster, held, order, &wait_limits.cancel).await?;
+    let cancel = &wait_limits.cancel;
+    let decided = submit(
+        caller.cluster,
+        held,
+        order,
+        cancel,
+        wait_limits.lock_timeout,
+    )
+    .await?;
     let rows = decided
         .1
         .result

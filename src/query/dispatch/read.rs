@@ -20,8 +20,8 @@ use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ClusterState;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, RunningGuard,
-    sees_overlay,
+    Delegation, Overlay, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream,
+    RunningGuard, sees_overlay,
 };
 use pyql_executor::dialect::tables;
 use pyql_executor::query::damaged_page;
@@ -39,6 +39,7 @@ use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
 use super::damage::is_damage;
+use super::locked::LockWatch;
 use super::partitions::for_replicas;
 use super::route::{Attempt, OwnRead, Route, Routing, is_weighted};
 
@@ -49,6 +50,11 @@ const READ_WAIT_MAX: Scaled = Scaled::from_secs(5);
 /// lock in PostgreSQL, and the pause between its rounds after [`READ_WAIT_MAX`].
 const MIGRATION_WAIT_MAX: Duration = Duration::from_secs(3600);
 const MIGRATION_ROUND_WAIT: Duration = Duration::from_millis(200);
+
+/// The maximum time that a read is tried again while external replicas turn it away, but keep
+/// answering other reads. Its pauses grow to this fraction of the time that it has waited.
+const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(120);
+const OVERLOAD_PAUSE_DIVISOR: u32 = 4;
 
 /// The time for which a page waits for the replica of the other pages, as when its lease has lapsed.
 const PAGE_WAIT_MAX: Scaled = Scaled::from_secs(1);
@@ -72,10 +78,14 @@ pub(crate) struct ClusterReadRequest {
     pub replica: Option<ChosenReplica>,
     pub overlay: Option<Arc<Overlay>>,
     pub snapshot: Option<HeldSnapshot>,
-    /// Whether the query must not leave the nodes; see [`pyql_plan::Plan::is_guarded`].
+    /// Whether the query stays on the nodes if it can; see [`pyql_plan::Plan::is_guarded`].
     pub is_guarded: bool,
+    /// See [`Delegation::may_leave`].
+    pub may_leave: bool,
     pub holds_locks: bool,
     pub cancel: CancellationToken,
+    /// Limits the wait for other programs' locks in external replicas.
+    pub lock_timeout: Option<Duration>,
 }
 
 impl ClusterReadRequest {
@@ -105,7 +115,7 @@ impl ClusterReadRequest {
     }
 
     /// Whether the query finds the rows of a write.
-    fn is_evaluation(&self) -> bool {
+    pub(super) fn is_evaluation(&self) -> bool {
         matches!(self.level, ReadLevel::Evaluate(_))
     }
 
@@ -154,8 +164,10 @@ impl ClusterReadRequest {
             holds_locks: self.holds_locks,
             delegation: Delegation {
                 is_guarded: self.is_guarded,
+                may_leave: self.may_leave,
                 pushdown_only,
                 unless_busy: pushdown_only,
+                transit: Duration::ZERO,
                 catalog: follows.then(|| self.checked_at(cluster)),
             },
         })
@@ -234,13 +246,19 @@ async fn ask_in_turn(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
 ) -> Result<(ReplicaId, QueryRows), StatementError> {
+    let watch = LockWatch::new(cluster, request);
     if let Some(held) = &request.snapshot {
-        let rows = ask_snapshot(cluster, request, held).await?;
+        let rows = tokio::select! {
+            biased;
+            rows = ask_snapshot(cluster, request, held) => rows?,
+            Err(error) = watch.until_blocked(&held.handle, &[]) => return Err(error.into()),
+        };
         return Ok((held.handle.id, rows));
     }
     let mut search = ReplicaSearch::of(cluster, request.schema);
     let mut by_quorum = None;
-    let began = cluster.runtime.now();
+    // The time in a replica's queue does not count towards the wait of a page.
+    let mut refused_at = None;
     'rounds: loop {
         if by_quorum.is_none()
             && let Some(level) = search.without_lease(request.level).await
@@ -251,10 +269,17 @@ async fn ask_in_turn(
             }));
         }
         let request = by_quorum.as_deref().unwrap_or(request);
-        let route = request.routing(cluster).route()?;
+        let route = watch.unlocked_first(request.routing(cluster).route()?);
         for attempt in &route.attempts {
             let handle = &attempt.handle;
-            match ask(cluster, &route, attempt, request, search.schema).await {
+            let schema = search.schema;
+            let asking = || ask(cluster, &route, attempt, request, schema);
+            let Some(answer) = watch.unless_locked(&route, handle, asking).await? else {
+                // The wait for a lock does not count towards the search's deadline.
+                search = ReplicaSearch::of(cluster, schema);
+                continue 'rounds;
+            };
+            match answer {
                 Ok(rows) => return Ok((handle.id, rows)),
                 Err(ReadError::Schema(has)) if has < search.schema => {
                     let earlier = cluster.earlier_schema(has);
@@ -273,7 +298,7 @@ async fn ask_in_turn(
                     }
                 }
                 Err(error @ ReadError::CannotServe(_))
-                    if route.is_paged && cluster.runtime.now() < began + PAGE_WAIT_MAX.get() =>
+                    if route.is_paged && may_page_wait(&mut refused_at, cluster.runtime.now()) =>
                 {
                     search.record_failure(handle, error)?;
                     break;
@@ -290,6 +315,11 @@ async fn ask_in_turn(
     }
 }
 
+/// Whether a page, which its replica has refused, is tried there again.
+fn may_page_wait(refused_at: &mut Option<Instant>, now: Instant) -> bool {
+    now < *refused_at.get_or_insert(now) + PAGE_WAIT_MAX.get()
+}
+
 /// A search for a replica that can answer, in rounds over the in-sync replicas.
 pub(crate) struct ReplicaSearch<'a> {
     cluster: &'a DataCluster,
@@ -297,8 +327,13 @@ pub(crate) struct ReplicaSearch<'a> {
     /// run as well.
     schema: SchemaVersion,
     deadline: Instant,
-    /// A later deadline, which moves on while a replica applies a schema change.
-    migrating_until: Instant,
+    /// A later deadline, which moves on while a replica applies a schema change or is overloaded.
+    extended_until: Instant,
+    /// The reads that were answered by the external replicas that have refused in this round, and
+    /// in the round before.
+    answered: [u64; 2],
+    /// The pause between two rounds before the deadline. It grows under overload.
+    pause: Duration,
     /// Whether a round has ended. The first one does not count towards the deadline, because a
     /// replica may fail after it has worked on the query for long.
     has_tried_all: bool,
@@ -307,8 +342,8 @@ pub(crate) struct ReplicaSearch<'a> {
     behind: bool,
     /// Why the last replica did not answer.
     reason: Option<String>,
-    /// Whether the failure of a database has been logged.
-    has_logged: bool,
+    /// The first replica whose database has failed.
+    failed: Option<ReplicaId>,
     /// Whether a replica has failed at a damaged page.
     has_met_damage: bool,
     /// Keeps the leases going, also for a read outside a statement, such as at COMMIT.
@@ -321,11 +356,13 @@ impl<'a> ReplicaSearch<'a> {
             cluster,
             schema,
             deadline: cluster.runtime.now() + READ_WAIT_MAX.get(),
-            migrating_until: cluster.runtime.now(),
+            extended_until: cluster.runtime.now(),
+            answered: [0; 2],
+            pause: ROUND_WAIT,
             has_tried_all: false,
             behind: false,
             reason: None,
-            has_logged: false,
+            failed: None,
             has_met_damage: false,
             _running: cluster.replicas.idle.keep_awake(),
         }
@@ -357,11 +394,15 @@ impl<'a> ReplicaSearch<'a> {
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(StatementError::Replan),
             ReadError::Schema(_) => self.behind = true,
+            ReadError::CannotServe(_) if handle.endpoint.queries() == QueryMode::FetchRows => {
+                self.answered[0] += handle.answered();
+            }
             ReadError::CannotServe(_) | ReadError::NotSent(_) => {}
             ReadError::Failed(cause) => {
                 // A search has hundreds of rounds, which would fill the log.
                 let reason = Some(format!("Replica {}: the database failed.", handle.id));
-                if !std::mem::replace(&mut self.has_logged, true) {
+                if self.failed.is_none() {
+                    self.failed = Some(handle.id);
                     tracing::warn!(replica = %handle.id, cause, "a read failed");
                 }
                 self.reason = reason;
@@ -374,8 +415,8 @@ impl<'a> ReplicaSearch<'a> {
     }
 
     /// Returns the level for a strong read after waiting for a lease has timed out. On a slow
-    /// network, leases may expire before they arrive; a majority of the voters is then asked
-    /// instead.
+    /// network or a busy machine, leases may expire before they arrive; a majority of the voters
+    /// is then asked instead.
     pub(crate) async fn without_lease(&self, level: ReadLevel) -> Option<ReadLevel> {
         let log = &self.cluster.log;
         let replicas = &self.cluster.replicas;
@@ -388,9 +429,14 @@ impl<'a> ReplicaSearch<'a> {
                     .iter()
                     .any(|handle| handle.damaged.load(Ordering::Relaxed))
         };
+        let has_live_external = || {
+            replicas.handles_in_sync().iter().any(|handle| {
+                handle.endpoint.queries() == QueryMode::FetchRows && !handle.distance.is_silent()
+            })
+        };
         if !(has_waited
             && matches!(level, ReadLevel::Strong)
-            && log.voters().len() > 1
+            && (log.voters().len() > 1 || has_live_external())
             && is_sound())
         {
             return None;
@@ -426,13 +472,19 @@ impl<'a> ReplicaSearch<'a> {
         let is_migrating = behind
             && !self.cluster.replicas.health.is_stalled()
             && self.cluster.runtime.now() < self.deadline + MIGRATION_WAIT_MAX;
-        if is_migrating {
-            self.migrating_until = self.cluster.runtime.now() + READ_WAIT_MAX.get();
+        if self.meets_overload() || is_migrating {
+            self.extended_until = self.cluster.runtime.now() + READ_WAIT_MAX.get();
         }
-        if lost || follows || is_late && self.cluster.runtime.now() >= self.migrating_until {
+        if lost || follows || is_late && self.cluster.runtime.now() >= self.extended_until {
             let error = self.cluster.replicas.health.unavailable(refused);
             // If the data cluster is lost or stalled, the error says why.
             let is_explained = lost || self.cluster.replicas.health.stall_reason().is_some();
+            let replicas = &self.cluster.replicas;
+            let failed = self.failed.and_then(|id| replicas.handle(id));
+            if let (Some(handle), false) = (failed, is_explained || follows) {
+                let what = "reads have failed, and the leader's log says why";
+                replicas.note_trouble(&handle, what.to_owned());
+            }
             return Err(match self.reason.take() {
                 Some(reason) if !is_explained => error.detail(reason).into(),
                 _ => error.into(),
@@ -441,10 +493,22 @@ impl<'a> ReplicaSearch<'a> {
         let pause = if is_late {
             MIGRATION_ROUND_WAIT
         } else {
-            ROUND_WAIT
+            self.pause
         };
         self.cluster.runtime.sleep(pause).await;
         Ok(())
+    }
+
+    /// Ends a round. Returns whether the replicas that have refused the read are busy with other reads.
+    fn meets_overload(&mut self) -> bool {
+        let [answered, before] = self.answered;
+        self.answered = [0, answered];
+        let waited = (self.cluster.runtime.now() + READ_WAIT_MAX.get()).since(self.deadline);
+        let is_overloaded = before > 0 && answered > before && waited < OVERLOAD_WAIT_MAX;
+        if is_overloaded {
+            self.pause = (waited / OVERLOAD_PAUSE_DIVISOR).clamp(ROUND_WAIT, MIGRATION_ROUND_WAIT);
+        }
+        is_overloaded
     }
 }
 
@@ -619,6 +683,8 @@ async fn ask(
         }
         return finish(handle, request, read, restart);
     }
+    read.delegation.transit = handle.distance.transit();
+    let answered = handle.answered();
     let began = cluster.runtime.now();
     let read = if attempt.pushdown_only {
         Box::pin(push_down(cluster, route, attempt, read)).await
@@ -626,7 +692,7 @@ async fn ask(
         handle.endpoint.read(read).await
     };
     let took = cluster.runtime.now().since(began);
-    let read = match route.review(cluster, handle, read, took) {
+    let read = match route.review(cluster, handle, read, took, handle.answered() > answered) {
         // The error may be due to the database's limits, or to the order in which it evaluates.
         Err(ReadError::Statement(_)) if route.has_own() && !request.cancel.is_cancelled() => {
             Err(ReadError::NotSent("its error there".to_owned()))
@@ -678,10 +744,10 @@ fn finish(
 }
 
 /// Counts a read in flight on a replica until it is dropped.
-struct InFlightRead<'a>(&'a ReplicaHandle);
+pub(super) struct InFlightRead<'a>(&'a ReplicaHandle);
 
 impl<'a> InFlightRead<'a> {
-    fn on(handle: &'a ReplicaHandle) -> InFlightRead<'a> {
+    pub(super) fn on(handle: &'a ReplicaHandle) -> InFlightRead<'a> {
         handle.in_flight.fetch_add(1, Ordering::Relaxed);
         InFlightRead(handle)
     }

@@ -71,6 +71,7 @@ impl Dispatch<'_> {
             statement,
             system: false,
             is_guarded: true,
+            has_system_rows: true,
             derived: Derived::default(),
             ..plan.clone()
         })

@@ -5,6 +5,8 @@
 //! (Mitzenmacher, "The power of two choices in randomized load balancing", 2001). Once an owner has
 //! raised a weight, the weights alone decide.
 //!
+//! Among external replicas, a distant one is asked only after the near ones.
+//!
 //! Engines return rows in different orders, so all [pages] of a result go to the
 //! same replica. It is chosen by rendezvous hashing (Thaler and Ravishankar, 1998), which moves only
 //! the results of a replica that leaves.
@@ -55,6 +57,10 @@ const BUSY_REST: Duration = Duration::from_millis(100);
 const TURN: Duration = Duration::from_millis(7);
 const TURN_READS_MAX: usize = 16;
 
+/// A replica is far if its round trip exceeds this multiple of the shortest, plus [`FAR_MIN`].
+const FAR_FACTOR: u32 = 2;
+const FAR_MIN: Duration = Duration::from_millis(2);
+
 /// The CPU time that it costs to receive one value of a result.
 const VALUE_COST: Duration = Duration::from_nanos(200);
 
@@ -67,6 +73,8 @@ pub(super) struct Route {
     cost: Option<(Shape, Duration)>,
     /// Whether the query is a page, which a later attempt may return in another order.
     pub(super) is_paged: bool,
+    /// Whether the time of the read shows how far away a replica is.
+    measures_distance: bool,
 }
 
 /// A replica to ask, and the terms.
@@ -207,30 +215,53 @@ impl Routing<'_> {
             for attempt in &mut others {
                 attempt.unless_busy = can_wait_later && attempt.is_external();
             }
-            if let Some(position) = self.turn_for_lookup(&others) {
-                others.rotate_left(position);
-                Route::new(others, "the replicas take turns at lookups by key")
-            } else {
-                self.by_load(others)
-            }
+            self.by_distance(others)
         };
         route.attempts.extend(last_resort);
         route
     }
 
+    /// Shares the reads among the near replicas. The far ones get what these turn away.
+    fn by_distance(&self, mut near: Vec<Attempt>) -> Route {
+        let far = self.take_far(&mut near);
+        let is_lookup = self.is_drawn
+            && near.iter().all(Attempt::is_external)
+            && self.movable.and_then(pyql_plan::point::read).is_some();
+        let mut route = if near.len() == 1 && !far.is_empty() {
+            Route::new(near, "it is the nearest")
+        } else if is_lookup && let Some(position) = self.turn_for_lookup(&near) {
+            near.rotate_left(position);
+            Route::new(near, "the replicas take turns at lookups by key")
+        } else {
+            self.by_load(near)
+        };
+        route.attempts.extend(far);
+        route.measures_distance = is_lookup && !self.cluster.replicas.leads();
+        route
+    }
+
+    /// Removes and returns the replicas that are known to be much farther away than another.
+    fn take_far(&self, attempts: &mut Vec<Attempt>) -> Vec<Attempt> {
+        let now = self.cluster.runtime.now();
+        let distance = |attempt: &Attempt| attempt.handle.distance.current(now);
+        let Some(nearest) = attempts.iter().filter_map(distance).min() else {
+            return Vec::new();
+        };
+        let near_max = Some(nearest * FAR_FACTOR + FAR_MIN);
+        attempts
+            .extract_if(.., |attempt| distance(attempt) > near_max)
+            .collect()
+    }
+
     /// Concurrent lookups on one external replica share a statement, which costs ten times as much
     /// as another key. So the replicas take turns, instead of each getting some of these lookups.
     fn turn_for_lookup(&self, attempts: &[Attempt]) -> Option<usize> {
-        if !self.is_drawn || !attempts.iter().all(Attempt::is_external) {
-            return None;
-        }
-        pyql_plan::point::read(self.movable?)?;
         let turn = self.cluster.runtime.now().elapsed_since_start().as_nanos() / TURN.as_nanos();
         let position = (turn as usize).checked_rem(attempts.len())?;
         (attempts[position].in_flight() < TURN_READS_MAX).then_some(position)
     }
 
-    /// The same replica always comes first, so that its fetched rows are used again.
+    /// The same near replica always comes first, so that its fetched rows are used again.
     fn fetching_order(&self, definition: &ClusterState) -> Vec<Attempt> {
         let mut external = self.in_sync(definition, QueryMode::FetchRows);
         if external.iter().any(|attempt| attempt.weight > 0) {
@@ -239,6 +270,8 @@ impl Routing<'_> {
         if external.is_empty() && self.cluster.replicas.readers().awaits_own_repair() {
             external = self.in_sync(definition, QueryMode::OnItsNode);
         }
+        let far = self.take_far(&mut external);
+        external.extend(far);
         let now = self.cluster.runtime.now();
         external.sort_by_cached_key(|attempt| attempt.handle.is_resting(now));
         external
@@ -356,6 +389,7 @@ impl Route {
             reason: Some(reason),
             cost: None,
             is_paged: false,
+            measures_distance: false,
         }
     }
 
@@ -377,15 +411,21 @@ impl Route {
     }
 
     /// Learns from the answer of a replica in another process, and decides whether it is used.
+    /// `was_queued` says whether the replica has answered other reads meanwhile.
     pub(super) fn review(
         &self,
         cluster: &DataCluster,
         handle: &ReplicaHandle,
         result: Result<QueryRows, ReadError>,
         took: Duration,
+        was_queued: bool,
     ) -> Result<QueryRows, ReadError> {
+        if self.measures_distance && result.is_ok() {
+            handle.distance.note(took, cluster.runtime.now());
+        }
+        let silence = if was_queued { Duration::ZERO } else { took };
         let rest = |time: Duration| handle.rest_until(cluster.runtime.now() + time);
-        let failed = || rest(REST_MIN.max(took * REST_FACTOR));
+        let failed = || rest(REST_MIN.max(silence * REST_FACTOR));
         let refused = |shape: Shape| {
             let now = cluster.runtime.now();
             cluster
@@ -394,7 +434,7 @@ impl Route {
         };
         match (&result, self.cost) {
             (Err(ReadError::Failed(_)), _) => failed(),
-            (Err(ReadError::CannotServe(_)), _) if took >= REFUSAL_MAX => failed(),
+            (Err(ReadError::CannotServe(_)), _) if silence >= REFUSAL_MAX => failed(),
             (Err(ReadError::CannotServe(_)), Some(_)) => rest(BUSY_REST),
             (Err(ReadError::NotSent(_)), Some((shape, _))) => refused(shape),
             (Ok(rows), Some((shape, time))) => {

@@ -17,9 +17,9 @@ use pyql_parser::command::Isolation;
 use pyql_plan::Plan;
 use pyql_plan::statement::{Copy, CopyDirection, InsertSource, Statement};
 use pyql_replication::cluster::DataCluster;
-use pyql_replication::originals;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::{OpenTransaction, WaitLimits};
+use pyql_replication::{originals, source_definitions};
 use pyql_system_views::SessionObjects;
 use pyql_transaction::error::StatementError;
 use pyql_transaction::sequence::OwnSequences;
@@ -250,9 +250,9 @@ fn run_query<'a>(
             && call.replica.is_none()
             && transaction.holds_locks()
         {
-            snapshots::snapshot_of(transaction, &call.schema).await?;
+            snapshots::snapshot_of(transaction, &call.schema, &call.wait_limits.cancel).await?;
             let mut executor = executor(call, transaction);
-            if let Some(rows) = executor.select_known_row()? {
+            if let Some(rows) = executor.select_known_row().await? {
                 executor.note_reads(call.plan);
                 // The locks of a deposed leader no longer keep the row from changing.
                 cluster.replicas.confirm_lead().await?;
@@ -317,7 +317,8 @@ pub(super) async fn query_request(
         let mut executor = executor(call, transaction);
         Box::pin(executor.load_for_queries(&call.plan.tables)).await?;
     }
-    let snapshot = snapshots::snapshot_of(transaction, &call.schema).await?;
+    let snapshot =
+        snapshots::snapshot_of(transaction, &call.schema, &call.wait_limits.cancel).await?;
     let mut request = read_request(cluster, call, shared).await?;
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
     request.overlay = executor(call, transaction).visible_overlay()?;
@@ -586,12 +587,19 @@ pub async fn commit(
     let unconfirmed = transaction
         .has_unconfirmed_reads()
         .then(|| transaction.cluster.replicas.clone());
-    let outdates_originals = !transaction.draft().changes().is_empty()
-        && (transaction.cluster.definition()).is_ok_and(|state| !state.schema.originals.is_empty());
-    let outdated = outdates_originals.then(|| transaction.cluster.clone());
+    let is_migration = !transaction.draft().changes().is_empty();
+    let migrated = is_migration.then(|| {
+        let state = transaction.cluster.definition();
+        let had_originals = state.is_ok_and(|state| !state.schema.originals.is_empty());
+        (transaction.cluster.clone(), had_originals)
+    });
+    transaction.set_lock_timeout(wait_limits.lock_timeout);
     let index = transaction.commit(&wait_limits.cancel).await?;
-    if let Some(cluster) = outdated {
-        Box::pin(originals::save(&cluster, originals::BRIEF_WAIT)).await;
+    if let Some((cluster, had_originals)) = migrated {
+        if had_originals {
+            Box::pin(originals::save(&cluster, originals::BRIEF_WAIT)).await;
+        }
+        Box::pin(source_definitions::save(&cluster)).await;
     }
 
     // A transaction that logs nothing, such as `UPDATE 0`, has still told its client about rows.
@@ -646,8 +654,10 @@ pub(super) async fn read_request(
         overlay: None,
         snapshot: None,
         is_guarded: call.plan.is_guarded,
+        may_leave: !call.plan.has_system_rows,
         holds_locks: false,
         cancel: call.wait_limits.cancel.clone(),
+        lock_timeout: call.wait_limits.lock_timeout,
     })
 }
 

@@ -10,8 +10,9 @@ use pyql_replication::cluster::DataCluster;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::{HeldSnapshot, OpenTransaction};
-use pyql_transaction::error::StatementError;
+use pyql_transaction::error::{StatementError, cancelled};
 use pyql_types::id::{SchemaVersion, UserId};
+use tokio_util::sync::CancellationToken;
 
 use super::read::{ClusterReadRequest, ReplicaSearch, UNKNOWN, level_on, snapshot_gone};
 use super::route::{Attempt, Routing};
@@ -59,6 +60,7 @@ impl<'a> WantedSnapshot<'a> {
     pub(crate) async fn hold(
         mut self,
         chosen: Option<ChosenReplica>,
+        cancel: &CancellationToken,
     ) -> Result<HeldSnapshot, StatementError> {
         let cluster = self.cluster;
         self.level = level_on(cluster, chosen, self.level).await?;
@@ -72,11 +74,18 @@ impl<'a> WantedSnapshot<'a> {
             is_drawn: true,
         };
         loop {
-            for Attempt { handle, .. } in routing.route()?.attempts {
+            // Nobody knows yet which tables the snapshot is for, and its reads cannot move later.
+            let mut attempts = routing.route()?.attempts;
+            let locks = cluster.replicas.foreign_locks();
+            attempts.sort_by_cached_key(|own| locks.read_lock(&own.handle, |_| true).is_some());
+            for Attempt { handle, .. } in attempts {
                 match self.open(&handle).await {
                     Ok(held) => return Ok(held),
                     Err(error) => search.record_failure(&handle, error)?,
                 }
+            }
+            if cancel.is_cancelled() {
+                return Err(cancelled().into());
             }
             search
                 .wait_for_next_round("no replica may open a snapshot now")
@@ -114,6 +123,7 @@ impl<'a> WantedSnapshot<'a> {
 pub(crate) async fn snapshot_of(
     transaction: &mut OpenTransaction,
     planned: &Arc<Schema>,
+    cancel: &CancellationToken,
 ) -> Result<Option<HeldSnapshot>, StatementError> {
     if !transaction.isolation().keeps_snapshot() {
         return Ok(None);
@@ -124,7 +134,7 @@ pub(crate) async fn snapshot_of(
         let watch = cluster.locks.watch_from(cluster.replicas.stable());
         let schema = transaction.stored_schema(planned).clone();
         let wanted = WantedSnapshot::new(transaction, ReadLevel::Strong, schema.version);
-        let held = wanted.hold(transaction.chosen_replica()).await?;
+        let held = wanted.hold(transaction.chosen_replica(), cancel).await?;
         transaction.keep_snapshot(held, schema, Some(watch));
     }
     Ok(transaction.snapshot())
@@ -171,8 +181,9 @@ pub async fn export_snapshot(
     transaction: &mut OpenTransaction,
     schema: &Arc<Schema>,
     name: String,
+    cancel: &CancellationToken,
 ) -> Result<(), StatementError> {
-    if snapshot_of(transaction, schema).await?.is_some() {
+    if snapshot_of(transaction, schema, cancel).await?.is_some() {
         return Ok(transaction.export_snapshot(name, None)?);
     }
     let mut other =
@@ -182,7 +193,7 @@ pub async fn export_snapshot(
     }
     other.read_from(transaction.chosen_replica());
     let stored = transaction.stored_schema(schema).clone();
-    snapshot_of(&mut other, &stored).await?;
+    snapshot_of(&mut other, &stored, cancel).await?;
     Ok(transaction.export_snapshot(name, Some(&other))?)
 }
 

@@ -71,8 +71,10 @@ impl TextSorter for ReplicaSorter {
             overlay: None,
             snapshot: None,
             is_guarded: false,
+            may_leave: true,
             holds_locks: false,
             cancel: CancellationToken::new(),
+            lock_timeout: None,
         };
         let deadline = self.cluster.runtime.now() + RETRY_MAX.get();
         while self.cluster.runtime.now() < deadline {

@@ -16,6 +16,7 @@ use pyql_types::Row;
 use pyql_types::id::Index;
 
 use super::executor::WriteExecutor;
+use super::search::Lookup;
 use crate::read;
 
 /// The row that one run of a statement asks for.
@@ -27,13 +28,31 @@ struct WantedRow<'a> {
 }
 
 impl<'a> WriteExecutor<'a> {
-    /// Answers a plain SELECT of a row that the transaction has written or locked.
-    pub(crate) fn select_known_row(&self) -> Result<Option<Vec<Row>>> {
+    /// Answers a plain SELECT of a row that the transaction has written, locked or prefetched.
+    pub(crate) async fn select_known_row(&mut self) -> Result<Option<Vec<Row>>> {
         let Some(wanted) = self.wanted_row() else {
             return Ok(None);
         };
-        let known = self.known_row(wanted.access.table.id, wanted.lock, &wanted.key)?;
+        let mut known = self.known_row(wanted.access.table.id, wanted.lock, &wanted.key)?;
+        if known.is_none() && self.may_select_prefetched() {
+            let table = &wanted.access.table;
+            let rules = self.rules(self.schema.table(table.id).unwrap_or(table))?;
+            self.prefetch_one(|| Lookup::unique(&rules, 0, &wanted.key))
+                .await;
+            known = self.prefetched(wanted.lock).map(|(_, mut rows)| rows.pop());
+        }
         Ok(known.and_then(|row| self.result_for(&wanted, row.as_ref())))
+    }
+
+    /// Whether a query is one of many, and is to see the latest rows.
+    fn may_select_prefetched(&self) -> bool {
+        let transaction = &*self.transaction;
+        let replicas = &transaction.cluster.replicas;
+        // A client must not see the writes of an earlier leader before all replicas have them.
+        self.prefetches
+            && transaction.prefetched().is_some()
+            && !transaction.isolation().keeps_snapshot()
+            && replicas.evaluation_index() <= replicas.stable()
     }
 
     /// Answers the query of an UPDATE or DELETE, which then locks the row in at least this mode.
@@ -125,7 +144,7 @@ impl<'a> WriteExecutor<'a> {
         self.schema.table(access.table.id)?;
         // EXPLAIN ANALYZE measures the query, and in native mode the server computes its expressions.
         if self.context.calling.measured.is_some()
-            || matches!(self.schema.native, NativeMode::On(_)) && !query.is_plain()
+            || matches!(self.schema.native, NativeMode::On(_)) && !query.is_portable()
             || !query.is_within_limit(&self.parameters, &self.context)
         {
             return None;
@@ -179,6 +198,9 @@ impl<'a> WriteExecutor<'a> {
             && locks.is_being_updated(owner, wanted.lock);
         let mark = waits.then(|| locks.mark(owner));
         if waits {
+            // A row that has come with an earlier lock may be outdated.
+            let schema = self.schema.stored().version;
+            locks.take_passed(owner, wanted.lock, schema);
             self.transaction
                 .lock(
                     wanted.lock,
@@ -188,10 +210,16 @@ impl<'a> WriteExecutor<'a> {
                     &self.wait_limits,
                 )
                 .await?;
+            if let Some(row) = locks.take_passed(owner, wanted.lock, schema) {
+                let index = self.transaction.cluster.replicas.evaluation_index();
+                return Ok((index, Some(row)));
+            }
         }
 
         // If the row has been deleted meanwhile, the statement must not keep the lock on its key.
-        let (index, mut rows) = self.stored(lookup, &wanted.key).await?;
+        self.prefetch_one(|| Lookup::unique(&rules, 0, &wanted.key))
+            .await;
+        let (index, mut rows) = self.stored(Some(wanted.lock), lookup, &wanted.key).await?;
         if let Some(mark) = mark
             && rows.is_empty()
         {

@@ -96,15 +96,18 @@ impl WriteExecutor<'_> {
 
     /// Reads a query that calls routines. All rounds read one snapshot, without the routines'
     /// writes.
-    async fn read_in_rounds(
+    pub(super) async fn read_in_rounds(
         &mut self,
         mut request: ClusterReadRequest,
     ) -> Result<(Index, Vec<Row>), StatementError> {
         let cluster = self.transaction.cluster.clone();
+        if Box::pin(self.make_early_calls(&mut request)).await? && !self.calls_in(&request.query) {
+            return read::read_all(&cluster, &request).await;
+        }
         let mut _closer = None;
         if request.snapshot.is_none() {
             let wanted = snapshots::WantedSnapshot::of_query(self.transaction, &request);
-            let held = wanted.hold(None).await?;
+            let held = wanted.hold(None, &request.cancel).await?;
             _closer = Some(SnapshotCloser::new(&cluster, &held));
             request.level = ReadLevel::Evaluate(held.index);
             request.snapshot = Some(held);

@@ -1,7 +1,9 @@
 //! UPDATE and DELETE: a query finds the rows, which are then changed and
 //! returned for RETURNING.
 
+use std::iter::once;
 use std::sync::Arc;
+use std::vec::IntoIter;
 
 use pyql_base::error::Result;
 use pyql_catalog::trigger::Event;
@@ -14,12 +16,14 @@ use pyql_plan::evaluation::Evaluation;
 use pyql_plan::statement::CheckedRow;
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::lock::Mode;
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
 use super::found::{BATCH_BYTES, MatchedKeys, RowBatches};
 use super::scope::WriteScope;
+use super::upcoming::foreseen;
 use super::writing::{UpdateOrDelete, assigned_positions};
 
 impl WriteExecutor<'_> {
@@ -118,7 +122,7 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &UpdateOrDelete<'_>,
         rules: &Arc<Rules>,
-        (index, found): (Index, &mut impl Iterator<Item = (Row, Row)>),
+        (index, found): (Index, &mut IntoIter<(Row, Row)>),
         in_batches: bool,
         done: &mut WriteOutput,
     ) -> EvaluationResult<()> {
@@ -129,13 +133,18 @@ impl WriteExecutor<'_> {
         let read = ReadState::Read(index);
         let is_stepwise = self.is_stepwise(rules);
         // Volatile functions are called for one row after the other.
-        let returned = change
-            .returning
-            .iter()
-            .flat_map(|returning| &returning.expressions);
-        let at_once = change.set.is_some() && { returned }.any(is_volatile);
+        let mut returned = change.returning.iter().flat_map(|list| &list.expressions);
+        let at_once = change.set.is_some() && returned.any(is_volatile);
 
-        for (old, rest) in found {
+        let mut lookahead = Lookahead::default();
+        while let Some(row) = found.next() {
+            if is_stepwise {
+                let upcoming = once(&row).chain(found.as_slice());
+                self.look_ahead(&mut lookahead, upcoming, |this, (old, rest)| {
+                    this.foreseen_change(change, old, rest)
+                });
+            }
+            let (old, rest) = row;
             let mut new = self.updated_row(change, &old, &rest).await?;
 
             // A BEFORE trigger may change the new row, or skip it.
@@ -179,6 +188,7 @@ impl WriteExecutor<'_> {
             }
         }
 
+        drop(lookahead);
         if !is_stepwise {
             self.write_changes(rules, &changes, &set, read).await?;
         }
@@ -194,6 +204,23 @@ impl WriteExecutor<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The values of a row that is about to change, and the new values that are known in advance.
+    pub(super) fn foreseen_change(
+        &self,
+        change: &UpdateOrDelete<'_>,
+        old: &[Value],
+        rest: &[Value],
+    ) -> Row {
+        let scope = WriteScope {
+            relations: &[(change.relation, old)],
+            others: &others(&change.evaluation, rest),
+            parameters: &self.parameters,
+        };
+        let assignments = change.set.unwrap_or_default().iter();
+        let assigned = assignments.map(|(_, value)| foreseen(value, &scope, &self.context));
+        old.iter().chain(rest).cloned().chain(assigned).collect()
     }
 
     pub(super) async fn updated_row(

@@ -2,6 +2,7 @@
 //! belongs there, it is deleted, and inserted into another one.
 
 use std::borrow::Cow;
+use std::iter::once;
 use std::sync::Arc;
 
 use pyql_expression::query::Query;
@@ -9,6 +10,7 @@ use pyql_plan::constraints::Rules;
 use pyql_plan::statement::CheckedRow;
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::lock::Mode;
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
@@ -16,6 +18,7 @@ use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
 use super::found::MatchedKeys;
 use super::target::TargetTable;
 use super::triggers::RowEvent;
+use super::upcoming::batch_at;
 use super::writing::{UpdateOrDelete, assigned_positions};
 
 /// The result of changing one row of a partitioned table.
@@ -54,7 +57,14 @@ impl WriteExecutor<'_> {
         while let rows = found.next().await?
             && !rows.is_empty()
         {
-            for mut row in rows {
+            let mut lookahead = Lookahead::default();
+            let mut rows = rows.into_iter();
+            while let Some(mut row) = rows.next() {
+                let upcoming = once(&row).chain(rows.as_slice());
+                self.look_ahead(&mut lookahead, upcoming, |this, row| {
+                    let (old, rest) = row.split_at(change.table.columns.len());
+                    this.foreseen_change(change, old, rest)
+                });
                 let rest = row.split_off(change.table.columns.len());
                 let source = self.source_of(named, &row)?;
                 let rules = &source.rules;
@@ -92,8 +102,13 @@ impl WriteExecutor<'_> {
         }
 
         // The actions of foreign keys may reach other partitions, so they follow all changes.
-        for (rules, stored) in waiting {
-            self.act_on_changes(&rules, &[stored], 0).await?;
+        for (at, (rules, stored)) in waiting.iter().enumerate() {
+            let batch = batch_at(&waiting, at).iter();
+            let changes = batch.map(|(rules, (old, new))| (rules, old, new.as_ref()));
+            let actions = self.actions_of(changes);
+            self.prefetch_for_actions(actions).await;
+            self.act_on_changes(rules, std::slice::from_ref(stored), 0)
+                .await?;
         }
 
         self.spill_if_large().await?;

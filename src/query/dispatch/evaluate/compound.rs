@@ -14,6 +14,7 @@ use pyql_types::Row;
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
 use super::snapshot::StatementSnapshot;
+use super::upcoming::batch_at;
 use super::writing::WriteStatement;
 
 impl WriteExecutor<'_> {
@@ -53,8 +54,13 @@ impl WriteExecutor<'_> {
         let Some(snapshot) = &mut self.snapshot else {
             return Ok(());
         };
-        for (rules, old, new) in snapshot.take_postponed() {
-            self.act_on_children(&rules, &old, new.as_ref(), 0).await?;
+        let postponed = snapshot.take_postponed();
+        for (at, (rules, old, new)) in postponed.iter().enumerate() {
+            let batch = batch_at(&postponed, at).iter();
+            let actions =
+                self.actions_of(batch.map(|(rules, old, new)| (rules, old, new.as_ref())));
+            self.prefetch_for_actions(actions).await;
+            self.act_on_children(rules, old, new.as_ref(), 0).await?;
         }
         Ok(())
     }

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::schema::PrimaryKey;
 use pyql_plan::constraints::{Rules, UniqueKey, same_keys, same_values};
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::lock::Mode;
@@ -16,6 +15,7 @@ use pyql_types::Row;
 
 use super::executor::{EvaluationResult, WriteExecutor};
 use super::triggers::RowEvent;
+use super::upcoming::{batch_at, is_just_drawn};
 
 /// The maximum depth of nested foreign-key actions.
 const CASCADE_DEPTH_MAX: usize = 100;
@@ -28,7 +28,9 @@ impl WriteExecutor<'_> {
         row: Row,
     ) -> EvaluationResult<Row> {
         self.check_rules(rules, &row).await?;
-        for key in rules.unique_keys(&row)? {
+        let keys = rules.unique_keys(&row)?;
+        self.prefetch_for_insert(rules, &keys, &row).await;
+        for key in keys {
             if rules.unique(&key).deferrable {
                 self.postpone_check(rules, key).await?;
                 continue;
@@ -42,8 +44,7 @@ impl WriteExecutor<'_> {
             } else {
                 &[Mode::Update]
             };
-            // A hidden key has just been drawn from its sequence.
-            let is_new = key.is_primary() && matches!(rules.table.key, PrimaryKey::Hidden { .. });
+            let is_new = is_just_drawn(rules, &key);
             for mode in modes {
                 self.lock_key(rules.table.id, key.lock, *mode, ReadState::Fresh)
                     .await?;
@@ -95,7 +96,9 @@ impl WriteExecutor<'_> {
             let change = (old, new.as_ref());
             gained.push(self.lock_change(rules, change, changes, read_state).await?);
         }
-        for ((old, new), gained) in changes.iter().zip(gained) {
+        for (at, (old, new)) in changes.iter().enumerate() {
+            self.prefetch_unique(rules, batch_at(&gained, at)).await;
+            let gained = std::mem::take(&mut gained[at]);
             self.change_row(rules, old, new.as_ref(), gained).await?;
         }
         for (old, new) in changes {
@@ -127,7 +130,10 @@ impl WriteExecutor<'_> {
             snapshot.note_changed(rules, changes);
             return Ok(());
         }
-        for (old, new) in changes {
+        for (at, (old, new)) in changes.iter().enumerate() {
+            let batch = batch_at(changes, at).iter();
+            let actions = self.actions_of(batch.map(|(old, new)| (rules, old, new.as_ref())));
+            self.prefetch_for_actions(actions).await;
             Box::pin(self.act_on_children(rules, old, new.as_ref(), depth)).await?;
         }
         Ok(())

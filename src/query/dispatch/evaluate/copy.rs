@@ -4,7 +4,9 @@
 //! referenced rows on a replica, and checks unique keys among the copied rows.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
+use std::vec::IntoIter;
 
 use futures::future::BoxFuture;
 use pyql_base::error::Result;
@@ -23,6 +25,7 @@ use pyql_replication::transaction::ReadState;
 use pyql_transaction::deferral::PendingChecks;
 use pyql_transaction::error::{StatementError, cancelled};
 use pyql_transaction::lock::Mode;
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value, row_bytes};
 
@@ -115,7 +118,7 @@ impl WriteExecutor<'_> {
     async fn take_rows(
         &mut self,
         copying: &mut CopyState,
-        sent: &mut impl Iterator<Item = Row>,
+        sent: &mut IntoIter<Row>,
     ) -> Result<(), StatementError> {
         let table = copying.table.clone();
         // The session has locked a partitioned table.
@@ -180,13 +183,18 @@ impl WriteExecutor<'_> {
         was_empty: bool,
     ) -> EvaluationResult<()> {
         let are_new = was_empty && !rules.may_share_keys() || self.are_new(rules, &rows).await?;
-        for (count, row) in rows.into_iter().enumerate() {
+        let mut lookahead = Lookahead::default();
+        let mut rows = rows.into_iter();
+        for count in 0_usize.. {
+            let Some(row) = rows.next() else { break };
             if count.is_multiple_of(4096) && self.wait_limits.cancel.is_cancelled() {
                 return Err(cancelled().into());
             }
             if are_new {
                 self.add_row(rules, row).await?;
             } else {
+                let upcoming = once(&row).chain(rows.as_slice());
+                self.look_ahead(&mut lookahead, upcoming, |_, row| row.clone());
                 self.insert_row(rules, row).await?;
             }
         }
@@ -228,10 +236,13 @@ impl WriteExecutor<'_> {
         &mut self,
         copying: &mut CopyState,
         rules: &Arc<Rules>,
-        sent: &mut impl Iterator<Item = Row>,
+        sent: &mut IntoIter<Row>,
     ) -> EvaluationResult<()> {
         self.begin_statement(rules, &[Event::Insert], &[]).await?;
-        for values in sent {
+        let mut lookahead = Lookahead::default();
+        while let Some(values) = sent.next() {
+            let upcoming = once(&values).chain(sent.as_slice());
+            self.look_ahead(&mut lookahead, upcoming, |_, values| values.clone());
             let row = self
                 .computed(|context, _| copying.complete(values.clone(), context))
                 .await?;
@@ -271,7 +282,7 @@ impl WriteExecutor<'_> {
             let values = values.filter(|value| !value.is_null()).collect();
             let array = Value::Array(Arc::new(Array::one_dimensional(ty, values)));
             let query = lookup_any(&rules.table, position)?;
-            let found = self.committed(&rules.table, &query, &[array]).await?;
+            let found = self.committed(&rules.table, None, &query, &[array]).await?;
             if !found.1.is_empty() {
                 return Ok(false);
             }

@@ -14,6 +14,7 @@ use pyql_types::Value;
 use pyql_types::id::ObjectId;
 
 use super::executor::{EvaluationResult, Interrupted, WriteExecutor};
+use super::upcoming::batch_at;
 
 impl WriteExecutor<'_> {
     pub(super) fn remember(
@@ -22,13 +23,7 @@ impl WriteExecutor<'_> {
         values: Vec<Value>,
         end: ForeignKeySide,
     ) {
-        // Replicas rely on every row having its parent, so the check cannot be left out.
-        let deferred = self.context.calling.is_replica
-            || self
-                .transaction
-                .constraints()
-                .modes()
-                .is_deferred(&reference.key);
+        let deferred = self.is_check_deferred(&reference);
         let check = DeferredCheck::Foreign(ForeignCheck {
             reference,
             values,
@@ -39,6 +34,13 @@ impl WriteExecutor<'_> {
         } else {
             self.pending.push(check)
         }
+    }
+
+    /// Whether a foreign key is checked at the end of the transaction.
+    pub(super) fn is_check_deferred(&self, reference: &Reference) -> bool {
+        let modes = self.transaction.constraints().modes();
+        // Replicas rely on every row having its parent, so the check cannot be left out.
+        self.context.calling.is_replica || modes.is_deferred(&reference.key)
     }
 
     /// Postpones the check of a unique key, which two rows may share until
@@ -100,7 +102,7 @@ impl WriteExecutor<'_> {
             .len();
         let lookup = &check.rules.unique(&check.key).lookup;
         let others = self
-            .committed(table, lookup, check.key.parameters())
+            .committed(table, Some(check.key.lock), lookup, check.key.parameters())
             .await?
             .1
             .len();
@@ -157,12 +159,13 @@ impl WriteExecutor<'_> {
 
     async fn check_all(&mut self, checks: Vec<DeferredCheck>) -> EvaluationResult<()> {
         let mut seen = HashSet::new();
-        for check in checks {
+        for (at, check) in checks.iter().enumerate() {
+            self.prefetch_for_checks(batch_at(&checks, at)).await;
             if !seen.insert(check.name()) {
                 continue;
             }
             // The keys of postponed checks are not locked yet.
-            match &check {
+            match check {
                 DeferredCheck::Foreign(check) if check.end == ForeignKeySide::Child => {
                     self.lock_parent(&check.reference, &check.values).await?;
                 }
@@ -173,14 +176,14 @@ impl WriteExecutor<'_> {
                         .await?;
                 }
             }
-            if self.holds(&check).await? {
+            if self.holds(check).await? {
                 continue;
             }
-            match &check {
+            match check {
                 DeferredCheck::Foreign(check) if check.end == ForeignKeySide::Parent => {
                     Box::pin(self.refuse_children(&check.reference, &check.values)).await?;
                 }
-                _ => return Err(Box::pin(self.broken(&check)).await?.into()),
+                _ => return Err(Box::pin(self.broken(check)).await?.into()),
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::IndexKey;
+use pyql_catalog::schema::{IndexKey, Schema};
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
 
@@ -11,14 +11,18 @@ use super::executor::WriteExecutor;
 use super::online::PassedChecks;
 
 impl WriteExecutor<'_> {
-    /// Fails with 54000 if an existing row needs too large an index entry after these changes.
+    /// Fails with 54000 if an existing row needs too large an index entry after these changes of
+    /// the schema `before`.
     pub(super) async fn check_entries(
         &mut self,
+        before: &Schema,
         changes: &[SchemaChange],
         passed: &PassedChecks,
     ) -> Result<(), StatementError> {
         let mut limited = BTreeMap::new();
-        let unchecked = changes.iter().filter(|change| !passed.has_index_of(change));
+        let unchecked = changes
+            .iter()
+            .filter(|change| !passed.has_index_of(change) && !widens_text(change, before));
         for (id, keys) in unchecked.filter_map(reindexed_keys) {
             if !id.is_temporary()
                 && let Some(table) = self.schema.table(id).cloned()
@@ -40,6 +44,12 @@ impl WriteExecutor<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a change only allows longer texts, which leaves each index entry as it is.
+fn widens_text(change: &SchemaChange, before: &Schema) -> bool {
+    matches!(change, SchemaChange::SetType { ty, .. } if ty.is_string())
+        && change.only_widens(before)
 }
 
 /// Returns the table and the index keys for which a schema change may create new index entries.

@@ -37,7 +37,9 @@ impl WriteExecutor<'_> {
                 return Ok(Some((row, ReadState::Fresh)));
             }
         }
-        let (index, committed) = self.committed(table, &unique.lookup, &key.values).await?;
+        let (index, committed) = self
+            .committed(table, None, &unique.lookup, &key.values)
+            .await?;
         let found = committed.into_iter().find(is_other);
         Ok(found.map(|row| (row, ReadState::Read(index))))
     }

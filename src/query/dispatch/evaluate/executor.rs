@@ -48,6 +48,10 @@ pub struct WriteExecutor<'a> {
     pub(crate) is_guarded: bool,
     /// The number of keys that the statement has looked up on replicas.
     pub(crate) lookups: usize,
+    /// Whether lookups take round trips, and are therefore fetched in sets.
+    pub(crate) prefetches: bool,
+    /// The random UUIDs that were drawn for the row that is being inserted.
+    pub(crate) new_uuids: Vec<Value>,
     /// The foreign keys to be checked when the statement ends.
     pub(crate) pending: PendingChecks,
     /// The snapshot that all parts of the statement read, if they must read the
@@ -133,7 +137,11 @@ impl<'a> WriteExecutor<'a> {
         context: Arc<Context>,
         wait_limits: WaitLimits,
     ) -> WriteExecutor<'a> {
+        // While the data cluster follows a source, rows change without locks.
+        let prefetches =
+            transaction.cluster.replicas.readers().looks_up_externally() && !schema.is_closed();
         WriteExecutor {
+            prefetches,
             transaction,
             schema,
             context,
@@ -144,6 +152,7 @@ impl<'a> WriteExecutor<'a> {
             locking: false,
             is_guarded: true,
             lookups: 0,
+            new_uuids: Vec::new(),
             pending: PendingChecks::default(),
             snapshot: None,
             caller: None,
@@ -196,7 +205,9 @@ impl WriteExecutor<'_> {
         &mut self,
         query: Arc<Query>,
     ) -> Result<ClusterReadRequest, StatementError> {
-        let snapshot = snapshots::snapshot_of(self.transaction, &self.schema).await?;
+        let snapshot =
+            snapshots::snapshot_of(self.transaction, &self.schema, &self.wait_limits.cancel)
+                .await?;
         let schema = self.transaction.read_version(&self.schema, &self.tables)?;
         let (level, snapshot, overlay) = match &self.snapshot {
             Some(snapshot) => {
@@ -221,7 +232,9 @@ impl WriteExecutor<'_> {
             overlay,
             snapshot,
             is_guarded: self.is_guarded,
+            may_leave: self.plan.is_some_and(|plan| !plan.has_system_rows),
             cancel: self.wait_limits.cancel.clone(),
+            lock_timeout: self.wait_limits.lock_timeout,
             holds_locks: self.transaction.holds_locks(),
         }))
     }
@@ -273,7 +286,9 @@ impl WriteExecutor<'_> {
             snapshot: None,
             // These queries are not the plan's, so the caller must allow a pushdown.
             is_guarded: true,
+            may_leave: false,
             cancel: self.wait_limits.cancel.clone(),
+            lock_timeout: self.wait_limits.lock_timeout,
             holds_locks: self.transaction.holds_locks(),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
+use std::iter::once;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
@@ -12,12 +13,14 @@ use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, OutputColumn, Query};
 use pyql_plan::constraints::Rules;
 use pyql_plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource, Statement};
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, row_bytes};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
 use super::found::{BATCH_BYTES, RowBatches};
 use super::triggers::RowEvent;
+use super::upcoming::foreseen;
 use super::writing::assigned_positions;
 
 /// The state of an INSERT while its rows are inserted one after the other.
@@ -61,18 +64,14 @@ impl WriteExecutor<'_> {
         match &insert.source {
             // Without subqueries, no replica has to be asked for the rows.
             InsertSource::Values(rows) if rows.iter().flatten().all(is_evaluable) => {
-                for row in rows {
-                    let row = self
-                        .computed(|context, parameters| {
-                            row_of_values(insert, row, parameters, context)
-                        })
-                        .await?;
-                    self.insert_one(&mut inserting, row).await?;
-                    tokio::task::consume_budget().await;
-                }
+                self.insert_values(&mut inserting, rows).await?;
             }
             InsertSource::Values(rows) => {
-                for row in self.rows_by_query(insert, rows).await? {
+                let mut lookahead = Lookahead::default();
+                let mut rows = self.rows_by_query(insert, rows).await?.into_iter();
+                while let Some(row) = rows.next() {
+                    let upcoming = once(&row).chain(rows.as_slice());
+                    self.look_ahead(&mut lookahead, upcoming, |_, row| row.clone());
                     self.insert_one(&mut inserting, row).await?;
                 }
             }
@@ -106,8 +105,10 @@ impl WriteExecutor<'_> {
                     if results.is_empty() {
                         break;
                     }
-                    for result in results {
-                        self.insert_result(&mut inserting, &result).await?;
+                    let mut lookahead = Lookahead::default();
+                    for (at, result) in results.iter().enumerate() {
+                        self.look_ahead(&mut lookahead, results[at..].iter(), |_, row| row.clone());
+                        self.insert_result(&mut inserting, result).await?;
                     }
                 }
             }
@@ -117,6 +118,29 @@ impl WriteExecutor<'_> {
         self.finish_returning(insert.returning.as_ref(), &mut done)
             .await?;
         Ok(done)
+    }
+
+    /// Computes and inserts the rows of a VALUES list, one after the other.
+    async fn insert_values(
+        &mut self,
+        inserting: &mut InsertState<'_>,
+        rows: &[Vec<Expression>],
+    ) -> EvaluationResult<()> {
+        let insert = inserting.insert;
+        let mut lookahead = Lookahead::default();
+        for (at, row) in rows.iter().enumerate() {
+            self.look_ahead(&mut lookahead, rows[at..].iter(), |this, row| {
+                let value = |value| foreseen(value, &*this.parameters, &this.context);
+                row.iter().map(value).collect()
+            });
+            let values = self
+                .computed(|context, parameters| row_of_values(insert, row, parameters, context))
+                .await?;
+            self.note_new_uuids(row.iter().map(Some), &values);
+            self.insert_one(inserting, values).await?;
+            tokio::task::consume_budget().await;
+        }
+        Ok(())
     }
 
     /// Whether nothing observes the single rows of an INSERT, and nobody else writes to its table.
@@ -208,6 +232,7 @@ impl WriteExecutor<'_> {
         let row = self
             .computed(|context, parameters| row_of_result(source, result, parameters, context))
             .await?;
+        self.note_new_uuids((0..row.len()).map(|at| origin(source, at)), &row);
         self.insert_one(inserting, row).await
     }
 
@@ -327,6 +352,28 @@ impl WriteExecutor<'_> {
         };
         let query = self.inline_locking_subqueries(query).await?;
         Ok(self.rows_of(query).await?.1)
+    }
+}
+
+/// The expression that gives a column its value in each row of an INSERT's query, if there is only one.
+fn origin(source: &InsertSource, column: usize) -> Option<&Expression> {
+    let InsertSource::Query {
+        query,
+        computed,
+        columns,
+        ..
+    } = source
+    else {
+        return None;
+    };
+    let position = match columns.get(column)? {
+        InsertColumn::Default(expression) => return Some(expression),
+        InsertColumn::Result(position) => *position,
+    };
+    match (computed.iter().find(|(at, _)| *at == position), &query.body) {
+        (Some((_, expression)), _) => Some(expression),
+        (None, Body::Select(select)) => select.projection.get(position),
+        (None, _) => None,
     }
 }
 

@@ -198,7 +198,7 @@ impl WriteExecutor<'_> {
                 &derived
             }
         };
-        snapshots::snapshot_of(self.transaction, &self.schema).await?;
+        snapshots::snapshot_of(self.transaction, &self.schema, &self.wait_limits.cancel).await?;
         for key in keys {
             self.lock_table(key.table.id, Mode::RowShare).await?;
             if key.table.includes_partitions() {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_expression::query::Query;
+use pyql_plan::constraints::lookup::needs_server_index;
 use pyql_plan::constraints::{Rules, UniqueKey};
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::error::{StatementError, cancelled};
@@ -18,6 +19,7 @@ use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 
 use super::executor::{EvaluationResult, WriteExecutor};
+use super::search::Lookup;
 use crate::read;
 
 /// The number of a statement's lookups that may be pushed down. Each takes a round trip, so more of
@@ -37,6 +39,8 @@ impl WriteExecutor<'_> {
         if let Some(found) = self.find_by_entry(rules, key)? {
             return Ok(found);
         }
+        self.prefetch_one(|| Lookup::unique(rules, key.position, &key.values))
+            .await;
         let primary = key.is_primary().then_some(&*key.values);
         self.get(
             &rules.table,
@@ -113,6 +117,9 @@ impl WriteExecutor<'_> {
         if let Some(row) = known {
             return Ok(row.map(|row| (row, ReadState::Fresh)));
         }
+        if self.has_new_uuid(values) {
+            return Ok(None);
+        }
         // A foreign key may have other types than the key, which the write set then has not recognized.
         let has_own_types = |key: &[Value]| {
             let mut parts = key.iter().zip(table.key_positions());
@@ -120,9 +127,9 @@ impl WriteExecutor<'_> {
         };
         let (index, mut rows) = if primary.is_some_and(has_own_types) {
             self.transaction.note_search(table.id);
-            self.stored(lookup, values).await?
+            self.stored(Some(lock), lookup, values).await?
         } else {
-            self.committed(table, lookup, values).await?
+            self.committed(table, Some(lock), lookup, values).await?
         };
         Ok(rows.pop().map(|row| (row, ReadState::Read(index))))
     }
@@ -160,14 +167,21 @@ impl WriteExecutor<'_> {
         );
     }
 
-    /// Runs a lookup on the latest committed rows, and returns a log entry that they include.
+    /// Runs a lookup on the latest committed rows, and returns a log entry that they include. `name` is
+    /// the [name](Lookup::name) under which they may have been prefetched.
     pub(super) async fn stored(
         &mut self,
+        name: Option<LockKey>,
         query: &Arc<Query>,
         values: &[Value],
     ) -> Result<(Index, Vec<Row>), StatementError> {
         if self.wait_limits.cancel.is_cancelled() {
             return Err(cancelled().into());
+        }
+        if self.prefetches
+            && let Some(found) = name.and_then(|name| self.prefetched(name))
+        {
+            return Ok(found);
         }
         let cluster = &self.transaction.cluster;
         let schema = self.transaction.stored_schema(&self.schema).version;
@@ -178,7 +192,7 @@ impl WriteExecutor<'_> {
         }
         let mut request = self.with_old_tables(self.read_request_now(query.clone(), values.into()));
         self.lookups += 1;
-        request.is_guarded = self.lookups > PUSHED_LOOKUPS_MAX;
+        request.is_guarded = self.lookups > PUSHED_LOOKUPS_MAX && !needs_server_index(query);
         Box::pin(read::read_all(cluster, &request)).await
     }
 
@@ -193,6 +207,7 @@ impl WriteExecutor<'_> {
     pub(super) async fn committed(
         &mut self,
         table: &Arc<Table>,
+        name: Option<LockKey>,
         query: &Arc<Query>,
         values: &[Value],
     ) -> EvaluationResult<(Index, Vec<Row>)> {
@@ -202,7 +217,7 @@ impl WriteExecutor<'_> {
         if self.transaction.write_set().is_truncated(table.id) {
             return Ok((cluster.replicas.stable(), Vec::new()));
         }
-        let (index, rows) = self.stored(query, values).await?;
+        let (index, rows) = self.stored(name, query, values).await?;
         let rules = self.rules(table)?;
         let mut current = Vec::with_capacity(rows.len());
         for row in rows {

@@ -6,6 +6,7 @@ use pyql_transaction::lock::{Contended, Mode};
 use pyql_types::id::TableId;
 
 use super::executor::{EvaluationResult, WriteExecutor};
+use super::upcoming::batch_at;
 
 /// While another transaction writes to its tables, a large transaction may exceed the usual memory
 /// limit by this factor.
@@ -149,9 +150,11 @@ impl WriteExecutor<'_> {
     /// Removes the checks that are satisfied now. They stay satisfied, because
     /// any change that violates one adds a new check.
     async fn drop_satisfied_checks(&mut self) -> EvaluationResult<()> {
-        for check in self.pending.take() {
-            if !self.holds(&check).await? {
-                self.pending.push(check);
+        let checks = self.pending.take();
+        for (at, check) in checks.iter().enumerate() {
+            self.prefetch_for_checks(batch_at(&checks, at)).await;
+            if !self.holds(check).await? {
+                self.pending.push(check.clone());
             }
         }
         self.pending.note_pruned();

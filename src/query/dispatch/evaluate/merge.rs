@@ -1,6 +1,7 @@
 //! MERGE: a query chooses an action for each row of the source. The rows are then written in the
 //! query's order, each as INSERT, UPDATE or DELETE write theirs.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -9,11 +10,13 @@ use pyql_plan::constraints::Rules;
 use pyql_plan::evaluation::Evaluation;
 use pyql_plan::statement::{CheckedRow, CompoundStep, Merge, Statement};
 use pyql_transaction::lock::Mode;
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
 use super::insert::InsertState;
+use super::upcoming::flattened;
 use super::writing::{UpdateOrDelete, assigned_positions};
 
 enum MergeStep<'a> {
@@ -64,7 +67,12 @@ impl WriteExecutor<'_> {
             if rows.is_empty() {
                 break;
             }
-            for mut row in rows {
+            let mut lookahead = Lookahead::default();
+            let mut rows = rows.into_iter();
+            while let Some(mut row) = rows.next() {
+                let upcoming = once(&row).chain(rows.as_slice());
+                self.look_ahead(&mut lookahead, upcoming, |_, row| flattened(row));
+
                 // The query returns the row of the table, and then the chosen action with its
                 // values.
                 let result = row.split_off(merge.table.columns.len());
@@ -137,7 +145,7 @@ impl WriteExecutor<'_> {
             }
             MergeStep::Change(change) => {
                 self.check_unchanged(rules, &row)?;
-                let one = (index, &mut std::iter::once((row, result)));
+                let one = (index, &mut vec![(row, result)].into_iter());
                 self.change_found(change, rules, one, false, &mut done)
                     .await?;
             }

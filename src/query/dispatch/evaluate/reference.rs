@@ -1,6 +1,7 @@
 //! Foreign keys: locks referenced rows and runs the actions on referencing
 //! rows.
 
+use std::iter::once;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -13,12 +14,14 @@ use pyql_plan::constraints::{Reference, Rules, same_values};
 use pyql_replication::transaction::{ReadState, concurrent_update};
 use pyql_transaction::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
 use pyql_transaction::lock::{LockKey, Mode, PRIMARY_KEY};
+use pyql_transaction::prediction::Lookahead;
 use pyql_transaction::state::KeptRow;
 use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, cast, row_bytes};
 
 use super::executor::{EvaluationResult, WriteExecutor};
+use super::search::{Lookup, Search};
 
 impl WriteExecutor<'_> {
     /// Locks the rows that a row newly references, and schedules the checks
@@ -79,7 +82,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Resolves a foreign key to the table or partition that would store the referenced row.
-    fn stored_reference(
+    pub(super) fn stored_reference(
         &self,
         reference: &Arc<Reference>,
         values: &[Value],
@@ -184,7 +187,7 @@ impl WriteExecutor<'_> {
     /// PostgreSQL, it first waits for a transaction that deletes that row or changes its keys.
     pub(super) async fn refuse_children(
         &mut self,
-        reference: &Reference,
+        reference: &Arc<Reference>,
         values: &[Value],
     ) -> EvaluationResult<()> {
         let table = reference.child.id;
@@ -277,7 +280,13 @@ impl WriteExecutor<'_> {
         let is_stepwise = !rules.triggers.is_empty();
         let mut changes = Vec::with_capacity(children.len());
         let mut growth = 0;
-        for child in children {
+        let mut lookahead = Lookahead::default();
+        let mut children = children.into_iter();
+        while let Some(child) = children.next() {
+            if is_stepwise {
+                let upcoming = once(&child).chain(children.as_slice());
+                self.look_ahead(&mut lookahead, upcoming, |_, child| child.clone());
+            }
             let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
                 (Action::Cascade, Some(gained)) => Some(self.followed(reference, gained, &child)?),
@@ -295,13 +304,7 @@ impl WriteExecutor<'_> {
 
             if let Some(new) = &mut new {
                 self.generate(&rules, Some(&child), new).await?;
-                let table = rules.table.id;
-                let key = reference.key.id;
-                let is_inherited = self.schema.object_lineage(table, key).nth(1).is_some();
-                if is_inherited && !rules.partition_constraint.encloses(new, &self.context)? {
-                    let what = "an action of a foreign key that moves a row to another partition";
-                    return Err(Error::unsupported(what).into());
-                }
+                self.refuse_move(&rules, reference, new)?;
                 self.check_rules(&rules, new).await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&child));
                 self.context.limits.check_collected(growth)?;
@@ -323,6 +326,17 @@ impl WriteExecutor<'_> {
         } else {
             Box::pin(self.act_on_changes(&rules, &changes, depth + 1)).await
         }
+    }
+
+    /// Fails if the action of a partitioned table's foreign key moves a row to another partition.
+    fn refuse_move(&self, rules: &Rules, reference: &Reference, new: &Row) -> Result<()> {
+        let mut lineage = self.schema.object_lineage(rules.table.id, reference.key.id);
+        let is_inherited = lineage.nth(1).is_some();
+        if is_inherited && !rules.partition_constraint.encloses(new, &self.context)? {
+            let what = "an action of a foreign key that moves a row to another partition";
+            return Err(Error::unsupported(what));
+        }
+        Ok(())
     }
 
     /// Returns a referencing row with the new key of its parent.
@@ -392,6 +406,11 @@ impl WriteExecutor<'_> {
         {
             return Ok(true);
         }
+        self.prefetch_one(|| Lookup {
+            search: Search::Parent(reference.clone()),
+            key: key.clone(),
+        })
+        .await;
         let primary = (reference.unique == PRIMARY_KEY).then_some(&*key);
         let parameters = reference.parent_parameters(values);
         let found = self
@@ -411,12 +430,17 @@ impl WriteExecutor<'_> {
 
     pub(super) async fn find_children(
         &mut self,
-        reference: &Reference,
+        reference: &Arc<Reference>,
         values: &[Value],
     ) -> EvaluationResult<(Index, Vec<Row>)> {
         let parameters = reference.child_parameters(values);
+        self.prefetch_one(|| Lookup::children(reference, values))
+            .await;
+        let name = self
+            .prefetches
+            .then(|| Lookup::children(reference, values).name());
         let (index, mut rows) = self
-            .committed(&reference.child, &reference.children, &parameters)
+            .committed(&reference.child, name, &reference.children, &parameters)
             .await?;
         let write_set = self.transaction.write_set();
         let child = reference.child.id;

@@ -42,6 +42,8 @@ impl WriteExecutor<'_> {
             self.lock_schema().await?;
         }
 
+        let statement = &*Box::pin(self.with_stable_defaults(statement)).await?;
+
         // What a source or a mirror cannot follow is refused before any table is locked.
         Box::pin(self.keep_sources_closed(statement)).await?;
         Box::pin(self.check_external_replicas(statement)).await?;
@@ -73,6 +75,7 @@ impl WriteExecutor<'_> {
         }
 
         self.restart(&statement.restarts);
+        let before = self.schema.clone();
         for change in &statement.changes {
             if !is_online {
                 Box::pin(self.build_ahead(change)).await?;
@@ -96,7 +99,7 @@ impl WriteExecutor<'_> {
             }
             self.check_rows(check).await?;
         }
-        Box::pin(self.check_entries(&statement.changes, &passed)).await?;
+        Box::pin(self.check_entries(&before, &statement.changes, &passed)).await?;
 
         // REFRESH MATERIALIZED VIEW and CREATE TABLE AS write their rows when the table has its
         // final form.

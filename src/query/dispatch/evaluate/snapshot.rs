@@ -15,6 +15,7 @@ use pyql_replication::transaction::{HeldSnapshot, OpenTransaction, SnapshotClose
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
 use pyql_types::{Row, encode};
+use tokio_util::sync::CancellationToken;
 
 use crate::snapshots;
 
@@ -47,14 +48,15 @@ impl StatementSnapshot {
         transaction: &mut OpenTransaction,
         schema: &Arc<Schema>,
         tables: &[TableId],
+        cancel: &CancellationToken,
     ) -> Result<StatementSnapshot, StatementError> {
-        let (held, closer) = match snapshots::snapshot_of(transaction, schema).await? {
+        let (held, closer) = match snapshots::snapshot_of(transaction, schema, cancel).await? {
             Some(held) => (held, None),
             None => {
                 let version = transaction.read_version(schema, tables)?;
                 let level = ReadLevel::Evaluate(transaction.cluster.replicas.evaluation_index());
                 let wanted = snapshots::WantedSnapshot::new(transaction, level, version);
-                let held = wanted.hold(None).await?;
+                let held = wanted.hold(None, cancel).await?;
                 let closer = SnapshotCloser::new(&transaction.cluster, &held);
                 (held, Some(closer))
             }

@@ -324,13 +324,15 @@ impl WriteExecutor<'_> {
                 keys.into_iter().flatten().collect(),
             )));
             let found = self
-                .committed(table, &lookup_any(table, position)?, &[keys])
+                .committed(table, None, &lookup_any(table, position)?, &[keys])
                 .await;
             return Ok(found.map_err(Interrupted::into_refused)?.1);
         }
         let mut rows = Vec::with_capacity(keys.len());
         for key in keys {
-            let found = self.committed(table, &rules.uniques[0].lookup, &key).await;
+            let found = self
+                .committed(table, None, &rules.uniques[0].lookup, &key)
+                .await;
             rows.extend(found.map_err(Interrupted::into_refused)?.1);
         }
         Ok(rows)
@@ -344,7 +346,7 @@ impl WriteExecutor<'_> {
         values: &[Value],
     ) -> Result<Vec<Row>, StatementError> {
         let stored = self
-            .committed(table, &lookup(table, positions)?, values)
+            .committed(table, None, &lookup(table, positions)?, values)
             .await;
         let (_, mut rows) = stored.map_err(Interrupted::into_refused)?;
         rows.extend(
@@ -358,7 +360,7 @@ impl WriteExecutor<'_> {
     /// Returns the rows that reference these values by a foreign key.
     pub async fn referencing_rows(
         &mut self,
-        reference: &Reference,
+        reference: &Arc<Reference>,
         values: &[Value],
     ) -> Result<Vec<Row>, StatementError> {
         let found = self.find_children(reference, values).await;
@@ -383,7 +385,7 @@ impl WriteExecutor<'_> {
 
     /// Opens the snapshot of a REPEATABLE READ transaction.
     pub async fn open_snapshot(&mut self) -> Result<(), StatementError> {
-        crate::snapshots::snapshot_of(self.transaction, &self.schema)
+        crate::snapshots::snapshot_of(self.transaction, &self.schema, &self.wait_limits.cancel)
             .await
             .map(drop)
     }

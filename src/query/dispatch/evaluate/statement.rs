@@ -65,15 +65,15 @@ impl WriteExecutor<'_> {
     ) -> EvaluationResult<WriteOutput> {
         // The snapshot is taken before the statement waits for locks: it must
         // not show later changes.
-        snapshots::snapshot_of(self.transaction, &self.schema).await?;
+        snapshots::snapshot_of(self.transaction, &self.schema, &self.wait_limits.cancel).await?;
         // Other writers keep changing the rows. Locking them out lets the statement finish.
-        let mode = if attempt >= ATTEMPTS_BEFORE_TABLE {
-            Mode::ForUpdate
-        } else {
-            Mode::Intent
-        };
+        let locks_out = attempt >= ATTEMPTS_BEFORE_TABLE;
         for table in writing.tables()? {
-            self.lock_table(table, mode).await?;
+            if locks_out {
+                self.lock_table(table, Mode::ForUpdate).await?;
+            }
+            // Its release also tells other transactions that the table has been written.
+            self.lock_table(table, Mode::Intent).await?;
             if self.transaction.draft().changes().is_empty() {
                 let cluster = &self.transaction.cluster;
                 // The table may have been altered while the statement waited for its lock.
@@ -86,8 +86,15 @@ impl WriteExecutor<'_> {
         let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
         if writing.needs_snapshot() {
             self.load_for_queries(&self.tables.clone()).await?;
-            self.snapshot =
-                Some(StatementSnapshot::take(self.transaction, &self.schema, &self.tables).await?);
+            self.snapshot = Some(
+                StatementSnapshot::take(
+                    self.transaction,
+                    &self.schema,
+                    &self.tables,
+                    &self.wait_limits.cancel,
+                )
+                .await?,
+            );
         }
         let done = self.work(writing).await?;
         self.act_on_postponed().await?;

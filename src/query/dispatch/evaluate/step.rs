@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Reservation, watchdog};
-use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{ForeignKey, Schema, Table};
+use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_endpoint::ReadLevel;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_plan::constraints::Rules;
@@ -32,7 +32,7 @@ use pyql_transaction::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::temporary::change_bytes;
 use pyql_types::id::{ColumnId, TableId};
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Value, row_bytes};
 
 use super::executor::{Interrupted, WriteExecutor};
 use super::existing::contains_nulls;
@@ -40,6 +40,9 @@ use super::found::RowBatches;
 use super::queries::all_rows;
 use crate::read::{self, ClusterReadRequest};
 use crate::snapshots;
+
+/// The memory that a source's writer takes for rows that it fills at once, in multiples of their size.
+const FILL_COPIES: usize = 12;
 
 impl WriteExecutor<'_> {
     /// Applies one schema change in the transaction, and fills the column that
@@ -329,7 +332,9 @@ impl WriteExecutor<'_> {
     /// Returns the rows of a table as the replicas have them.
     async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<RowBatches, StatementError> {
         let cluster = self.transaction.cluster.clone();
-        let snapshot = snapshots::snapshot_of(self.transaction, &self.schema).await?;
+        let snapshot =
+            snapshots::snapshot_of(self.transaction, &self.schema, &self.wait_limits.cancel)
+                .await?;
         let level = match &snapshot {
             Some(held) => ReadLevel::Evaluate(held.index),
             None => ReadLevel::Evaluate(cluster.replicas.evaluation_index()),
@@ -343,13 +348,28 @@ impl WriteExecutor<'_> {
             replica: None,
             overlay: None,
             is_guarded: self.is_guarded,
+            may_leave: false,
             holds_locks: self.transaction.holds_locks(),
             snapshot,
             cancel: self.wait_limits.cancel.clone(),
+            lock_timeout: self.wait_limits.lock_timeout,
         };
         Ok(RowBatches::in_batches(
             read::read(&cluster, &request).await?,
         ))
+    }
+    /// The size of the rows in which replicas can fill a new column. A MySQL or SQLite source cannot tell
+    /// the rows of a table without a key apart, so its writer needs all of them at once.
+    fn fill_bytes_max(&self, table: &Table, position: usize) -> usize {
+        let adopter = self.schema.adopter(table.id.0);
+        let source = adopter.and_then(|own| self.transaction.cluster.replicas.source_in(own));
+        let needs_all = table.primary_key().is_none()
+            && table.columns[position].generated.is_none()
+            && source.is_some_and(|own| own.endpoint.engine() != EngineKind::Postgres);
+        match watchdog::process_bytes() {
+            Some(memory) if needs_all => memory / FILL_COPIES,
+            _ => usize::MAX,
+        }
     }
 
     /// Fills a new column whose values differ between rows.
@@ -366,6 +386,7 @@ impl WriteExecutor<'_> {
         self.context = Arc::new(self.context.over(&self.schema));
         let position = table.position(fill.column).unwrap_or_default();
         let mut last: Option<Row> = None;
+        let mut room = self.fill_bytes_max(&table, position);
 
         loop {
             let rows = self
@@ -376,6 +397,10 @@ impl WriteExecutor<'_> {
                 return Ok(());
             };
             last = Some(end.clone());
+            let bytes = rows.iter().map(|row| row_bytes(row)).sum();
+            room = room
+                .checked_sub(bytes)
+                .ok_or_else(|| too_large_to_fill(&table))?;
 
             // Rows in memory come in one batch, and spilled or temporary rows in several.
             let at_once = self.transaction.write_set_mut().bulk().is_none() && !id.is_temporary();
@@ -424,4 +449,14 @@ fn convert_rows(mut rows: Vec<Row>, conversions: &[Arc<TableConversion>]) -> Res
 fn has_pending_events(verb: &str, table: &str) -> Error {
     let message = format!("cannot {verb} \"{table}\" because it has pending trigger events");
     Error::new(SqlState::OBJECT_IN_USE, message)
+}
+
+fn too_large_to_fill(table: &Table) -> Error {
+    let message = format!(
+        "table \"{}\" has no primary key, and is too large to get a new value in each row",
+        table.name
+    );
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+        .detail("A MySQL or SQLite source needs all rows of such a table in pyql's memory at once.")
+        .hint("Raise --memory, or copy the rows into a new table with INSERT ... SELECT.")
 }

@@ -5,6 +5,7 @@
 //! only ever get rows.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -20,6 +21,7 @@ use pyql_plan::constraints::Rules;
 use pyql_plan::constraints::triggers::EnabledTrigger;
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::lock::{LockKey, Mode};
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::encode::row_hash;
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value, cast, row_bytes};
@@ -27,6 +29,7 @@ use pyql_types::{Array, Row, Type, Value, cast, row_bytes};
 use super::executor::{EvaluationResult, WriteExecutor};
 use super::fired::QueuedTrigger;
 use super::scope::WriteScope;
+use super::upcoming::flattened;
 
 /// The change of one row for triggers. An insert has no old row, and a delete no new one.
 #[derive(Clone, Copy)]
@@ -232,7 +235,15 @@ impl WriteExecutor<'_> {
         let fired = std::mem::take(&mut self.fired);
         let mut tables = BTreeMap::new();
         let mut transitions = fired.transitions;
-        for due in fired.rows.into_iter().chain(fired.statements) {
+        let mut lookahead = Lookahead::default();
+        let mut queue = fired.rows;
+        queue.extend(fired.statements);
+        let mut queue = queue.into_iter();
+        while let Some(due) = queue.next() {
+            let upcoming = once(&due).chain(queue.as_slice());
+            self.look_ahead(&mut lookahead, upcoming, |_, due| {
+                flattened([&due.old, &due.new])
+            });
             let armed = due.armed.clone();
             let mut named = Vec::new();
             let key = (armed.table.id, due.event);

@@ -47,6 +47,7 @@ impl WriteExecutor<'_> {
         let target = self.conflict_target(rules, conflict)?;
         let target = target.as_deref();
         check_arbiters(rules, target, conflict)?;
+        self.prefetch_for_insert(rules, &keys, &row).await;
 
         // The arbiters are searched first, since a conflict on one of them is no error.
         let arbiters = keys.iter();

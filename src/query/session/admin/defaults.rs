@@ -1,7 +1,7 @@
 //! ALTER DATABASE and ALTER ROLE with SET or RESET.
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::defaults::{DefaultChange, DefaultScope};
+use pyql_catalog::defaults::{DefaultChange, DefaultScope, MAX_MIRROR_DELAY};
 use pyql_manager::resolve_name;
 use pyql_parser::admin::NewDefault;
 use pyql_raft::command::{CatalogCommand, Condition};
@@ -9,7 +9,7 @@ use pyql_raft::command::{CatalogCommand, Condition};
 use super::Administration;
 use crate::settings::definitions::find;
 use crate::settings::variables::{
-    AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables,
+    AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables, only_for_database,
 };
 
 /// The settings that belong to one transaction, or depend on the privileges of the user.
@@ -28,8 +28,8 @@ const WITHOUT_DEFAULT: [&str; 8] = [
 pub fn checked_default(name: &str, value: &str) -> Result<DefaultChange> {
     let name = usual_name(name);
     refuse_without_default(&name)?;
-    SessionVariables::default().set(&name, Some(value))?;
-    Ok(DefaultChange::Set(name, value.to_owned()))
+    let value = SessionVariables::default().default_value(&name, value)?;
+    Ok(DefaultChange::Set(name, value))
 }
 
 /// Checks a default that comes from a source, and returns the usual spelling of its name. Fails for the
@@ -107,11 +107,10 @@ impl Administration<'_> {
                     NewDefault::Values(values) => SessionVariables::joined(&name, values)?,
                     _ => self.env.settings.variables().get(&name)?,
                 };
-                self.env
-                    .settings
-                    .variables()
-                    .clone()
-                    .set(&name, Some(&value))?;
+                if name == MAX_MIRROR_DELAY && (of.cluster.is_none() || of.user.is_some()) {
+                    return Err(only_for_database());
+                }
+                let value = self.env.settings.variables().default_value(&name, &value)?;
                 DefaultChange::Set(name, value)
             }
         };

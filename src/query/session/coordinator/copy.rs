@@ -82,6 +82,7 @@ impl Session {
             };
             let inserted = inserted.await;
             self.env.control.limits().set_deadline(None);
+            self.end_prefetching();
             self.copying = Some(copying);
             inserted.inspect_err(|_| self.env.fail())
         })
@@ -109,6 +110,7 @@ impl Session {
                 session.with_executor(end).await
             };
             ended.await.inspect_err(|_| self.env.fail())?;
+            self.end_prefetching();
             let has_temporary = self.env.database.has_temporary();
             self.request.record_copy(copying.rows, has_temporary);
             Ok(copying.rows)

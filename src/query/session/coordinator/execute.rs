@@ -84,6 +84,7 @@ impl Session {
             let cluster = self.env.database.cluster().clone();
             Box::pin(cluster.log_moved_sequences()).await;
         }
+        self.end_prefetching();
         self.env.time_transaction();
         self.env.calls.end_client_statement();
         self.activity

@@ -29,6 +29,7 @@ use pyql_dispatch::CopyState;
 use pyql_manager::GroupServices;
 use pyql_plan::Plan;
 use pyql_transaction::notifications::Inbox;
+use pyql_transaction::prediction::Lookahead;
 use pyql_types::Type;
 use pyql_types::settings::Settings;
 use pyql_types::signal::Notification;
@@ -121,6 +122,28 @@ impl Session {
         if had_drawn {
             let cluster = self.env.database.cluster().clone();
             Box::pin(cluster.log_moved_sequences()).await;
+        }
+    }
+
+    /// Whether a transaction is open whose lookups take round trips to an external replica.
+    pub fn prefetches(&self) -> bool {
+        let transaction = self.env.block.transaction();
+        transaction.is_some_and(|open| open.cluster.replicas.readers().looks_up_externally())
+    }
+
+    /// Lets the open transaction predict its lookups from the parameters of pipelined statements.
+    pub fn expect_parameters(&mut self, parameters: &Lookahead) {
+        if let Some(transaction) = self.env.block.transaction_mut()
+            && !parameters.is_empty()
+        {
+            transaction.prefetched_mut().predictor.follow(parameters);
+        }
+    }
+
+    /// Drops the rows that the open transaction has prefetched, unless a pipeline goes on.
+    pub fn end_prefetching(&mut self) {
+        if let Some(transaction) = self.env.block.transaction_mut() {
+            transaction.end_prefetching();
         }
     }
 

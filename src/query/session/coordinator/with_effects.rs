@@ -141,10 +141,16 @@ pub(super) async fn apply_effects(
             SessionEffect::Export(name) => {
                 env.enter_transaction();
                 let schema = env.schema()?;
+                let cancel = env.control.token();
                 let transaction = env.block.transaction_mut();
                 let transaction = transaction
                     .ok_or_else(|| Error::unsupported("pg_export_snapshot() at this place"))?;
-                let exported = Box::pin(pyql_dispatch::export_snapshot(transaction, &schema, name));
+                let exported = Box::pin(pyql_dispatch::export_snapshot(
+                    transaction,
+                    &schema,
+                    name,
+                    &cancel,
+                ));
                 exported.await.map_err(|error| error.into_error())?;
             }
             SessionEffect::NotOwned(lock) => {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use pyql_catalog::defaults::MAX_MIRROR_DELAY;
 use pyql_expression::function::SERVER_VERSION;
 
 use super::definition::{
@@ -225,6 +226,12 @@ static DEFINITIONS: &[SettingDefinition] = &[
         "strong",
         SettingKind::Words(&["strong", "quorum", "session", "any"]),
         "Consistency level of reads.",
+    ),
+    definition(
+        MAX_MIRROR_DELAY,
+        "0",
+        TIME,
+        "Takes a mirror out of sync while it keeps delaying writes for longer than this; 0 disables it. Only ALTER DATABASE sets it.",
     ),
     definition(
         "pyql.replica",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{KIB, Limits, NodeLimits};
 use pyql_catalog::collation::Definition;
+use pyql_catalog::defaults::MAX_MIRROR_DELAY;
 use pyql_catalog::{User, UserKind};
 use pyql_expression::context::Variables;
 use pyql_parser::command::Isolation;
@@ -41,6 +42,12 @@ pub(crate) const LOG_STATEMENT: &str = "log_statement";
 
 /// The settings that only admins may change.
 pub(crate) const OF_ADMINS: [&str; 3] = ["temp_file_limit", SLOW_STATEMENT, LOG_STATEMENT];
+
+/// The error for [`MAX_MIRROR_DELAY`] in a session or for a role.
+pub(crate) fn only_for_database() -> Error {
+    let message = format!("parameter \"{MAX_MIRROR_DELAY}\" can only be set for a whole database");
+    Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message).hint("Use ALTER DATABASE with SET.")
+}
 
 /// Setting values by name. The map is copied on write, since most sessions would have four equal
 /// copies.
@@ -79,8 +86,8 @@ impl SessionVariables {
     /// nobody from connecting.
     pub(crate) fn start_defaults<'a>(&mut self, all: impl Iterator<Item = &'a (String, String)>) {
         for (name, value) in all {
-            if name == LOG_STATEMENT {
-                // An admin has set it, and it also holds for users who may not.
+            if name == LOG_STATEMENT || name == MAX_MIRROR_DELAY {
+                // It also holds for the sessions that may not set it.
                 self.fix(name, &value.to_ascii_lowercase());
                 continue;
             }
@@ -174,6 +181,9 @@ impl SessionVariables {
         if definition.is_read_only() {
             return Err(unchangeable(definition));
         }
+        if definition.name == MAX_MIRROR_DELAY && value.is_some() {
+            return Err(only_for_database());
+        }
         if OF_ADMINS.contains(&definition.name) && !self.flag("is_superuser") {
             let message = format!("permission denied to set parameter \"{}\"", definition.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
@@ -195,6 +205,19 @@ impl SessionVariables {
             }
         }
         Ok(())
+    }
+
+    /// Checks a default, and returns the value to store.
+    pub(crate) fn default_value(&self, name: &str, value: &str) -> Result<String> {
+        match find(name) {
+            Some(definition) if definition.name == MAX_MIRROR_DELAY => {
+                normalise(definition, value, &self.settings())
+            }
+            _ => self
+                .clone()
+                .set(name, Some(value))
+                .map(|()| value.to_owned()),
+        }
     }
 
     /// Joins the values of a SET statement into the text that
