@@ -34,8 +34,8 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
     let mut staged = None;
     loop {
         let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
-        let consent = match call {
-            JobCall::Finish(consent) => Some(consent),
+        let approval = match call {
+            JobCall::Finish(approval) => Some(approval),
             JobCall::Check => None,
             // The last part may come twice.
             JobCall::Write(_) | JobCall::Read(_) => {
@@ -51,8 +51,8 @@ pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Resu
             None => complete(job, restore, &stage).await?,
         };
         drop(hold.take());
-        match load(job, restore, staged.insert(ready), consent.as_ref()).await {
-            Ok(()) if consent.is_none() => {}
+        match load(job, restore, staged.insert(ready), approval.as_ref()).await {
+            Ok(()) if approval.is_none() => {}
             Ok(()) => return Ok(()),
             Err(error) => job.update(|progress| progress.failure = Some(JobFailure::from(&error))),
         }

@@ -11,7 +11,6 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
 use pyql_catalog::User;
-use pyql_catalog::consent::Consent;
 use pyql_endpoint::CopyProgress;
 use pyql_manager::GroupServices;
 use pyql_types::id::UserId;
@@ -20,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::DefaultCheck;
-use super::message::{ExistingDatabase, JobFailure, JobProgress, JobRequest, JobStatus, NO_JOB};
+use super::message::{
+    Approval, ExistingDatabase, JobFailure, JobProgress, JobRequest, JobStatus, NO_JOB,
+};
 use super::privileges::RestoreTarget;
 
 /// A job that waits for its client ends after this time.
@@ -40,8 +41,8 @@ pub enum JobCall {
     Write(Vec<u8>),
     /// Begins the checks of a restore that has all parts, which end with [`JobProgress::findings`].
     Check,
-    /// Begins to load a restore that has all parts. A database with a source needs the consent.
-    Finish(Consent),
+    /// Begins to load a restore that has all parts. A database with a source needs the approval.
+    Finish(Approval),
 }
 
 pub(super) type Reply = oneshot::Sender<Result<Vec<u8>>>;
@@ -92,6 +93,7 @@ impl Job {
             failure: None,
             notes: Vec::new(),
             findings: Vec::new(),
+            replaced_at: None,
             overwrites: overwritten(services, user, &request),
         };
         let job = Job {

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_binder::constant_context;
 use pyql_catalog::collation::Definition;
-use pyql_catalog::consent::Consent;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
@@ -26,7 +25,7 @@ use super::check::rules_of;
 use super::chunks::ChunkWriter;
 use super::format::Definitions;
 use super::job::{Job, no_job};
-use super::message::Restore;
+use super::message::{Approval, Restore};
 use super::privileges::{RestoreTarget, access_notes, with_own_roles};
 use super::renumber::Renumbering;
 use super::row_source::RowSource;
@@ -68,12 +67,12 @@ impl StagedRestore {
 }
 
 /// Loads the contents into the data cluster that is to have them. A new one gets its name last.
-/// Without a `consent` it only makes the checks of a restore [in place](in_place).
+/// Without an `approval` it only makes the checks of a restore [in place](in_place).
 pub(super) async fn load(
     job: &Job,
     restore: &Restore,
     staged: &StagedRestore,
-    consent: Option<&Consent>,
+    approval: Option<&Approval>,
 ) -> Result<()> {
     let services = &job.services;
     let catalog = services.catalog();
@@ -96,13 +95,13 @@ pub(super) async fn load(
             job,
             restore: (restore, &target),
             staged,
-            consent,
+            approval,
         };
         notes.extend(Box::pin(request.run(cluster, schema)).await?);
         job.update(|progress| progress.notes = notes);
         return Ok(());
     }
-    if consent.is_none() {
+    if approval.is_none() {
         return Ok(());
     }
     notes.extend(violations::relax(&mut schema, &staged.violations));

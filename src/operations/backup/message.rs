@@ -6,7 +6,7 @@ use pyql_catalog::{Catalog, Cluster};
 use pyql_macros::Msgpack;
 use pyql_manager::GroupServices;
 use pyql_manager::clones::CloneOrder;
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, Index};
 use serde::{Deserialize, Serialize};
 
 use super::in_place::is_empty;
@@ -14,6 +14,19 @@ use super::point_in_time::Occurrence;
 
 /// The SQLSTATE of the error for a job that the leader does not have, or no longer has.
 pub const NO_JOB: SqlState = SqlState::UNDEFINED_FILE;
+
+/// The name of the finding that PostgreSQL will run code from a backup.
+pub const RUNS_CODE: &str = "code";
+
+/// The body of the request that lets a restore change a source.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, pyql_macros::Msgpack)]
+#[serde(deny_unknown_fields)]
+pub struct Approval {
+    /// The names of the findings that the owner accepts.
+    pub accepted: Vec<String>,
+    /// The log index of the backup that has saved the present state, unless an archive saves it.
+    pub saved: Option<Index>,
+}
 
 /// The body of the request that starts a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
@@ -76,6 +89,9 @@ pub struct JobProgress {
     /// What the owner must accept before a restore changes a source.
     #[serde(default)]
     pub findings: Vec<Finding>,
+    /// The last moment before a restore in place, when writers were waiting for it.
+    #[serde(default)]
+    pub replaced_at: Option<i64>,
     /// The database that a restore overwrites.
     pub overwrites: Option<ExistingDatabase>,
 }

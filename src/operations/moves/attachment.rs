@@ -40,8 +40,8 @@ const NOT_GIVEN_BACK: &str =
     "the database was not given back yet: stop its agent, and run `pyql release --force --db URL`";
 
 /// The advice after a hand-over whose outcome is unknown.
-const FINISH: &str =
-    "If the database still refuses writes, stop its agent, and run `pyql release --force --db URL`";
+const FINISH: &str = "If the database still refuses writes, stop its agent, and run `pyql release --force --db URL`. \
+     To go on with pyql instead, run `pyql move reopen`";
 
 /// What the removal of a source has to report.
 pub(crate) struct Detached {
@@ -77,13 +77,6 @@ pub(crate) fn handed_over(database: uuid::Uuid, location: String) -> Source {
         carried: Carried::default(),
         share: Share::default(),
     }
-}
-
-/// The notice for a hand-over that is undone, although its database may have been released.
-fn reopened(location: &str) -> String {
-    format!(
-        "warning: pyql accepts writes again. If {location} accepts writes too, the two differ from now on: use only one"
-    )
 }
 
 /// Fails with 0A000 if a report rules out the import.
@@ -238,9 +231,6 @@ impl Migration {
                 "the source was not in sync, so it may lack writes of the data cluster".to_owned(),
             );
         }
-        if source.phase == Phase::HandedOver && !closes {
-            notices.push(reopened(&source.location));
-        }
         let is_current = has_counters
             || source.phase == Phase::Serving
                 && source.share.arrival.is_none()
@@ -373,16 +363,33 @@ impl Migration {
             .describe()
             .await
             .map_err(|fault| Error::unavailable(fault.to_string()))?;
+        let rehearsed = self.site.cluster.definition()?.last_write;
         let losses = self.losses_of(&mirror).await?;
         refuse_unaccepted("a hand-over", &consent.missing(losses.findings.clone()))?;
         self.check_hand_over(database)?;
+        let closed = handed_over(database, described.location);
+        let mirrors = [&mirror];
+        let mut later = self.close_for(closed, &mirrors, rehearsed, consent).await?;
+        let losses = later.pop().unwrap_or(losses);
         let mut notes: Vec<_> = losses.lines().cloned().collect();
         let catalog = self.site.cluster.log.node.catalog();
         notes.extend(catalog.only_in_pyql(definition.id, &definition.schema, None, |_| false));
-        let source = handed_over(database, described.location);
-        self.set_source(Some(source)).await?;
         self.end_release().await?;
         Ok(notes)
+    }
+
+    /// Lets a data cluster accept writes again after a hand-over or a release, whatever their outcome was.
+    pub(crate) async fn reopen(&mut self) -> Result<Vec<String>> {
+        let source = self.site.schema()?.source.clone();
+        let Some(source) = source.filter(|source| source.phase == Phase::HandedOver) else {
+            return Err(Failure::refused("the database was not handed over"));
+        };
+        let mut notices = self.detach(false).await?.into_notices();
+        notices.push(format!(
+            "warning: pyql accepts writes again. If {} accepts writes too, the two differ from now on: use only one",
+            source.location
+        ));
+        Ok(notices)
     }
 
     /// Returns the mirror in a database, unless it cannot take over now.

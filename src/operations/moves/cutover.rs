@@ -40,6 +40,10 @@ const CLOSED_MAX: Duration = Duration::from_secs(15);
 const APPLIED_MAX: Duration = Duration::from_secs(10);
 const APPLIED_POLL: Duration = Duration::from_millis(2);
 
+/// The timeout for opening the source as a replica, and the time from which a failed call has timed out.
+const OPENING_MAX: Duration = Duration::from_secs(120);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
 /// Fails if a report rules out a cutover, or has findings that the owner's order does not accept.
 pub(crate) fn check_consent(report: &Report, consent: &Consent) -> Result<()> {
     refuse_cutover(report, &consent.missing(report.findings()))
@@ -333,11 +337,19 @@ impl Migration {
             .await?;
         // Writes will wait for the replica, and opening it takes longer than they may.
         let handle = self.handle()?;
-        handle
-            .endpoint
-            .position()
-            .await
-            .map_err(|fault| SourceError::Failed(fault.to_string()))?;
+        let runtime = &cluster.runtime;
+        let deadline = runtime.now() + OPENING_MAX;
+        loop {
+            let asked = runtime.now();
+            let Err(fault) = handle.endpoint.position().await else {
+                break;
+            };
+            // The agent goes on opening a distant database after the call has timed out.
+            let has_timed_out = fault.is_unreachable() && runtime.now().since(asked) >= TIMEOUT_MIN;
+            if !has_timed_out || runtime.now() >= deadline {
+                return Err(SourceError::Failed(fault.to_string()).into());
+            }
+        }
         Ok(cluster
             .replicas
             .in_sync_set()

@@ -21,7 +21,6 @@ use pyql_engine::source::message::{
     SourceError, SourceRequest, Suspension, SwitchStep, direct_writes_mark, is_reimport,
 };
 use pyql_introspection::definitions::{Definitions, Importance};
-use pyql_replication::replica::RowCheck;
 use pyql_types::id::{Index, TableId};
 
 use crate::arrival::keep_order;
@@ -129,23 +128,6 @@ impl Migration {
         Ok(stable.max(self.site.inherited))
     }
 
-    /// Has the other replicas copied, after their differing rows are saved.
-    fn outdate_other_replicas(&self) -> Result<()> {
-        let own = self.handle()?.id;
-        let replicas = &self.site.cluster.replicas;
-        for other in replicas
-            .handles()
-            .into_iter()
-            .filter(|handle| handle.id != own)
-        {
-            other.update(|status| {
-                (status.must_copy, status.save_differences) = (true, true);
-                status.row_check = RowCheck::Due;
-            });
-        }
-        Ok(())
-    }
-
     /// Suspends and resumes the source. Also returns the definitions that it had in between.
     async fn examine_suspended<'a>(
         &self,
@@ -169,7 +151,14 @@ impl Migration {
             .health
             .may_refuse_inherited
             .fetch_or(named.is_some(), Ordering::Relaxed);
-        self.outdate_other_replicas()?;
+        if !replicas
+            .in_sync_set()
+            .outdate_others(self.handle()?.id)
+            .await
+        {
+            let reason = "another replica has taken the source's place".to_owned();
+            return Err(SourceError::Busy(reason).into());
+        }
         let is_stale = |table: &&Arc<Table>| {
             suspension.altered.contains(&table.id)
                 || names.iter().any(|name| table.flat_name() == name.as_str())

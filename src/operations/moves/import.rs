@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Phase, Source};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SourceRequest, SwitchStep};
@@ -222,6 +223,14 @@ impl Migration {
         definitions: &Definitions,
     ) -> Result<ImportTransaction> {
         let number = work.source.number;
+        let automatic = work.source.automatic;
+        let copies_nothing = automatic.is_some_and(|options| options.copies_nothing);
+        // Behind the fence, only the rows that change from now on are then written. In SQLite, this
+        // would compete with the application for the file's only write lock.
+        if copies_nothing && agent.0.engine() != EngineKind::Sqlite {
+            self.show_activity(Some("numbering the rows of tables without a key"));
+            agent.number_keyless(number, work.schema()).await?;
+        }
         self.show_activity(Some("closing the guard"));
         agent
             .switch(number, SwitchStep::InstallFence(work.schema()))
@@ -234,11 +243,7 @@ impl Migration {
             has_position: false,
         };
         let snapshot = agent.snapshot(request).await?;
-        if work
-            .source
-            .automatic
-            .is_some_and(|options| options.copies_nothing)
-        {
+        if copies_nothing {
             work.progress.last_key = agent
                 .number_keyless(number, work.schema())
                 .await?

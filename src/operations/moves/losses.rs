@@ -6,16 +6,19 @@
 use std::time::Duration;
 
 use pyql_catalog::collation::Definition;
-use pyql_catalog::consent::SET_ASIDE;
+use pyql_catalog::consent::{Consent, SET_ASIDE};
 use pyql_catalog::generated::{assigning_routine, repeats_primary_key};
 use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Column, Schema, Table};
+use pyql_catalog::source::Source;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_engine::release::Losses;
 use pyql_expression::function::large_object;
+use pyql_types::id::Index;
 
 use crate::agent::Agent;
+use crate::cutover::refuse_unaccepted;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 
@@ -59,6 +62,40 @@ impl Migration {
         // The caller checks the state again.
         let _ = cluster.runtime.timeout(CATCH_UP_MAX, caught_up).await;
         Ok(losses)
+    }
+
+    /// Closes a data cluster without a source for writes. `rehearsed` was its last write before the mirrors
+    /// told their losses. A later write can add to those, so the mirrors are then asked again, and their
+    /// losses are returned. Opens the data cluster again if `consent` does not cover them.
+    pub(crate) async fn close_for(
+        &self,
+        closed: Source,
+        mirrors: &[&Replica],
+        rehearsed: Index,
+        consent: &Consent,
+    ) -> Result<Vec<Losses>> {
+        let cluster = &self.site.cluster;
+        let applied = *cluster.log.applied().borrow();
+        let was_idle = cluster.definition()?.last_write == rehearsed;
+        self.set_source(Some(closed)).await?;
+        if was_idle && cluster.definition()?.last_write.0 == applied.0 + 1 {
+            return Ok(Vec::new());
+        }
+        let checked = async {
+            let mut all = Vec::new();
+            for mirror in mirrors {
+                let losses = self.losses_of(mirror).await?;
+                let unaccepted = consent.missing(losses.findings.clone());
+                refuse_unaccepted("after the latest writes, the release", &unaccepted)?;
+                all.push(losses);
+            }
+            Ok(all)
+        };
+        let checked: Result<_> = checked.await;
+        if checked.is_err() {
+            self.set_source(None).await?;
+        }
+        checked
     }
 }
 

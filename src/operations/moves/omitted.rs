@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_catalog::ReplicaState;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{OmittedColumn, Phase, Source};
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
@@ -165,7 +166,15 @@ impl Migration {
         // The locks of these tables keep their writers away from now on.
         let snapshot = match followed {
             Some(snapshot) => snapshot,
-            None => open(false).await?,
+            None => {
+                // While the locks were awaited, a write may have gone on without the source.
+                let source = self.site.source()?;
+                if self.replica_state(&source)? != Some(ReplicaState::InSync) {
+                    let reason = "nothing was changed, because the source has just fallen out of sync. Repeat the command";
+                    return Err(SourceError::Busy(reason.to_owned()).into());
+                }
+                open(false).await?
+            }
         };
         for table in tables {
             work.statements.executor().truncate(&[table]).await?;

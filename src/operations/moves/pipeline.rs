@@ -110,7 +110,7 @@ impl Pipeline {
         self.bytes = 0;
         let mut applied = async move {
             let no_locks = HeldLocks::Point(Vec::new());
-            submit(&cluster, no_locks, request, cluster.tasks.token()).await?;
+            submit(&cluster, no_locks, request, cluster.tasks.token(), None).await?;
             Ok(())
         }
         .boxed();

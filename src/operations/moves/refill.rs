@@ -17,6 +17,7 @@ impl Migration {
             number: self.site.source()?.number,
             write_to: self.manager.joins.write_location()?,
             is_commanded,
+            logged: self.site.cluster.definition()?.source_definitions.clone(),
         });
         match self.handle()?.endpoint.ask_source(request).await {
             Ok(SourceAnswer::Refilling(notes)) => Ok(Some(notes)),

@@ -5,11 +5,13 @@
 
 use std::time::Duration;
 
-use pyql_catalog::source::Phase;
+use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{ClusterState, Replica, ReplicaState};
+use pyql_engine::release::Losses;
 use pyql_engine::source::message::SourceRequest;
 use pyql_manager::admin::CatalogAdmin;
 use pyql_manager::source::ReleaseOptions;
+use pyql_types::id::Index;
 
 use crate::agent::Agent;
 use crate::attachment::{CONVERSION_MAX, RELEASE_MAX, handed_over};
@@ -34,6 +36,13 @@ struct Leaving {
 }
 
 impl Leaving {
+    fn notes(&self, losses: &Losses) -> Vec<String> {
+        let lines = losses.lines();
+        lines
+            .map(|line| format!("in {}, {line}", self.name))
+            .collect()
+    }
+
     /// The time for which a release waits for the database.
     fn release_max(&self) -> Duration {
         if self.is_reached {
@@ -65,6 +74,7 @@ impl Migration {
                  To keep a read-only copy instead, run `pyql replicas enable-embedded` first"
             )));
         }
+        let rehearsed = definition.last_write;
         let mut notes = self.left_behind(&definition, &all, options).await?;
         if options.is_dry_run {
             notes.extend(
@@ -78,7 +88,9 @@ impl Migration {
         match phase {
             None => {
                 let closed = handed_over(first.replica.endpoint, first.name.clone());
-                self.set_source(Some(closed)).await?;
+                let mut later = self.close_all(closed, &all, rehearsed, options).await?;
+                later.retain(|line| !notes.contains(line));
+                notes.extend(later);
             }
             Some(Phase::Serving) => {
                 self.site
@@ -114,6 +126,24 @@ impl Migration {
                 .map(|leaving| format!("{} was released", leaving.name)),
         );
         Ok(notes)
+    }
+
+    /// Closes a data cluster that has only mirrors. Returns their losses, if they had to be asked again.
+    async fn close_all(
+        &self,
+        closed: Source,
+        all: &[Leaving],
+        rehearsed: Index,
+        options: &ReleaseOptions,
+    ) -> Result<Vec<String>> {
+        // With `--force`, a mirror need not be able to rehearse.
+        let asked = if options.force { &[] } else { all };
+        let mirrors: Vec<_> = asked.iter().map(|leaving| &leaving.replica).collect();
+        let later = self.close_for(closed, &mirrors, rehearsed, &options.consent);
+        let pairs = asked.iter().zip(later.await?);
+        Ok(pairs
+            .flat_map(|(leaving, losses)| leaving.notes(&losses))
+            .collect())
     }
 
     /// Fails if an agent does not answer, since its database could not be released.
@@ -221,7 +251,7 @@ impl Migration {
             } else {
                 losses::known_losses(schema, replica.engine)
             };
-            notes.extend(losses.lines().map(|line| format!("in {name}, {line}")));
+            notes.extend(leaving.notes(&losses));
             if source.is_none() {
                 unaccepted.extend(options.consent.missing(losses.findings));
             }

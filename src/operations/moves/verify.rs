@@ -13,7 +13,9 @@ use pyql_catalog::source::{Phase, Source, Verification, VerifiedTable};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
 use pyql_introspection::definitions::{Definitions, Object};
+use pyql_manager::joining::known_replica;
 use pyql_parser::command::Isolation;
+use pyql_replication::replica_choice::ChosenReplica;
 use pyql_source::compare;
 use pyql_types::Row;
 use pyql_types::digest::Digest;
@@ -49,6 +51,8 @@ pub(crate) struct Comparison {
     translations: Vec<Arc<Table>>,
     /// Fails if definitions were changed directly in the source.
     drift: Result<()>,
+    /// Whether no other replica is in sync, so that both snapshots are of the source.
+    is_alone: bool,
     runtime: Runtime,
 }
 
@@ -57,6 +61,7 @@ pub(crate) struct Compared {
     tables: Verification,
     views: ViewResults,
     drift: Result<()>,
+    is_alone: bool,
 }
 
 impl Compared {
@@ -71,6 +76,10 @@ impl Compared {
     pub(crate) fn verdict(&self, sets_aside: bool) -> Result<Vec<String>> {
         let mut notices = vec![verdict(&self.tables)?];
         self.drift.clone()?;
+        if self.is_alone {
+            let text = "the source's rows can be read, but no other replica is in sync to compare them with";
+            notices = vec![text.to_owned()];
+        }
         notices.extend(self.views.verdict(sets_aside)?);
         Ok(notices)
     }
@@ -110,6 +119,7 @@ impl Migration {
         let time = cluster.runtime.unix_micros();
         let mut left_out = BTreeSet::new();
         let mut drift = Ok(());
+        let mut is_alone = false;
         let (source, statements) = match (self.site.source()?.phase, self.known.clone()) {
             (Phase::Following, Some(known)) => {
                 let schema = self.site.schema()?;
@@ -122,36 +132,20 @@ impl Migration {
                     })
                     .await?;
                 self.follow_until(&source.position).await?;
-                (source, self.cluster_snapshot().await?)
+                (source, self.cluster_snapshot(None).await?)
             }
             (Phase::Serving, _) => {
                 self.await_sync().await?;
                 drift = agent.check_drift().await;
-                let opened = cluster.runtime.timeout(PAUSE_MAX, async {
-                    let _paused = cluster.sequencer.pause().await;
-                    while cluster.replicas.end_of_writes().is_none() {
-                        cluster.runtime.sleep(APPLIED_POLL).await;
-                    }
-                    // A source that is behind would differ. One that is quarantined is to be examined.
-                    let state = self.replica_state(&*self.site.source()?)?;
-                    if !matches!(
-                        state,
-                        Some(ReplicaState::InSync | ReplicaState::Quarantined)
-                    ) {
-                        return Err(
-                            SourceError::Busy("the source is catching up".to_owned()).into()
-                        );
-                    }
-                    let request = SnapshotRequest {
-                        schema: self.site.adopted()?,
-                        fingerprint: None,
-                        has_position: false,
-                    };
-                    try_join(agent.snapshot(request), self.cluster_snapshot()).await
-                });
-                opened.await.map_err(|_| {
-                    SourceError::Busy("the snapshots were not opened in time".to_owned())
-                })??
+                // Without embedded replicas, the source could answer for the data cluster too.
+                let needs_other = cluster.replicas.readers().looks_up_externally();
+                let other = if needs_other {
+                    self.other_replica()?
+                } else {
+                    None
+                };
+                is_alone = needs_other && other.is_none();
+                self.snapshots_between_writes(other).await?
             }
             _ => {
                 return Err(Failure::refused(
@@ -170,12 +164,62 @@ impl Migration {
             translations: translated_views(&adopted, &own, agent.0.engine()),
             state: own,
             drift,
+            is_alone,
             runtime: cluster.runtime.clone(),
         })
     }
 
-    async fn cluster_snapshot(&self) -> Result<Statements> {
+    /// Opens a snapshot of a source that is a replica, and one with the same transactions on `other`, or
+    /// else on any replica.
+    async fn snapshots_between_writes(
+        &self,
+        other: Option<ChosenReplica>,
+    ) -> Result<(Snapshot, Statements)> {
+        let cluster = &self.site.cluster;
+        let agent = self.agent()?;
+        let opened = cluster.runtime.timeout(PAUSE_MAX, async {
+            let _paused = cluster.sequencer.pause().await;
+            while cluster.replicas.end_of_writes().is_none() {
+                cluster.runtime.sleep(APPLIED_POLL).await;
+            }
+            // A source that is behind would differ. One that is quarantined is to be examined.
+            let state = self.replica_state(&*self.site.source()?)?;
+            if !matches!(
+                state,
+                Some(ReplicaState::InSync | ReplicaState::Quarantined)
+            ) {
+                return Err(SourceError::Busy("the source is catching up".to_owned()).into());
+            }
+            let request = SnapshotRequest {
+                schema: self.site.adopted()?,
+                fingerprint: None,
+                has_position: false,
+            };
+            try_join(agent.snapshot(request), self.cluster_snapshot(other)).await
+        });
+        opened
+            .await
+            .map_err(|_| SourceError::Busy("the snapshots were not opened in time".to_owned()))?
+    }
+
+    /// The replica with the highest weight that is in sync, and is not this source.
+    fn other_replica(&self) -> Result<Option<ChosenReplica>> {
+        let definition = self.site.cluster.definition()?;
+        let own = known_replica(&definition, self.site.source()?.database).map(|own| own.id);
+        let others = definition.in_sync().filter(|other| Some(other.id) != own);
+        let best = others.max_by_key(|other| other.weight);
+        Ok(best.map(|other| ChosenReplica::Id(other.id)))
+    }
+
+    async fn cluster_snapshot(&self, replica: Option<ChosenReplica>) -> Result<Statements> {
+        // A cache shows only the changes in the log, and not what else has happened to a database.
+        for handle in self.site.cluster.replicas.handles_in_sync() {
+            if let Some(agent) = handle.endpoint.agent() {
+                agent.forget_fetched_rows().await;
+            }
+        }
         let mut statements = Statements::with(&self.site, Isolation::RepeatableRead)?;
+        statements.transaction.read_from(replica);
         statements.executor().open_snapshot().await?;
         Ok(statements)
     }
@@ -211,6 +255,7 @@ impl Comparison {
             tables,
             views,
             drift: self.drift,
+            is_alone: self.is_alone,
         })
     }
 

@@ -29,7 +29,7 @@ use pyql_types::ty::Defined;
 
 use crate::changes::{after_rows, before_rows};
 use crate::format::{DAMAGED, damaged};
-use types::{check_name, check_user_type, expect};
+use types::{check_name, check_user_type, ends_in_comment, expect, is_word};
 
 /// The exclusive upper bound for the ids of stored objects.
 pub(super) const IDS_END: u32 = 1 << 28;
@@ -62,6 +62,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     tables::check(&schema)?;
     check_storable(&schema, schema.tables.keys().copied())?;
     check_routines(&schema)?;
+    check_options(&schema)?;
     check_privileges(&schema)?;
     check_view_order(&schema)?;
     let schema = Arc::new(with_resolved_names(schema)?);
@@ -85,13 +86,33 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
 fn with_resolved_names(schema: Schema) -> Result<Schema> {
     let schema = Arc::new(schema);
     let context = constant_context(&schema);
-    schema.try_map_sql(&|sql, kind| match kind {
-        SqlKind::Expression(table) => {
-            resolve::expression(&stored::text(sql, table, &schema), table, &context)
-        }
-        SqlKind::Statement => resolve::statement(&stored::text(sql, None, &schema), &context),
-        SqlKind::Query => resolve::query(&stored::text(sql, None, &schema), &context),
+    schema.try_map_sql(&|sql, kind| {
+        let table = match kind {
+            SqlKind::Expression(table) => table,
+            SqlKind::Statement | SqlKind::Query => None,
+        };
+        let resolve = |text: &str| match kind {
+            SqlKind::Expression(_) => resolve::expression(text, table, &context),
+            SqlKind::Statement => resolve::statement(text, &context),
+            SqlKind::Query => resolve::query(text, &context),
+        };
+        let text = stored::text(sql, table, &schema);
+        let is_open = ends_in_comment(&text, resolve);
+        expect(!is_open, "an expression", "ends in a comment")?;
+        resolve(&text)
     })
+}
+
+/// Fails unless the names of options are words. The statements for PostgreSQL do not quote them.
+fn check_options(schema: &Schema) -> Result<()> {
+    let of_views = schema.views.values().flat_map(|view| &view.options);
+    let others = schema.properties.values().flat_map(|own| &own.parameters);
+    let mut all = of_views.chain(others);
+    expect(
+        all.all(|option| is_word(&option.0)),
+        "an option",
+        "has an invalid name",
+    )
 }
 
 /// The ids of all objects.

@@ -10,7 +10,7 @@ use pyql_types::id::ColumnId;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
 
-use super::types::{check_name, expect, is_valid};
+use super::types::{check_name, expect, is_valid, is_word};
 
 /// The maximum number of columns of a view, and so of a table with its hidden key.
 const COLUMNS_MAX: usize = 1664;
@@ -34,6 +34,11 @@ pub(super) fn check(schema: &Schema) -> Result<()> {
                 is_index_of(index, table, schema),
                 &index.name,
                 "has unknown columns",
+            )?;
+            expect(
+                has_plain_operators(index),
+                &index.name,
+                "has an invalid operator",
             )?;
         }
         for key in &table.foreign_keys {
@@ -137,6 +142,19 @@ fn is_index_of(index: &Index, table: &Table, schema: &Schema) -> bool {
             IndexKey::Column(id) => has_all(table, &[*id]),
             IndexKey::Expression(_, ty) => is_valid(ty, schema),
         })
+}
+
+/// Whether the operators of an index and their classes can be part of a statement without quotes.
+fn has_plain_operators(index: &Index) -> bool {
+    let is_symbol = |symbol: &String| {
+        symbol
+            .bytes()
+            .all(|byte| b"+-*/<>=~!@#%^&|?".contains(&byte))
+            && !symbol.contains("--")
+            && !symbol.contains("/*")
+    };
+    let mut classes = index.options.classes.iter().flatten();
+    index.options.operators.iter().all(is_symbol) && classes.all(|class| is_word(&class.name))
 }
 
 fn is_sequence(sequence: &Sequence, schema: &Schema) -> bool {

@@ -31,6 +31,17 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     expect(is_valid, "an object", "has an invalid name")
 }
 
+/// Whether a name can be part of a statement without quotes.
+pub(super) fn is_word(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.".contains(&byte);
+    !name.is_empty() && name.bytes().all(is_plain)
+}
+
+/// Whether a text would hide what follows it in a statement, up to a line break in some later string.
+pub(super) fn ends_in_comment<T>(text: &str, parse: impl Fn(&str) -> Result<T>) -> bool {
+    text.contains("--") && parse(&format!("{text} )")).is_ok()
+}
+
 pub(super) fn check_user_type(ty: &UserType, schema: &Schema) -> Result<()> {
     expect(
         ty.ty().oid() == ty.id().0 && is_small_enough(&ty.ty()) && is_valid(&ty.ty(), schema),
@@ -109,5 +120,6 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
             is_same && range.own_range() == Some(range) && is_valid(range, schema)
         }
     };
-    is_well_formed && parse_type(&defined.stored_name).is_ok()
+    let name = &defined.stored_name;
+    is_well_formed && parse_type(name).is_ok() && !ends_in_comment(name, parse_type)
 }

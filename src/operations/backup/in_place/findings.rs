@@ -1,47 +1,44 @@
 //! Tells the owner what a restore in place destroys.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashSet};
+use std::convert::Infallible;
 
-use pyql_catalog::EngineKind;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::is_generated;
+use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::source::Source;
+use pyql_catalog::stored_sql::StoredSql;
+use pyql_catalog::{Catalog, EngineKind};
+use pyql_expression::function::string::quote_literal;
+use pyql_types::name::joined;
 
 use super::is_empty;
 use super::matching::{Matching, table_like};
+use super::rows::Gain;
+use crate::message::RUNS_CODE;
 
-/// A backup has the values that pyql serves, and not how SQLite has stored them.
-const REWRITTEN_IN_SQLITE: &str = ". A restored row gets a new rowid unless it has an integer key, and a column with mixed values gets one storage class. \
-    Rebuild your full-text indexes afterwards";
-
-/// Returns what needs the owner's consent.
-pub(super) fn list(matching: &Matching, source: &Source) -> Vec<Finding> {
+/// Returns what the two schemas show to need the owner's consent.
+pub(super) fn list(matching: &Matching) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !is_empty(&matching.present) {
-        let mut text = format!(
-            "all later writes are undone in {} and in its mirrors",
-            source.location
-        );
-        if matching.engine == EngineKind::Sqlite {
-            text += REWRITTEN_IN_SQLITE;
-        }
+        let sources = joined(matching.old.sources().map(|source| source.location.clone()));
+        let text = format!("all later writes are undone in {sources} and in the mirrors");
         findings.push(Finding::new("overwrite", "", text));
     }
     for (kind, name) in &named_objects(&matching.present) - &named_objects(&matching.wanted) {
-        let mut text = format!("{kind} {name} is dropped, because the backup does not have it");
-        let mut tables = matching.present.tables.values();
-        if let Some(table) = tables.find(|table| table.flat_name() == name) {
-            text += &format!(". It loses {}", only_in_source(matching, table));
-        }
+        let text = format!("{kind} {name} is dropped, because the backup does not have it");
         findings.push(Finding::new("drop", &name, text));
     }
     let wanted = &matching.wanted;
     let tables = wanted.tables.values();
     for new in tables.filter(|new| !matching.keeps(new.id) && !wanted.views.contains_key(&new.id)) {
         let name = new.flat_name();
-        if let Some(old) = table_like(&matching.present, new) {
-            findings.push(Finding::new("recreate", &name, recreation(matching, old)));
+        if table_like(&matching.present, new).is_some() {
+            let text = format!(
+                "table {name} has another definition now, so it is dropped and created again. It loses the settings that the backup lacks, such as a tablespace"
+            );
+            findings.push(Finding::new("recreate", &name, text));
         }
         let original = wanted.originals.get(&new.id);
         let has_original = original.is_some_and(|original| original.engine == matching.engine);
@@ -55,28 +52,68 @@ pub(super) fn list(matching: &Matching, source: &Source) -> Vec<Finding> {
     findings
 }
 
-fn recreation(matching: &Matching, old: &Table) -> String {
-    format!(
-        "table {} has another definition now, so it is dropped and created again. It loses {}",
-        old.flat_name(),
-        only_in_source(matching, old)
-    )
+/// The finding for a backup with code that the database does not have now. PostgreSQL runs functions,
+/// checks and materialized views with the privileges of whoever loads the rows.
+pub(super) fn code(matching: &Matching) -> Option<Finding> {
+    let Matching {
+        present, wanted, ..
+    } = matching;
+    let mut routines = wanted.routines.iter();
+    let mut types = wanted.types.iter();
+    // An unknown type names an extension to create.
+    let has_code = routines.any(|(id, own)| present.routines.get(id) != Some(own))
+        || types.any(|(id, own)| own.ty().is_opaque() && present.types.get(id) != Some(own))
+        || !expressions(wanted).is_subset(&expressions(present));
+    let text = "the backup has functions, views or expressions that the database lacks now, and PostgreSQL runs them with all privileges of the agent's user. \
+        Checksums do not prove who has written a backup, so accept this only if nobody else could change it";
+    has_code.then(|| Finding::new(RUNS_CODE, "", text.to_owned()))
 }
 
-/// Describes what goes with a table, and does not come back from a backup.
-fn only_in_source(matching: &Matching, old: &Table) -> String {
-    let mut text = "what the backup lacks, such as the source's own grants".to_owned();
-    if matching.engine == EngineKind::Postgres {
-        text += ", its place in publications, and the indexes and triggers that were not imported";
-    }
-    // The triggers that MySQL has set aside come back for the table of that name.
-    let original = matching.old.originals.get(&old.id);
-    if let Some(original) = original.filter(|own| own.engine == EngineKind::Sqlite) {
-        for trigger in &original.lacking_triggers {
-            text += &format!(", and trigger {trigger}");
+/// The expressions and queries of a schema, apart from the defaults of serial columns.
+fn expressions(schema: &Schema) -> HashSet<StoredSql> {
+    let all = RefCell::new(HashSet::new());
+    let Ok(_) = schema.try_map_sql(&|sql, _| {
+        if sql.serial_sequence().is_none() {
+            all.borrow_mut().insert(sql.clone());
         }
+        Ok::<_, Infallible>(sql.clone())
+    });
+    all.into_inner()
+}
+
+/// What a SQLite file cannot get back of the rows of a table, each with the gain from which it matters.
+/// A backup has the values that pyql serves, and not how SQLite has stored each.
+pub(super) fn inexact_storage(matching: &Matching, table: &Table) -> Vec<(Gain, Finding)> {
+    let name = table.flat_name();
+    let finding = |text| Finding::new("storage", &name, text);
+    let original = matching.wanted.originals.get(&table.id);
+    let Some(original) = original.filter(|own| own.engine == EngineKind::Sqlite) else {
+        let text = format!(
+            "the backup does not say how SQLite has stored table {name}, so its restored rows may get other storage classes, spellings and rowids"
+        );
+        // A new table has the finding `translate`.
+        let kept = matching
+            .keeps(table.id)
+            .then(|| (Gain::Values, finding(text)));
+        return kept.into_iter().collect();
+    };
+    let mut found = Vec::new();
+    let storage = &original.storage;
+    if !storage.mixed_columns.is_empty() {
+        let text = format!(
+            "the restored values in column {} of table {name} all get one storage class and spelling, and may have had several. \
+             For example, an untyped 1 becomes '1', and a blob among texts becomes a text",
+            storage.mixed_columns.join(" and ")
+        );
+        found.push((Gain::Values, finding(text)));
     }
-    text
+    if storage.has_separate_rowids {
+        let text = format!(
+            "the rows that come back to table {name} get new rowids, because it has no INTEGER PRIMARY KEY"
+        );
+        found.push((Gain::Rows, finding(text)));
+    }
+    found
 }
 
 /// The kinds and the names of the objects that a user has created.
@@ -118,11 +155,13 @@ fn named_objects(schema: &Schema) -> BTreeSet<(&'static str, String)> {
     all
 }
 
-/// Names the objects that come back in pyql, but not in a MySQL or SQLite source.
-pub(super) fn notes(matching: &Matching) -> Vec<String> {
-    let views = matching.wanted.view_headings().filter(|view| {
-        matching.engine != EngineKind::Postgres && table_like(&matching.present, view).is_none()
-    });
+/// Names what comes back in pyql, but not in the source.
+pub(super) fn notes(matching: &Matching, catalog: &Catalog) -> Vec<String> {
+    if matching.engine == EngineKind::Postgres {
+        return unmapped_roles(matching, catalog);
+    }
+    let views = matching.wanted.view_headings();
+    let views = views.filter(|view| table_like(&matching.present, view).is_none());
     let note = |view: &Table| {
         format!(
             "view {} is restored in pyql only. Create it in the source after a release",
@@ -130,4 +169,25 @@ pub(super) fn notes(matching: &Matching) -> Vec<String> {
         )
     };
     views.map(|view| note(view)).collect()
+}
+
+fn unmapped_roles(matching: &Matching, catalog: &Catalog) -> Vec<String> {
+    let is_mapped = |id| {
+        matching
+            .old
+            .sources()
+            .any(|own| own.role_name(id).is_some())
+    };
+    let names = matching.wanted.named_roles().filter_map(|role| match role {
+        Role::User(id) if !is_mapped(id) => Some(&catalog.users.get(&id)?.name),
+        _ => None,
+    });
+    let note = |name: &String| {
+        format!(
+            "the source lacks the grants, policies and ownerships of role \"{name}\" until it has such a role, and an admin runs CALL pyql.map_role({})",
+            quote_literal(name)
+        )
+    };
+    let names: BTreeSet<_> = names.collect();
+    names.into_iter().map(note).collect()
 }

@@ -182,8 +182,13 @@ impl Matching {
     /// would get only the translation of an index or a check, but their own text with a new table.
     fn edits_in_place(&self, old: &Table, new: &Table, part: ObjectId) -> bool {
         let mut keys = old.foreign_keys.iter().chain(&new.foreign_keys);
+        let mut indexes = old.indexes.iter();
+        let only_drops_index = indexes.any(|index| index.id == part && !index.constraint)
+            && parts(new).all(|own| own.0 != part);
         !self.present.partitioning.contains_key(&old.id)
-            && (self.engine == EngineKind::Postgres || keys.any(|key| key.id == part))
+            && (self.engine == EngineKind::Postgres
+                || self.engine == EngineKind::Sqlite && only_drops_index
+                || keys.any(|key| key.id == part))
     }
 }
 

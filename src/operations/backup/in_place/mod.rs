@@ -11,25 +11,28 @@ mod order;
 mod rows;
 mod steps;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::consent::{Consent, flags_for};
-use pyql_catalog::schema::Schema;
+use pyql_catalog::consent::{Consent, Finding, flags_for};
+use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
-use pyql_engine::source::message::{SourceError, SourceRequest};
+use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::originals;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_sqlite::violations::Violation;
+use pyql_types::id::TableId;
 
 use self::matching::Matching;
+use self::rows::{Comparison, Gain};
 use super::check::checked;
 use super::job::Job;
 use super::load::{StagedRestore, declared_locale, growth, lagging_notes, sequence_values};
-use super::message::Restore;
+use super::message::{Approval, Restore};
 use super::privileges::RestoreTarget;
 use super::transaction::{Content, RestoreTransaction, changed_meanwhile};
 use super::violations;
@@ -43,7 +46,7 @@ pub(super) struct Request<'a> {
     pub(super) restore: (&'a Restore, &'a RestoreTarget),
     pub(super) staged: &'a StagedRestore,
     /// `None` if only the checks are made.
-    pub(super) consent: Option<&'a Consent>,
+    pub(super) approval: Option<&'a Approval>,
 }
 
 /// Whether a restore into a schema can destroy nothing.
@@ -80,31 +83,29 @@ impl Request<'_> {
             Ok((matching, steps))
         });
         let (matching, mut steps) = planned.await?;
-        if steps.iter().any(|changes| !changes.is_empty()) {
-            check_may_define(&cluster, &matching, &handle)?;
-            mark(&mut steps, &source, engine);
-            ask_replicas(&cluster, &old, &handle, steps.concat()).await?;
-        } else {
-            // An entry without any change would only be new to the replicas.
-            steps[0].push(SchemaChange::Source(Some(source.clone())));
-        }
+        let mut found =
+            Box::pin(prepare(&cluster, &matching, &mut steps, (&source, &handle))).await?;
         let growth = growth(job, &cluster, self.staged).await?;
-        notes.extend(findings::notes(&matching));
-        let found = findings::list(&matching, &source);
-        job.update(|progress| progress.findings.clone_from(&found));
-        let Some(consent) = self.consent else {
+        notes.extend(findings::notes(&matching, &job.services.catalog()));
+        let inexact = inexact_storage(&cluster, &matching);
+        let Some(approval) = self.approval else {
+            if !inexact.is_empty() {
+                let comparison = Comparison::open(self, &cluster, &matching).await?;
+                found.extend(applying(&comparison, inexact).await?);
+            }
+            job.update(|progress| progress.findings = found);
             return Ok(notes);
         };
-        let missing = consent.missing(found);
-        if !missing.is_empty() {
-            let message = "a restore of a database with a source needs your consent";
-            let hint = format!("To accept what it changes, add: {}", flags_for(&missing));
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint));
-        }
+        require(approval, found)?;
 
+        // Only now is it certain which rows the restore overwrites.
         transaction.lock_tables().await?;
+        let now = cluster.log.node.clock.now();
+        require(approval, unsaved_writes(&cluster, approval)?)?;
+        let comparison = Comparison::open(self, &cluster, &matching).await?;
+        require(approval, applying(&comparison, inexact).await?)?;
         let mut chunks = transaction.begin_chunks();
-        let changed = Box::pin(rows::log(self, &cluster, &matching, &mut chunks)).await;
+        let changed = Box::pin(comparison.log(&mut chunks)).await;
         let filled = changed.as_ref().map(drop).map_err(Error::clone);
         let chunks = transaction.end_chunks(chunks, filled, Some(self.restore));
         let chunks = chunks.await?;
@@ -118,6 +119,7 @@ impl Request<'_> {
             sequence_values: sequence_values(&self.staged.definitions, &matching.ids),
         };
         transaction.commit(content).await?;
+        job.update(|progress| progress.replaced_at = Some(now));
         tracing::info!(
             database = cluster.log.database(),
             "restored in place, with the source"
@@ -164,6 +166,128 @@ impl Request<'_> {
     }
 }
 
+/// Fails unless the owner has accepted the findings.
+fn require(approval: &Approval, findings: Vec<Finding>) -> Result<()> {
+    let missing = Consent::new(approval.accepted.clone(), false).missing(findings);
+    let Some(first) = missing.first() else {
+        return Ok(());
+    };
+    let message = "the restore needs your consent, and nothing was changed";
+    let hint = format!("To accept what it changes, add: {}", flags_for(&missing));
+    let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+    Err(error.detail(first.text.clone()).hint(hint))
+}
+
+/// The finding for writes that the backup of the present state has missed.
+fn unsaved_writes(cluster: &DataCluster, approval: &Approval) -> Result<Vec<Finding>> {
+    let last_write = cluster.definition()?.last_write;
+    if approval.saved.is_none_or(|saved| last_write <= saved) {
+        return Ok(Vec::new());
+    }
+    let text = "clients have written since the backup of the present state, so no backup has these writes. \
+        Stop your application, and restore again";
+    Ok(vec![Finding::new("unsaved-writes", "", text.to_owned())])
+}
+
+/// For each table, what a SQLite source could not get back exactly if the restore writes that much.
+type Inexact = BTreeMap<TableId, Vec<(Gain, Finding)>>;
+
+fn inexact_storage(cluster: &DataCluster, matching: &Matching) -> Inexact {
+    let Matching { old, wanted, .. } = matching;
+    let is_in_file = |table: &Table| {
+        let engine = if old.is_shared() {
+            let adopter = old.adopter(table.id.0);
+            let handle = adopter.and_then(|database| cluster.replicas.source_in(database));
+            handle.map(|handle| handle.endpoint.engine())
+        } else {
+            Some(matching.engine)
+        };
+        engine == Some(EngineKind::Sqlite) && !wanted.views.contains_key(&table.id)
+    };
+    let tables = wanted.tables.values().filter(|table| is_in_file(table));
+    tables
+        .map(|table| (table.id, findings::inexact_storage(matching, table)))
+        .filter(|(_, found)| !found.is_empty())
+        .collect()
+}
+
+/// The findings that apply to the rows which the restore writes.
+async fn applying(comparison: &Comparison<'_>, inexact: Inexact) -> Result<Vec<Finding>> {
+    let mut found = Vec::new();
+    for (table, possible) in inexact {
+        let gain = comparison.gain(table).await?;
+        found.extend(
+            possible
+                .into_iter()
+                .filter(|own| own.0 <= gain)
+                .map(|own| own.1),
+        );
+    }
+    Ok(found)
+}
+
+/// Completes the steps, and makes sure that the replicas can follow them. Returns the findings that do
+/// not depend on rows.
+async fn prepare(
+    cluster: &DataCluster,
+    matching: &Matching,
+    steps: &mut [Vec<SchemaChange>; 2],
+    (source, handle): (&Arc<Source>, &ReplicaHandle),
+) -> Result<Vec<Finding>> {
+    let Matching { old, engine, .. } = matching;
+    let is_upgraded = originals::is_upgraded(cluster);
+    let redefines = steps.iter().any(|changes| !changes.is_empty());
+    if redefines {
+        check_may_define(cluster, matching, handle)?;
+        mark(steps, source, *engine);
+        ask_replicas(cluster, old, handle, steps.concat()).await?;
+    } else if *engine == EngineKind::Sqlite && is_upgraded && !old.is_shared() {
+        // The file may have to rebuild full-text indexes.
+        mark(steps, source, *engine);
+    } else {
+        // An entry without any change would only be new to the replicas.
+        steps[0].push(SchemaChange::Source(Some(source.clone())));
+    }
+
+    let mut found = findings::list(matching);
+    if redefines && has_postgres_replica(cluster)? {
+        found.extend(findings::code(matching));
+    }
+
+    let schemas = [old.clone(), Arc::new(old.apply(&steps.concat())?)];
+    for source in old.sources().cloned().collect::<Vec<_>>() {
+        let handle = cluster.replicas.source_in(source.database);
+        let Some(handle) =
+            handle.filter(|own| redefines || own.endpoint.engine() == EngineKind::Sqlite)
+        else {
+            continue;
+        };
+        if !is_upgraded || !is_in_sync(cluster, &handle) {
+            let text = format!(
+                "{} cannot be asked for its full-text indexes, which may return wrong rows after the restore. Rebuild them then",
+                source.location
+            );
+            found.push(Finding::new("stale-index", "", text));
+        } else if let SourceAnswer::Findings(losses) =
+            ask(&handle, SourceRequest::RestoreLosses(schemas.clone())).await?
+        {
+            found.extend(losses);
+        }
+    }
+    Ok(found)
+}
+
+fn has_postgres_replica(cluster: &DataCluster) -> Result<bool> {
+    let definition = cluster.definition()?;
+    let mut replicas = definition.replicas.values();
+    Ok(replicas.any(|replica| replica.location.engine() == EngineKind::Postgres))
+}
+
+fn is_in_sync(cluster: &DataCluster, source: &ReplicaHandle) -> bool {
+    let mut in_sync = cluster.replicas.handles_in_sync().into_iter();
+    in_sync.any(|handle| handle.id == source.id)
+}
+
 fn serving_source(
     cluster: &DataCluster,
     schema: &Schema,
@@ -198,12 +322,11 @@ fn check_may_define(
         Err(Error::new(state, message).hint(hint.to_owned()))
     };
     let not_now = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
-    let mut in_sync = cluster.replicas.handles_in_sync().into_iter();
     let has_other_locale = declared_locale(&matching.present) != declared_locale(&matching.wanted);
     if matching.old.is_shared() {
         let reason = "not all objects come from one source";
         refuse(SqlState::FEATURE_NOT_SUPPORTED, reason, COPY_HINT)
-    } else if !in_sync.any(|handle| handle.id == source.id) {
+    } else if !is_in_sync(cluster, source) {
         let hint = "pyql doctor says why. Restore again when the source is back.";
         refuse(not_now, "the source is not in sync", hint)
     } else if !originals::is_upgraded(cluster) {
@@ -246,8 +369,12 @@ async fn ask_replicas(
         changes,
         has_written: false,
     };
+    ask(source, request).await.map(drop)
+}
+
+async fn ask(source: &ReplicaHandle, request: SourceRequest) -> Result<SourceAnswer> {
     match source.endpoint.ask_source(request).await {
-        Ok(_) => Ok(()),
+        Ok(answer) => Ok(answer),
         Err(SourceError::Refused(reason)) => {
             let reason = reason.trim_end_matches(',');
             let message = format!("cannot restore in place: the source cannot follow {reason}");

@@ -32,76 +32,115 @@ struct Side {
     table: Arc<Table>,
 }
 
-/// Writes the changes, and returns the tables that have any. No other transaction may write.
-pub(super) async fn log(
-    request: &Request<'_>,
-    cluster: &DataCluster,
-    matching: &Matching,
-    chunks: &mut ChunkWriter<'_>,
-) -> Result<BTreeSet<TableId>> {
-    let Request { job, staged, .. } = *request;
-    let mut kept = matching.present.tables.keys();
-    let present = if kept.any(|id| matching.keeps(*id)) {
-        Some(present_rows(job, cluster, matching).await?)
-    } else {
-        None
-    };
-    let present = Arc::new(Mutex::new(present));
-    let sides = |table: &Arc<Table>| {
-        let id = matching.ids.table(table.id);
-        let old = matching.old.table(id).map(|table| Side {
-            file: present.clone(),
-            table: table.clone(),
-        });
-        let new = Side {
-            file: staged.source.clone(),
-            table: table.clone(),
+/// The rows of a data cluster beside those of its backup.
+pub(super) struct Comparison<'a> {
+    job: &'a Job,
+    /// The number of rows in the backup.
+    rows: u64,
+    /// The id of each restored table, its present side unless it is created, and its side in the backup.
+    tables: Vec<(TableId, Option<Side>, Side)>,
+}
+
+/// What a restore writes to a table, apart from deletions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gain {
+    Nothing,
+    /// Rows that the table still has get other values.
+    Values,
+    /// Rows come back.
+    Rows,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) async fn open(
+        request: &Request<'a>,
+        cluster: &DataCluster,
+        matching: &Matching,
+    ) -> Result<Comparison<'a>> {
+        let Request { job, staged, .. } = *request;
+        let mut kept = matching.present.tables.keys();
+        let present = if kept.any(|id| matching.keeps(*id)) {
+            Some(Box::pin(present_rows(job, cluster, matching)).await?)
+        } else {
+            None
         };
-        (id, old, new)
-    };
-    let tables: Vec<_> = staged
-        .definitions
-        .schema
-        .tables
-        .values()
-        .map(sides)
-        .collect();
-    let mut changed = BTreeSet::new();
-    job.begin("comparing", "");
-    for (id, old, new) in &tables {
-        let Some(old) = old else { continue };
+        let present = Arc::new(Mutex::new(present));
+        let sides = |table: &Arc<Table>| {
+            let id = matching.ids.table(table.id);
+            let old = matching.old.table(id).map(|table| Side {
+                file: present.clone(),
+                table: table.clone(),
+            });
+            let new = Side {
+                file: staged.source.clone(),
+                table: table.clone(),
+            };
+            (id, old, new)
+        };
+        let tables = staged.definitions.schema.tables.values();
+        job.begin("comparing", "");
+        Ok(Comparison {
+            job,
+            rows: staged.rows,
+            tables: tables.map(sides).collect(),
+        })
+    }
+
+    /// Reads a table until it is known what the table gains.
+    pub(super) async fn gain(&self, table: TableId) -> Result<Gain> {
+        let mut gain = Gain::Nothing;
+        let Some((_, old, new)) = self.tables.iter().find(|own| own.0 == table) else {
+            return Ok(gain);
+        };
         let mut after = None;
-        while let Some((rows, _)) = page(job, old, Some(new), &mut after).await? {
-            for row in rows {
-                let change = RowChange {
-                    key: key_of(&old.table, &row),
-                    before: Some(row_hash(&row)),
-                    after: None,
-                };
-                changed.insert(*id);
-                chunks.change(*id, change).await?;
+        while gain < Gain::Rows
+            && let Some((rows, _)) = page(self.job, new, old.as_ref(), &mut after).await?
+        {
+            gain = rows.iter().map(|own| own.1).fold(gain, Gain::max);
+        }
+        Ok(gain)
+    }
+
+    /// Writes the changes, and returns the tables that have any. No other transaction may have written
+    /// since the comparison was opened.
+    pub(super) async fn log(self, chunks: &mut ChunkWriter<'_>) -> Result<BTreeSet<TableId>> {
+        let job = self.job;
+        let mut changed = BTreeSet::new();
+        for (id, old, new) in &self.tables {
+            let Some(old) = old else { continue };
+            let mut after = None;
+            while let Some((rows, _)) = page(job, old, Some(new), &mut after).await? {
+                for (row, _) in rows {
+                    let change = RowChange {
+                        key: key_of(&old.table, &row),
+                        before: Some(row_hash(&row)),
+                        after: None,
+                    };
+                    changed.insert(*id);
+                    chunks.change(*id, change).await?;
+                }
             }
         }
-    }
-    let told = job.begin("loading", "rows");
-    let mut done = 0;
-    for (id, old, new) in &tables {
-        let mut after = None;
-        while let Some((rows, read)) = page(job, new, old.as_ref(), &mut after).await? {
-            for row in rows {
-                let change = RowChange {
-                    key: key_of(&new.table, &row),
-                    before: None,
-                    after: Some(row),
-                };
-                changed.insert(*id);
-                chunks.change(*id, change).await?;
+        let told = job.begin("loading", "rows");
+        let mut done = 0;
+        for (id, old, new) in &self.tables {
+            let mut after = None;
+            while let Some((rows, read)) = page(job, new, old.as_ref(), &mut after).await? {
+                for (row, _) in rows {
+                    let change = RowChange {
+                        key: key_of(&new.table, &row),
+                        before: None,
+                        after: Some(row),
+                    };
+                    changed.insert(*id);
+                    chunks.change(*id, change).await?;
+                }
+                done += read;
+                told.set(done, self.rows);
             }
-            done += read;
-            told.set(done, staged.rows);
         }
+        Ok(changed)
     }
-    Ok(changed)
 }
 
 /// Copies or pins a replica.
@@ -133,7 +172,7 @@ async fn page(
     own: &Side,
     other: Option<&Side>,
     after: &mut Option<Row>,
-) -> Result<Option<(Vec<Row>, u64)>> {
+) -> Result<Option<(Vec<(Row, Gain)>, u64)>> {
     job.check_client()?;
     let own = own.clone();
     let other = other.cloned();
@@ -145,7 +184,7 @@ async fn page(
         let count = rows.len() as u64;
         let differing = match &other {
             Some(other) => other.lacking(rows)?,
-            None => rows,
+            None => rows.into_iter().map(|row| (row, Gain::Rows)).collect(),
         };
         Ok((last, differing, count))
     });
@@ -155,18 +194,18 @@ async fn page(
 }
 
 impl Side {
-    /// Returns the rows that this side does not have in exactly that form.
-    fn lacking(&self, rows: Vec<Row>) -> Result<Vec<Row>> {
+    /// Returns the rows that this side does not have in exactly that form, each with what this side
+    /// would gain by it.
+    fn lacking(&self, rows: Vec<Row>) -> Result<Vec<(Row, Gain)>> {
         let file = self.file.lock();
         let reader = &file.as_ref().ok_or_else(no_job)?.reader;
         let mut lacking = Vec::new();
         for row in rows {
             let found = reader.row_with(&self.table, &key_of(&self.table, &row));
-            if found
-                .map_err(failed)?
-                .is_none_or(|own| row_hash(&own) != row_hash(&row))
-            {
-                lacking.push(row);
+            match found.map_err(failed)? {
+                None => lacking.push((row, Gain::Rows)),
+                Some(own) if row_hash(&own) != row_hash(&row) => lacking.push((row, Gain::Values)),
+                Some(_) => {}
             }
         }
         Ok(lacking)

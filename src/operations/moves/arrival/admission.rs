@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::adoption::{Arrival, SOURCES_MAX, Share};
 use pyql_catalog::source::{Carried, Phase, Source};
-use pyql_catalog::{ClusterState, Replica};
+use pyql_catalog::{ClusterState, EngineKind, Replica};
 use pyql_engine::source::message::SourceRequest;
 use pyql_introspection::definitions::{Definitions, Object};
 use pyql_manager::joining::{has_table, known_replica, new_tables};
@@ -71,7 +71,11 @@ impl Migration {
         let options = attachment.automatic.unwrap_or_default();
         check_refusals(&definitions.forecast())?;
         check_consent(&definitions.forecast(), &attachment.consent)?;
-        keep_new(&Statements::begin(&self.site)?, database, &mut definitions)?;
+        // A PostgreSQL mirror has the data cluster's own types and functions until it is emptied.
+        let is_mirror = known.is_none() && known_replica(&cluster, database).is_some();
+        if !(is_mirror && found.engine == EngineKind::Postgres) {
+            keep_new(&Statements::begin(&self.site)?, database, &mut definitions)?;
+        }
         self.check_room(&definitions)?;
         let arrival = Arrival {
             tables,

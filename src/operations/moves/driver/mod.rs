@@ -16,7 +16,7 @@ use pyql_catalog::{ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError};
 use pyql_manager::source::{Order, Reply};
 use pyql_manager::{GroupHandle, GroupServices};
-use pyql_replication::originals;
+use pyql_replication::{originals, source_definitions};
 use pyql_types::id::SchemaVersion;
 use tokio::sync::mpsc;
 
@@ -255,6 +255,7 @@ impl Driver {
     async fn serve(&mut self, source: &Source) -> Result<()> {
         self.migration.settle().await?;
         self.save_originals().await?;
+        source_definitions::save(&self.migration.site.cluster).await;
         let changed = self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
         self.show_error(refusal.or(changed).as_ref());
@@ -484,6 +485,7 @@ impl Driver {
                 attached => attached.map(|_| Vec::new()),
             },
             Order::Detach(database) => self.remove_source(database).await,
+            Order::Reopen => Box::pin(self.migration.reopen()).await,
             Order::Release { database, consent } => {
                 Box::pin(self.migration.release_to(database, &consent)).await
             }

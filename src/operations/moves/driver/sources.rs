@@ -144,6 +144,13 @@ impl Driver {
         }
         let mut other = self.migration.of(database.unwrap_or(first));
         let source = other.site.source()?;
+        if source.phase == Phase::HandedOver {
+            return Err(Failure::refused(format!(
+                "the database was handed over to {}, so there is no source to remove. \
+                 `pyql move reopen` lets pyql accept writes again, although that database may accept writes too",
+                source.location
+            )));
+        }
         let migration = if source.database == first {
             &mut self.migration
         } else {
