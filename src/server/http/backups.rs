@@ -9,11 +9,10 @@ use axum::routing::{get, post};
 use pyql_backup::catalog::{CatalogRestore, GroupDirectory};
 use pyql_backup::format::DAMAGED;
 use pyql_backup::job::JobCall;
-use pyql_backup::message::{JobRequest, NO_JOB};
+use pyql_backup::message::{Approval, JobRequest, NO_JOB};
 use pyql_base::error::Error;
 use pyql_base::limits::watchdog;
 use pyql_base::msgpack;
-use pyql_catalog::consent::Consent;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -92,24 +91,18 @@ async fn write_part(
 }
 
 async fn finish(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) -> RouteResult {
-    begin_step(&http, &caller, id, JobCall::Finish(Consent::default())).await
+    begin_step(&http, &caller, id, JobCall::Finish(Approval::default())).await
 }
 
 async fn check(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) -> RouteResult {
     begin_step(&http, &caller, id, JobCall::Check).await
 }
 
-/// Like [`finish`], with the names of the findings that the owner accepts.
+/// Like [`finish`], with the owner's [`Approval`].
 async fn confirm(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
-    let names = serde_json::from_slice(&body.0)
+    let approval = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    begin_step(
-        &http,
-        &caller,
-        id,
-        JobCall::Finish(Consent::new(names, false)),
-    )
-    .await
+    begin_step(&http, &caller, id, JobCall::Finish(approval)).await
 }
 
 /// Passes a call to a restore, unless that still works on an earlier one.

@@ -7,15 +7,16 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join4};
 use http_body_util::{BodyExt, Limited};
 use pyql_base::error::Error;
 use pyql_base::runtime::Scaled;
 use pyql_catalog::group::Version;
-use pyql_catalog::{Agent, Catalog, Node, ReplicaLocation};
+use pyql_catalog::{Agent, Catalog, ClusterState, Node, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::message::AgentInfo;
 use pyql_manager::monitoring::ClusterScope;
-use pyql_types::id::{ClusterId, NodeId};
+use pyql_manager::proxies::missing_links;
+use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -73,17 +74,33 @@ pub struct Shortfall {
 /// What the agent of an external replica has answered in a [`Checkup`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExaminedAgent {
-    /// Where the nodes reach the agent.
+    /// Where the nodes reach the agent, or under a proxy, its server.
     pub address: String,
+    /// The endpoint id of the replica.
+    #[serde(skip)]
+    pub(crate) endpoint: String,
+    /// Set if the agent is a part of `pyql proxy`, and so no process that an operator starts.
+    #[serde(skip)]
+    pub(crate) proxied: Option<ProxiedDatabase>,
     /// The name by which any admin reaches the database, and the id of the replica.
     #[serde(skip)]
     pub(crate) replica: (String, u64),
     /// Why the agent has not described its database.
     pub failure: Option<String>,
-    /// The agent's machine; `None` after a failure.
+    /// The agent's machine; `None` without a description, and under a proxy.
     pub machine: Option<AgentInfo>,
     /// See [`ExaminedNode::clock`].
     pub clock: Option<[i64; 2]>,
+}
+
+/// A database behind `pyql proxy`.
+#[derive(Debug)]
+pub(crate) struct ProxiedDatabase {
+    /// The database and its server, without the password.
+    pub(crate) location: String,
+    pub(crate) is_source: bool,
+    /// The proxies that cannot connect to the database, although another proxy can.
+    pub(crate) unreached_from: Vec<u64>,
 }
 
 /// What is known of one node in a [`Checkup`].
@@ -148,19 +165,27 @@ pub(super) async fn collect(http: &Http) -> Checkup {
                 let name = catalog
                     .cluster(cluster.id)
                     .map(|entry| catalog.unambiguous_name(entry));
-                agents.extend(name.map(|name| {
-                    examine_agent(
-                        http,
-                        cluster.id,
-                        agent,
-                        replica.endpoint,
-                        (name, replica.id.0),
-                    )
-                }));
+                agents.extend(name.map(|name| examine_agent(http, cluster, replica, agent, name)));
             }
         }
     }
-    let (nodes, agents, gathered) = join3(nodes, join_all(agents), services.gather()).await;
+    let links = states
+        .values()
+        .map(|cluster| missing_links(&services.group, cluster));
+    let (nodes, mut agents, links, gathered) =
+        join4(nodes, join_all(agents), join_all(links), services.gather()).await;
+    for (node, endpoint) in links.into_iter().flatten() {
+        let endpoint = endpoint.to_string();
+        if let Some(agent) = agents.iter_mut().find(|agent| agent.endpoint == endpoint)
+            && let Some(server) = &mut agent.proxied
+        {
+            server.unreached_from.push(node.0);
+            if node == services.node() {
+                // The fault lies with this proxy, not with the server.
+                agent.failure = None;
+            }
+        }
+    }
     let answers = |id: NodeId| nodes.iter().all(|node| node.id != id.0 || node.answers);
     let mut degraded = Vec::new();
     let mut stopped = Vec::new();
@@ -210,15 +235,33 @@ fn shortfalls(catalog: &Catalog) -> Vec<Shortfall> {
 
 async fn examine_agent(
     http: &Http,
-    cluster: ClusterId,
+    cluster: &ClusterState,
+    replica: &Replica,
     agent: &Agent,
-    endpoint: uuid::Uuid,
-    replica: (String, u64),
+    name: String,
 ) -> ExaminedAgent {
     let runtime = http.services.runtime();
+    let group = &http.services.group;
     let sent = runtime.unix_micros();
-    let asked =
-        pyql_manager::ask_agent(&http.services.group, cluster, agent.clone(), Some(endpoint));
+
+    // A description takes dozens of round trips, so a distant server only has to answer a probe.
+    let began = runtime.now();
+    let led = match replica.state {
+        ReplicaState::InSync | ReplicaState::CatchingUp => {
+            group.parts.led.lock().get(&cluster.id).cloned()
+        }
+        _ => None,
+    };
+    let probed = led
+        .and_then(|led| led.replicas.handle(replica.id))
+        .inspect(|handle| handle.distance.request_probe());
+    let has_answered = || {
+        probed
+            .as_ref()
+            .is_some_and(|handle| handle.distance.has_answered_since(began))
+    };
+
+    let asked = pyql_manager::ask_agent(group, cluster.id, agent.clone(), Some(replica.endpoint));
     let (machine, failure) = match runtime.timeout(ANSWER_MAX.get(), asked).await {
         Ok(Ok(found)) if found.is_overwritten => {
             let failure = "its database was overwritten with a copy of another replica";
@@ -230,13 +273,26 @@ async fn examine_agent(
         }
         Ok(Ok(found)) => (Some(found.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),
+        Err(_) if has_answered() => (None, None),
         Err(_) => (None, Some("no answer in time".to_owned())),
     };
+    let proxied = replica
+        .place()
+        .filter(|place| place.proxied_server.is_some());
+    let proxied = proxied.map(|place| ProxiedDatabase {
+        location: place.location.clone(),
+        is_source: cluster.schema.is_source(replica.endpoint),
+        unreached_from: Vec::new(),
+    });
+    // The clock, the disk and the version of a proxy's agent are those of its node.
+    let machine = if proxied.is_none() { machine } else { None };
     let own = [runtime.unix_micros(), sent];
     ExaminedAgent {
         failure,
-        replica,
-        address: agent.address.clone(),
+        proxied,
+        replica: (name, replica.id.0),
+        endpoint: replica.endpoint.to_string(),
+        address: agent.shown_address().to_owned(),
         clock: machine
             .as_ref()
             .map(|machine| own.map(|own| machine.time.saturating_sub(own))),

@@ -128,7 +128,10 @@ async fn status(http: Http, _: Admin) -> Response {
             continue;
         };
         for replica in state.replicas.values() {
-            if let ReplicaLocation::Remote(agent) = &replica.location {
+            // An agent that follows the leader does not listen, and so has no key.
+            if let ReplicaLocation::Remote(agent) = &replica.location
+                && !agent.follows_leader()
+            {
                 checks.push(check(&http, cluster, agent));
             }
         }

@@ -39,6 +39,7 @@ enum Step {
     },
     Repair {},
     Remove {},
+    Reopen {},
     HandOver {
         endpoint: uuid::Uuid,
         #[serde(default)]
@@ -133,6 +134,7 @@ async fn take_step(
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,
         Step::Remove {} => Order::Detach(None),
+        Step::Reopen {} => Order::Reopen,
         Step::HandOver {
             endpoint,
             set_aside,

@@ -67,12 +67,15 @@ pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Respon
             "replicas": state.as_ref().map(|state| state.replicas.len()),
             "in_sync": state.as_ref().map(|state| state.in_sync().count()),
         }));
-        for replica in state.iter().flat_map(|state| state.replicas.values()) {
+        let Some(state) = state else { continue };
+        for replica in state.replicas.values() {
             replicas.push(json!({
                 "id": replica.id.0,
                 "cluster": cluster.name,
                 "engine": replica.engine.name(),
-                "address": catalog.address_of(replica),
+                "address": catalog.shown_address_of(replica),
+                "role": state.schema.role_of(replica),
+                "location": replica.place().map(|place| &place.location),
                 "state": replica.state.name(),
                 "reason": replica.reason,
             }));

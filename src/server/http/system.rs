@@ -108,7 +108,11 @@ fn readiness(quorum: &Quorum) -> Result<Response, Failure> {
 }
 
 async fn node(http: Http) -> Response {
-    ok(&json!({"uuid": node_name(&http)}))
+    let mut answer = json!({"uuid": node_name(&http)});
+    if let Some(identity) = http.services.group.parts.proxy_identity.get() {
+        answer["proxy"] = json!(identity);
+    }
+    ok(&answer)
 }
 
 fn node_name(http: &Http) -> String {

@@ -34,6 +34,7 @@ use super::client_socket::ClientSocket;
 use super::error::{Stop, put_encoded_error, put_notice, with_memory_reason};
 use super::frame::put_lossy;
 use super::introduction::{FORWARDED_STATE, Introduction, ResumePoint, SessionUpdate};
+use super::lookahead::PipelinedParameters;
 use super::named::NamedMap;
 use super::objects::{Portal, WireStatement};
 use super::wire::{Frame, Wire, protocol_fatal};
@@ -48,6 +49,7 @@ pub(super) struct Connection {
     pub(super) registration: CancelRegistration,
     pub(super) statements: NamedMap<Arc<WireStatement>>,
     pub(super) portals: NamedMap<Portal>,
+    pub(super) pipelined: PipelinedParameters,
     /// A reused buffer for encoding values.
     pub(super) scratch: String,
     /// Whether the connection has opened an implicit transaction, which Sync
@@ -213,6 +215,7 @@ impl Connection {
             session,
             statements: NamedMap::default(),
             portals: NamedMap::default(),
+            pipelined: PipelinedParameters::default(),
             scratch: String::new(),
             implicit: false,
             skipping: false,
@@ -334,6 +337,9 @@ impl Connection {
     /// Returns the next message after everything before it was processed.
     async fn awaited_frame(&mut self) -> Result<Frame, Stop> {
         self.session.control().set_idle(true);
+        // After an error, the statements whose parameters were read may have been skipped.
+        self.pipelined = PipelinedParameters::default();
+        self.session.end_prefetching();
         let frame = match self.session.env().idle_limit() {
             None => self.next_frame().await?,
             Some(limit) => match tokio::time::timeout(limit, self.next_frame()).await {

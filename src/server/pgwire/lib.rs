@@ -36,6 +36,7 @@ mod function_call;
 #[cfg(debug_assertions)]
 pub mod fuzz;
 mod introduction;
+mod lookahead;
 mod message;
 mod named;
 mod objects;

@@ -52,6 +52,7 @@ impl Connection {
         }
         refuse_if_full(self.portals.len(), "portals")?;
         let mut parameters = self.parameters(&message, prepared.parameters())?;
+        self.look_ahead(message.statement, &prepared, &parameters);
         if parameters.is_empty() {
             parameters.clone_from(&prepared.literals);
         }
@@ -78,7 +79,7 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn parameters(&mut self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
+    pub(super) fn parameters(&self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
         let given = message.parameters.len();
         let formats = Formats::from_codes(
             message.parameter_formats.iter(),

@@ -195,6 +195,18 @@ impl Wire {
         &self.input
     }
 
+    /// Returns the tags and bodies of the complete messages that were not processed yet.
+    pub(super) fn received_messages(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut rest = self.received();
+        std::iter::from_fn(move || {
+            let ([tag, length @ ..], after) = rest.split_first_chunk::<5>()?;
+            let length = (u32::from_be_bytes(*length) as usize).checked_sub(4)?;
+            let (body, after) = after.split_at_checked(length)?;
+            rest = after;
+            Some((*tag, body))
+        })
+    }
+
     /// Returns the number of bytes of all messages that were processed.
     pub(super) fn taken(&self) -> usize {
         self.taken

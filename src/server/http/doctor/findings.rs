@@ -39,7 +39,7 @@ pub struct Finding {
     pub(super) advice: String,
     /// Shell commands for the next step. Whoever shows them appends `--url` and `--user`.
     pub(super) commands: Vec<String>,
-    /// The addresses whose replicas are out of sync for this cause, and need no finding of their own.
+    /// The addresses or endpoint ids whose replicas are out of sync for this cause, and need no finding of their own.
     #[serde(skip)]
     pub(super) explains: Vec<String>,
 }

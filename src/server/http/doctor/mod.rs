@@ -10,6 +10,7 @@ mod findings;
 mod machines;
 mod nodes;
 mod replicas;
+mod servers;
 #[cfg(test)]
 mod tests;
 mod tolerance;
@@ -108,6 +109,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
     let checks = [
         ("nodes", nodes::nodes(checkup)),
         ("agents", replicas::agents(checkup)),
+        ("servers", servers::servers(checkup)),
         ("copies", damage::refused_copies(checkup)),
         ("tolerance", tolerance::tolerance(checkup)),
         ("cluster", damage::second_cluster(checkup)),
@@ -129,6 +131,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
     if let Some(status) = status {
         let unexplained = replicas::replicas(status, checkup, &all);
         all.extend(merged("replicas", unexplained));
+        all.extend(merged("mirrors", replicas::slow_mirrors(status)));
         all.extend(merged("transactions", replicas::transactions(status)));
     } else if nodes::has_leader(checkup) {
         let unchecked = Finding::warning(

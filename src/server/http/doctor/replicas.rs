@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::Replica;
 use serde::Deserialize;
 
 use super::findings::{Finding, argument, databases, or_ok};
+use super::servers::slow_mirror;
 use crate::checkup::Checkup;
 
 /// The system views in a [`StatusReport`], and their sort orders.
@@ -34,11 +36,15 @@ struct SourceReport {
 
 #[derive(Deserialize)]
 struct ReplicaReport {
-    /// `None` for a database that is no replica.
+    /// `None` in the only row of a database whose leader has not answered.
     id: Option<u64>,
     cluster: String,
     endpoint: String,
     address: String,
+    role: Option<String>,
+    location: Option<String>,
+    #[serde(default)]
+    is_slow: bool,
     state: String,
     reason: Option<String>,
     seconds_left: Option<f64>,
@@ -56,20 +62,27 @@ struct TransactionReport {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {
     NoLeader,
-    FailedJoin,
     Lost,
+    Ahead,
+    Failing,
     Quarantined,
+    /// It is in sync, but statements wait for it or fail on it.
+    Impeding,
     Behind,
 }
 
 impl ReplicaReport {
     fn trouble(&self) -> Option<Trouble> {
+        let reason = self.reason.as_deref();
+        let has_reason = reason.is_some_and(|reason| reason != Replica::UNCOMPARED);
         Some(match (self.id, self.state.as_str()) {
+            (_, "in_sync") if has_reason => Trouble::Impeding,
             (_, "in_sync" | "followed") => return None,
-            (None, "unknown") => Trouble::NoLeader,
-            (None, _) => Trouble::FailedJoin,
+            (None, _) => Trouble::NoLeader,
             (_, "quarantined") => Trouble::Quarantined,
             (_, "lost") => Trouble::Lost,
+            (_, "failing") => Trouble::Failing,
+            (_, "ahead") => Trouble::Ahead,
             _ => Trouble::Behind,
         })
     }
@@ -77,7 +90,11 @@ impl ReplicaReport {
 
 /// Checks that each agent answers and reaches its database.
 pub(super) fn agents(checkup: &Checkup) -> Vec<Finding> {
-    let findings = checkup.agents.iter().filter_map(|agent| {
+    let agents = checkup
+        .agents
+        .iter()
+        .filter(|agent| agent.proxied.is_none());
+    let findings = agents.clone().filter_map(|agent| {
         let address = &agent.address;
         let failure = agent.failure.as_ref()?;
         let (database, id) = &agent.replica;
@@ -91,10 +108,22 @@ pub(super) fn agents(checkup: &Checkup) -> Vec<Finding> {
         );
         Some(finding.with_commands(removal).explaining(address))
     });
-    match checkup.agents.len() {
+    match agents.count() {
         0 => Vec::new(),
         count => or_ok(findings.collect(), format!("{count} of {count} answer")),
     }
+}
+
+/// Reports the mirrors that delay all writes.
+pub(super) fn slow_mirrors(status: &StatusReport) -> Vec<Finding> {
+    let slow = status.replicas.iter().filter(|replica| {
+        replica.is_slow && replica.state == "in_sync" && replica.role.as_deref() == Some("mirror")
+    });
+    let findings = slow.map(|mirror| {
+        let place = mirror.location.as_ref().unwrap_or(&mirror.address);
+        slow_mirror(&mirror.cluster, place)
+    });
+    findings.collect()
 }
 
 /// Reports the replicas whose trouble none of `causes` explains, grouped by node or agent.
@@ -104,9 +133,8 @@ pub(super) fn replicas(
     causes: &[Finding],
 ) -> Vec<Finding> {
     let is_explained = |replica: &ReplicaReport| {
-        causes
-            .iter()
-            .any(|cause| cause.explains.contains(&replica.address))
+        let mut explained = causes.iter().flat_map(|cause| &cause.explains);
+        explained.any(|place| *place == replica.address || *place == replica.endpoint)
     };
     let is_source = |endpoint: &str| {
         status
@@ -134,17 +162,25 @@ pub(super) fn replicas(
             let place = node.map_or(format!("at {address}"), |node| {
                 format!("on node {}", node.id)
             });
-            replica_group(trouble, &place, &replicas)
+            let finding = replica_group(trouble, &place, &replicas);
+            if trouble != Trouble::Quarantined {
+                return finding;
+            }
+            finding.with_commands(replicas.iter().filter_map(|replica| {
+                let database = database_argument(checkup, &replica.endpoint, &replica.cluster)?;
+                Some(format!("pyql replicas repair {database} {}", replica.id?))
+            }))
         })
         .collect();
     for source in &status.source {
         let mut replicas = status.replicas.iter();
         let replica = replicas.find(|replica| replica.endpoint == source.endpoint);
         if replica.and_then(ReplicaReport::trouble) == Some(Trouble::Quarantined) {
-            findings.push(quarantined_source(source));
+            findings.push(quarantined_source(source, checkup));
             continue;
         }
-        let is_reported = replica.is_some_and(is_explained);
+        let is_reported = replica.is_some_and(is_explained)
+            || replica.and_then(ReplicaReport::trouble) == Some(Trouble::Ahead);
         if !is_reported && let Some(error) = source.error.as_ref() {
             findings.push(Finding::problem(
                 format!("the source of database {} fails: {error}", source.cluster),
@@ -153,7 +189,7 @@ pub(super) fn replicas(
             ));
         }
     }
-    // The last replica stays in sync even while it fails.
+    // The finding of an agent may be all that is known of its replica so far.
     if status
         .replicas
         .iter()
@@ -165,15 +201,38 @@ pub(super) fn replicas(
     or_ok(findings, format!("{count} of {count} in sync"))
 }
 
-fn quarantined_source(source: &SourceReport) -> Finding {
+/// Names the database of a replica in a command. The views have only its name, which several owners may use.
+fn database_argument(checkup: &Checkup, endpoint: &str, name: &str) -> Option<String> {
+    let agent = checkup
+        .agents
+        .iter()
+        .find(|agent| agent.endpoint == endpoint);
+    argument(agent.map_or(name, |agent| &agent.replica.0))
+}
+
+fn quarantined_source(source: &SourceReport, checkup: &Checkup) -> Finding {
+    let repair = database_argument(checkup, &source.endpoint, &source.cluster)
+        .map(|database| format!("pyql move repair --cluster {database}"));
     let reason = source.error.as_ref().map(|error| format!(": {error}"));
     let database = &source.cluster;
     let reason = reason.unwrap_or_default();
     Finding::problem(
         format!("the source of database {database} is quarantined{reason}"),
         "The source database differs from pyql, and receives no more writes.",
-        "Decide which side has the right rows. `pyql move repair` keeps the rows of pyql, and \
-         `pyql move` says how to keep the rows of the source. See docs/guides/move.md.",
+        "Decide which side has the right rows. `pyql move` says how to keep the rows of the source. \
+         See docs/guides/move.md. To overwrite them with the rows of pyql, run:",
+    )
+    .with_commands(repair)
+}
+
+fn ahead(text: String) -> Finding {
+    Finding::problem(
+        text,
+        "pyql runs on an older copy of its data directory, and does not use a replica that has \
+         later writes. Your databases still have these writes, so do not restore them.",
+        "Stop pyql and its agents. If you have the current directory, put it back. Otherwise run \
+         `pyql release --db SOURCE_URL --mirror MIRROR_URL`, with a --mirror for each mirror, and \
+         let your databases join a new proxy or pyql database. See docs/guides/disaster-recovery.md.",
     )
 }
 
@@ -193,7 +252,11 @@ fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> 
         .map(|reason| format!("{separator} {reason}"))
         .unwrap_or_default();
     let says = |state: &str| match replicas {
-        [_] => format!("the replica of {databases} {place} is {state}{reason}"),
+        [only] => {
+            let role = only.role.as_deref().filter(|role| *role != "embedded");
+            let role = role.unwrap_or("replica");
+            format!("the {role} of {databases} {place} is {state}{reason}")
+        }
         _ => format!("the replicas of {databases} {place} are {state}{reason}"),
     };
     match trouble {
@@ -202,22 +265,28 @@ fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> 
             "Reads and writes wait or fail until a leader is elected.",
             "An election takes seconds. If this lasts, see docs/guides/troubleshooting.md.",
         ),
-        Trouble::FailedJoin => Finding::problem(
-            format!("an external replica has not finished joining {databases}{reason}"),
-            "The replica is not in use.",
-            "Remove the replica, and let it join again. See docs/guides/move.md.",
-        ),
         Trouble::Quarantined => Finding::problem(
             says("quarantined"),
             "A quarantined replica serves no reads, and is not repaired automatically.",
-            "Find the differing rows in pyql.differences, stop whatever changes them, and run \
-             `pyql replicas repair`. See docs/guides/troubleshooting.md.",
+            "Find the differing rows in pyql.differences, and stop whatever changes them. See \
+             docs/guides/troubleshooting.md. Then overwrite the replica:",
         ),
         Trouble::Lost => Finding::problem(
             says("lost"),
-            "No replica has the data, so reads and writes fail.",
-            "Put back the replica's file, or restore a backup. See docs/guides/disaster-recovery.md.",
+            "No replica has the latest writes, so reads and writes fail.",
+            "Take one of the steps above. See docs/guides/disaster-recovery.md.",
         ),
+        Trouble::Failing => Finding::problem(
+            says("failing"),
+            "No other replica is in sync, so writes fail, and reads may fail too.",
+            "Fix the cause. Service then resumes by itself. See docs/guides/troubleshooting.md.",
+        ),
+        Trouble::Impeding => Finding::warning(
+            says("holding up statements"),
+            "Some reads or writes wait or fail.",
+            "Fix the cause in the replica's server. See docs/guides/locks.md.",
+        ),
+        Trouble::Ahead => ahead(says("ahead")),
         Trouble::Behind => {
             let left = replicas
                 .iter()
@@ -228,7 +297,7 @@ fn replica_group(trouble: Trouble, place: &str, replicas: &[&ReplicaReport]) -> 
                 says(state.as_deref().unwrap_or("not in sync")),
                 "Fewer replicas serve reads and hold the latest writes.",
                 "Wait for the automatic repair before you stop a node. If the repair makes no \
-                 progress, check the replica's disk space and the log of its node or agent.",
+                 progress, check the replica's disk space and the log of its node, proxy or agent.",
             )
         }
     }

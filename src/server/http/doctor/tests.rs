@@ -110,6 +110,8 @@ fn agents_beside_databases_are_checked() {
     let mut checkup = group(|_, _| {});
     let agent = |address: &str, machine, clock| ExaminedAgent {
         address: address.to_owned(),
+        endpoint: "e".to_owned(),
+        proxied: None,
         replica: ("shop".to_owned(), 7),
         failure: address.starts_with('c').then(|| "no answer".to_owned()),
         machine,

@@ -1,6 +1,7 @@
 //! The metrics of a node in the text format of Prometheus. They contain no names of
 //! users, data clusters or tables.
 
+mod external;
 mod page;
 mod resources;
 
@@ -29,6 +30,7 @@ pub(super) async fn render(http: Http) -> String {
     node(&mut page, services, &quorum);
     replicas(&mut page, services);
     lag(&mut page, services);
+    external::render(&mut page, services);
     damage(&mut page, services);
     activity(&mut page, services);
     resources::machine(&mut page, services);

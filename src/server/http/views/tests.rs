@@ -40,6 +40,7 @@ fn replica(number: u64, state: ReplicaState) -> Replica {
         incarnation: None,
         since: Index(3),
         diverged_at: Vec::new(),
+        soundness: Default::default(),
         weight: 1,
         reason: Some("the disk is full".to_owned()),
     }

@@ -12,7 +12,7 @@ const TONES = {
   good: ["in_sync", "follower", "asked", "reached", "active"],
   accent: ["leader", "running", "followed"],
   plain: ["learner", "queued"],
-  bad: ["missing", "out_of_sync", "quarantined", "lost", "idle in transaction (aborted)"],
+  bad: ["missing", "out_of_sync", "quarantined", "lost", "ahead", "failing", "idle in transaction (aborted)"],
 };
 
 export function toneOf(state) {

@@ -14,13 +14,19 @@ const MEANINGS = {
   importing: "pyql is copying the tables. Your application keeps using the source.",
   following: "The source accepts the writes, and pyql follows it. Verify, and then cut over.",
   standby: "The source accepts writes that pyql cannot follow. A cutover imports all tables again.",
-  serving: "pyql accepts the writes, and replicates them to the source. You can still go back.",
+  serving: "pyql accepts the writes, and replicates them to the source.",
 };
+
+/** Says how the owner of a source that pyql serves gets it back. */
+function wayBack({ is_shared }, { is_proxied }) {
+  if (is_proxied) return " To write to your server directly again, stop the proxy and run pyql release.";
+  return is_shared ? " You cannot cut back, because not all tables come from this source." : " You can still go back.";
+}
 
 export function movesPage(_, signal) {
   const content = h("div.stack");
   watch(signal, () => {
-    const moves = clusters().map(move).filter(Boolean);
+    const moves = clusters().flatMap(movesOf).filter(Boolean);
     const none = empty("moves", "No move in progress", "You can move a PostgreSQL, MariaDB, MySQL or SQLite database.");
     patch(content, moves.length > 0 ? moves : h("section.card", none));
   });
@@ -68,16 +74,21 @@ function start() {
   });
 }
 
-function move(cluster) {
-  const source = live.status.source?.find((it) => cluster.replicas.some((own) => own.endpoint === it.endpoint));
-  if (!source) return releases(cluster);
-  const { state } = cluster.replicas.find((it) => it.endpoint === source.endpoint);
+/** A card for each source of a database. */
+function movesOf(cluster) {
+  const sources = (live.status.source ?? []).filter((it) => cluster.replicas.some((own) => own.endpoint === it.endpoint));
+  return sources.length > 0 ? sources.map((it) => move(cluster, it, sources.length === 1)) : [releases(cluster)];
+}
+
+function move(cluster, source, isOnly) {
+  const replica = cluster.replicas.find((it) => it.endpoint === source.endpoint);
+  const { state } = replica;
   const isBehind = source.phase === "serving" && state !== "in_sync";
   const standing = isBehind
     ? [badge(words(state), "warn"), " pyql accepts the writes, but the source does not get them now."]
-    : [badge(words(source.phase), TONES[source.phase] ?? "warn"), " ", MEANINGS[source.phase]];
+    : [badge(words(source.phase), TONES[source.phase] ?? "warn"), " ", MEANINGS[source.phase], source.phase === "serving" && wayBack(source, replica)];
   return card(
-    { title: cluster.name, note: source.location, actions: cluster.may_manage && steps(cluster.name, source, state) },
+    { title: cluster.name, note: source.location, actions: cluster.may_manage && steps(cluster.name, source, replica, isOnly) },
     h(
       "div.padded.stack",
       h("p", standing),
@@ -102,7 +113,7 @@ function figures({ phase, rows_done, rows_total, lag_seconds, retained_bytes, ve
     .join(" ");
 }
 
-function steps(name, { phase, endpoint, error, unequal_tables }, state) {
+function steps(name, { phase, endpoint, error, unequal_tables, location }, { state, is_proxied }, isOnly) {
   const may = (...phases) => phases.includes(phase);
   const differs = unequal_tables > 0;
   const isQuarantined = state === "quarantined";
@@ -112,8 +123,9 @@ function steps(name, { phase, endpoint, error, unequal_tables }, state) {
     may("following") && (differs || error) && button("Import again", () => reimport(name), { kind: "primary" }),
     may("following", "standby") && !differs && button("Cut over", () => cutOver(name), { kind: "primary" }),
     may("serving") && (differs || isQuarantined) && button("Repair", () => repair(name)),
-    may("serving") && button("Cut back", () => cutBack(name, isQuarantined)),
-    button("Remove the source", () => remove(name, endpoint)),
+    // Under the proxy, a cutback only serves to keep the rows of a quarantined source.
+    may("serving") && isOnly && (!is_proxied || isQuarantined) && button("Cut back", () => cutBack(name, isQuarantined)),
+    !may("handed over") && (!is_proxied || state !== "in_sync") && button("Remove the source", () => remove(name, endpoint, location)),
   ];
 }
 
@@ -203,10 +215,10 @@ function cutBack(name, isQuarantined) {
   });
 }
 
-function remove(name, endpoint) {
+function remove(name, endpoint, location) {
   ask({
     title: `Remove the source of ${name}?`,
-    text: "Replication stops, and the source keeps its current rows. The source and pyql then accept writes independently.",
+    text: `Replication to ${location} stops, and it keeps its current rows. The source and pyql then accept writes independently.`,
     action: "Remove",
     isDangerous: true,
     act: async (_, signal) => outcome("The source was removed.", await sql(name, "CALL pyql.remove($1)", [endpoint], signal)),
@@ -218,7 +230,7 @@ function releases({ name, replicas, may_manage }) {
   const joined = replicas.filter((it) => it.state === "in_sync" && !live.status.nodes.some((node) => node.address === it.address));
   if (!may_manage || joined.length === 0) return null;
   const columns = [
-    ["External replica", (it) => `${engine(it.engine)} with the agent ${it.address}`],
+    ["External replica", (it) => it.location ?? `${engine(it.engine)} with the agent ${it.address}`],
     ["", (it) => button("Release", () => release(name, it))],
   ];
   return card({ title: name, note: "To stop using pyql, release the database to an external replica" }, table(columns, joined));

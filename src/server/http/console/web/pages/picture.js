@@ -47,7 +47,7 @@ function position(index, total) {
 
 /** Shows a replica. Unless `isCurrent`, its state is only the last known. `changes` may be false. */
 export function replicaTile(replica, isCurrent, changes) {
-  const { id, state, address, reason } = replica;
+  const { id, state, address, reason, role, location } = replica;
   const [node, behind] = [nodeOf(replica), lagOf(replica)];
   const lag = behind > 0 ? `${count(behind, "entry", "entries")} behind` : behind === 0 && "No lag";
   return h(
@@ -63,8 +63,9 @@ export function replicaTile(replica, isCurrent, changes) {
     h(
       "div.facts",
       isCurrent ? stateBadge(state) : badge(`Was ${state.replaceAll("_", " ")}`),
-      h("span.muted", [id !== null && `Replica ${id}`, lag].filter(Boolean).join(" · ")),
+      h("span.muted", [!node && role && words(role), id !== null && `Replica ${id}`, lag].filter(Boolean).join(" · ")),
     ),
+    location && h("div.facts", h("span.muted", location)),
     isCurrent && id !== null && reads(replica),
     replica.phase && repair(replica),
     reason && h("p.reason", node?.state === "missing" ? `Node ${node.id} is unreachable.` : sentence(reason)),
