@@ -13,6 +13,14 @@ commonAnnotations: {}
 # The number of nodes. With autoscaling it is the minimum, and no database can get more voters.
 replicas: 3
 
+# Runs the pods as proxies in front of your PostgreSQL or MySQL database. See docs/guides/three-proxies.md.
+proxy:
+  # A Secret with the database's URL as PYQL_DB, and optionally a mirror's as PYQL_MIRROR. With it,
+  # you agree that the database refuses direct writes. Set this only when you install.
+  secretName: ""
+  # More flags of `pyql proxy`, such as ["--accept=host-rules"].
+  args: []
+
 # A HorizontalPodAutoscaler for the nodes. See docs/guides/autoscaling.md.
 autoscaling:
   enabled: false

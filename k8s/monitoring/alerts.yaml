@@ -147,6 +147,15 @@ groups:
           summary: "Replica {{ $labels.replica }} has differed three times and is no longer repaired."
           description: "See pyql.differences, remove the cause, and ask for a repair."
           runbook_url: docs/guides/alerts.md#pyqlreplicaquarantined
+      - alert: PyqlReplicaSlow
+        expr: max by (namespace, job, replica) (pyql_replica_slow) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replica {{ $labels.replica }} takes much longer for writes than the others."
+          description: "Writes wait for it while it is in sync. pyql doctor names the server and the setting that takes it out."
+          runbook_url: docs/guides/alerts.md#pyqlreplicaslow
       - alert: PyqlLongTransaction
         expr: pyql_oldest_transaction_seconds > 900
         for: 1m

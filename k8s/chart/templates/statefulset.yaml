@@ -58,8 +58,22 @@ spec:
         - name: {{ $app }}
           image: {{ include "pyql.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if (.Values.proxy).secretName }}
+          {{- if (.Values.autoscaling).enabled }}
+            {{- fail "proxies cannot be autoscaled: set either proxy.secretName or autoscaling.enabled" }}
+          {{- end }}
+          {{- $proxies := list }}
+          {{- range until (int .Values.replicas) }}
+            {{- $proxies = append $proxies (printf "%s-%d.%s.%s.svc:80" $app . $app $.Release.Namespace) }}
+          {{- end }}
+          args: {{ concat (list "proxy" "--yes" (print "--proxies=" (join "," $proxies))) (.Values.proxy.args | default list) | toJson }}
+          {{- else }}
           args: [node, --stateful-set]
+          {{- end }}
           envFrom:
+            {{- with (.Values.proxy).secretName }}
+            - secretRef: {name: {{ . }}}
+            {{- end }}
             - configMapRef: {name: {{ $app }}-config}
             # From "pyql k8s generate-autoscaler".
             - configMapRef: {name: {{ $app }}-autoscaling, optional: true}

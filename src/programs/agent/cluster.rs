@@ -171,17 +171,24 @@ impl InProcessAgent for ServedDatabase {
         database: uuid::Uuid,
     ) -> BoxFuture<'_, Option<Arc<dyn LocalEndpoint>>> {
         Box::pin(async move {
-            let open = self.replica.opened_for(cluster).await?;
+            let open = self.serving()?.opened_for(cluster).await?;
             (database == self.identity.uuid).then_some(open.replica)
         })
     }
 
     fn call(&self, call: EndpointCall) -> BoxFuture<'_, CallResult> {
         Box::pin(async move {
+            if let Some(terms) = &self.terms {
+                return terms.replica_for(&call)?.receive_directly(call).await;
+            }
             let answer = self.replica.receive_directly(call).await;
             self.unpair_if_released().await;
             answer
         })
+    }
+
+    fn reaches(&self, database: uuid::Uuid) -> BoxFuture<'_, bool> {
+        Box::pin(async move { database == self.identity.uuid && self.replica.can_connect().await })
     }
 }
 

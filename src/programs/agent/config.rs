@@ -16,10 +16,12 @@ use pyql_postgres as postgres;
 use pyql_postgres::database::PostgresDatabase;
 use pyql_source::shard::Shard;
 use pyql_sqlite::database::SqliteDatabase;
+use pyql_types::id::{ClusterId, Term};
 
 use super::user_database::mysql::MysqlServer;
 use super::user_database::postgres::PostgresServer;
 use crate::replica::AgentOptions;
+use crate::terms::Leadership;
 use crate::user_database::{SqliteFile, UserDatabase};
 
 /// The settings with which an agent starts.
@@ -28,6 +30,9 @@ pub struct Config {
     pub databases: Vec<DatabaseConfig>,
     /// The address to listen on, for REST clients and for nodes.
     pub http: SocketAddr,
+    /// Set in one of several proxies. The agent then does not listen, and only serves the node of its
+    /// own process, while that node leads.
+    pub leadership: Option<Leadership>,
     /// The certificate for REST clients. Nodes verify the agent by its token instead.
     pub tls: TlsConfig,
     /// The directory for the key that signs tokens, and the user.
@@ -63,6 +68,17 @@ pub struct DatabaseConfig {
     pub served_tables: Option<Vec<String>>,
     /// Whether the agent is going to release the tables.
     pub is_released: bool,
+    /// What the log knows of a database that has lost pyql's own tables. It overrides the directory.
+    pub logged: Option<LoggedEndpoint>,
+}
+
+/// A database as the log of several proxies has it.
+#[derive(Clone, Copy)]
+pub struct LoggedEndpoint {
+    /// The endpoint id of its replica.
+    pub uuid: uuid::Uuid,
+    /// The data cluster, if the database is its source.
+    pub source_of: Option<ClusterId>,
 }
 
 impl From<DatabaseLocation> for DatabaseConfig {
@@ -73,6 +89,7 @@ impl From<DatabaseLocation> for DatabaseConfig {
             tables: Vec::new(),
             served_tables: None,
             is_released: false,
+            logged: None,
         }
     }
 }
@@ -135,6 +152,16 @@ impl DatabaseLocation {
 
     /// Like [`DatabaseLocation::user_database`], for any shard of the database.
     pub fn shard(&self, shard: Shard) -> Result<Box<dyn UserDatabase>> {
+        self.in_term(shard, None)
+    }
+
+    /// Like [`DatabaseLocation::shard`]. With a term, each session in a server ends the sessions of
+    /// earlier leaders.
+    pub(super) fn in_term(
+        &self,
+        shard: Shard,
+        term: Option<Term>,
+    ) -> Result<Box<dyn UserDatabase>> {
         Ok(match self {
             DatabaseLocation::Sqlite(path) => {
                 let mut file =
@@ -145,11 +172,13 @@ impl DatabaseLocation {
             DatabaseLocation::Postgres(url) => {
                 let mut server = postgres::Config::parse(url)?;
                 server.shard = shard;
+                server.term = term;
                 Box::new(PostgresServer(server))
             }
             DatabaseLocation::Mysql(url) => {
                 let mut server = mysql::Config::parse(url)?;
                 server.shard = shard;
+                server.term = term;
                 Box::new(MysqlServer(server))
             }
         })
@@ -200,6 +229,11 @@ impl DatabaseLocation {
                 Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
             }
         }
+    }
+
+    /// Fails if the server cannot be reached, or refuses the login. The error's kind tells which.
+    pub async fn check_login(&self, runtime: &Runtime) -> Result<()> {
+        self.open(runtime)?.0.check_login().await
     }
 
     /// Returns the database with the name that it has in the paths of requests.

@@ -1,6 +1,7 @@
 //! Finds the [shard](Shard) that the agent serves in a database, and its endpoint id.
 //!
 //! The data directory remembers both, so that a database which was emptied stays the same endpoint.
+//! Several proxies ask their log instead, since a proxy may have been away, or may be new.
 
 use std::path::{Path, PathBuf};
 
@@ -97,7 +98,8 @@ impl Identities {
             .map(|identity| (identity.shard, identity.uuid));
         let first = first_uuid(&self.data, &location, runtime);
         let first = first.filter(|uuid| position == 0 && !self.has_joined(*uuid));
-        let known = joined.or(first.map(|uuid| (Shard::FIRST, uuid)));
+        let logged = wanted.logged.map(|logged| (Shard::FIRST, logged.uuid));
+        let known = logged.or(joined).or(first.map(|uuid| (Shard::FIRST, uuid)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.check_login().await?;
         shield_other_users(&wanted.location, &config.consent, runtime).await?;

@@ -25,6 +25,7 @@ mod review;
 mod rows;
 mod served;
 mod tables;
+mod terms;
 mod transactions;
 mod two_phase;
 mod user_database;
@@ -38,7 +39,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use hyper::Request;
 use hyper::body::Incoming;
 use pyql_base::error::{Error, Result, SqlState};
@@ -51,6 +52,7 @@ use pyql_http::error::{Failure, ok};
 use pyql_http::server;
 use pyql_http::server::{RequestHandler, around, route};
 use pyql_macros::boxed_async;
+use pyql_remote_endpoint::{InProcessKey, register_in_process};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -58,11 +60,16 @@ use tokio_rustls::TlsAcceptor;
 use identity::Identities;
 use local::Local;
 use served::{CHANNELS_MAX, ServedDatabase};
+use terms::Terms;
 
 pub use cluster::{JoinConfig, TablesToImport};
-pub use config::{Config, DatabaseConfig, DatabaseLocation, DatabaseLogin, LocalLogin};
+pub use config::{
+    Config, DatabaseConfig, DatabaseLocation, DatabaseLogin, LocalLogin, LoggedEndpoint,
+};
+pub use pyql_local_endpoint::{CONNECTIONS_DEFAULT, set_connections_max};
 pub use replica::{AgentOptions, AgentReplica};
 pub use review::review;
+pub use terms::Leadership;
 pub use user_database::{DatabaseContents, Sizes, SqliteFile, UserDatabase};
 
 /// The maximum number of connections of clients.
@@ -127,37 +134,27 @@ impl RunningAgent {
             let tls = tls.map_err(|error| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, error.to_string())
             })?;
-            let refused = |error: std::io::Error| {
-                let message = format!("cannot listen on {}: {error}", config.http);
-                Error::new(SqlState::IO_ERROR, message)
-            };
-            let listener = TcpListener::bind(config.http).await.map_err(refused)?;
-            let http = listener.local_addr().map_err(refused)?;
+            let (listener, http) = listen(&config).await?;
             let identities = Arc::new(Identities::load(&config, runtime));
             let tasks = TaskSet::new(runtime);
             let served = open_all(&config, &identities, &access, &tasks, runtime).await?;
             let name = served[0].name.clone();
-            let routers = served
-                .iter()
-                .map(|database| (database.name.clone(), router(database.clone())))
-                .collect();
-            let answering = Arc::new(Routes(routers, access));
-            let shutdown = tasks.token().clone();
             let limits = start_limits(&config, runtime)?;
-            let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
-            tasks.spawn("http", serving);
+            if let Some(listener) = listener {
+                let routers = served
+                    .iter()
+                    .map(|database| (database.name.clone(), router(database.clone())))
+                    .collect();
+                let answering = Arc::new(Routes(routers, access));
+                let shutdown = tasks.token().clone();
+                let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
+                tasks.spawn("http", serving);
+            }
             for database in &served {
                 let stop = tasks.token().clone();
-                let tended = database.clone();
-                let clock = runtime.clone();
+                let tended = keep_tending(database.clone(), runtime.clone());
                 tasks.spawn("tend the database", async move {
-                    loop {
-                        tokio::select! {
-                            biased;
-                            () = stop.cancelled() => return,
-                            () = clock.sleep(POLL_PERIOD) => tended.tend().await,
-                        }
-                    }
+                    stop.run_until_cancelled(tended).await;
                 });
             }
             let remembered =
@@ -210,8 +207,18 @@ impl RunningAgent {
     /// which the agent has to join.
     pub fn serve_in_process(&self) -> String {
         let token = self.served[0].access.pairing.token();
-        pyql_remote_endpoint::register_in_process(token.clone(), self.served[0].clone());
+        let first = &self.served[0];
+        register_in_process(InProcessKey::Token(token.clone()), first.clone());
+        if first.terms.is_some() {
+            let location = InProcessKey::Location(first.replica.location());
+            register_in_process(location, first.clone());
+        }
         token
+    }
+
+    /// Records that the first database is a replica, although no leader may have called this agent.
+    pub fn note_accepted(&self) {
+        self.served[0].replica.note_accepted();
     }
 
     /// The permanent id of the first database, which is the endpoint id of its replica.
@@ -238,10 +245,40 @@ impl RunningAgent {
         let closing: Vec<_> = self
             .served
             .iter()
-            .map(|database| database.replica.close())
+            .map(|database| database.close())
             .collect();
         let _ = tokio::time::timeout(DRAIN_MAX, join_all(closing)).await;
     }
+}
+
+/// Returns the listener, unless the agent only serves its own process, and its address.
+async fn listen(config: &Config) -> Result<(Option<TcpListener>, SocketAddr)> {
+    if config.leadership.is_some() {
+        return Ok((None, config.http));
+    }
+    let refused = |error: std::io::Error| {
+        let message = format!("cannot listen on {}: {error}", config.http);
+        Error::new(SqlState::IO_ERROR, message)
+    };
+    let listener = TcpListener::bind(config.http).await.map_err(refused)?;
+    let http = listener.local_addr().map_err(refused)?;
+    Ok((Some(listener), http))
+}
+
+/// Closes what nodes have abandoned in a database. Never returns.
+async fn keep_tending(database: Arc<ServedDatabase>, runtime: Runtime) {
+    if database.terms.is_some() {
+        // The source may be emptied before this proxy leads for the first time.
+        database.replica.remember_source();
+    }
+    let tending = async {
+        loop {
+            runtime.sleep(POLL_PERIOD).await;
+            database.tend().await;
+        }
+    };
+    let following = OptionFuture::from(database.terms.as_ref().map(Terms::keep_following));
+    let ((), _) = join(tending, following).await;
 }
 
 /// Remembers the id that the first database has brought, once the nodes have accepted it.
@@ -298,7 +335,20 @@ async fn open_all(
         };
         let shard = wanted.location.shard(identity.shard)?;
         let replica = AgentReplica::start(runtime, shard, uuid, directory, config.options).await?;
-        served.push(Arc::new(ServedDatabase::new(
+        if let Some(cluster) = wanted.logged.and_then(|logged| logged.source_of) {
+            replica.assume_source(cluster).await;
+        }
+        let terms = config.leadership.clone().map(|leadership| {
+            let location = wanted.location.clone();
+            Terms::new(
+                leadership,
+                location,
+                identity.shard,
+                replica.clone(),
+                runtime,
+            )
+        });
+        let mut opened = ServedDatabase::new(
             database,
             name,
             identity,
@@ -306,7 +356,9 @@ async fn open_all(
             replica,
             wanted.served_tables.clone(),
             tasks,
-        )));
+        );
+        opened.terms = terms;
+        served.push(Arc::new(opened));
     }
     for database in &served {
         database

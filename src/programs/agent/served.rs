@@ -19,6 +19,7 @@ use super::access::Access;
 use super::identity::{Identity, for_first};
 use super::transactions::Transactions;
 use crate::replica::AgentReplica;
+use crate::terms::Terms;
 
 /// How long the schema is cached. Other programs may change the tables.
 const SCHEMA_AGE: Duration = Duration::from_secs(1);
@@ -45,6 +46,8 @@ pub(super) struct ServedDatabase {
     pub(super) transactions: Transactions,
     /// The replica in the database, which need not have joined yet.
     pub(super) replica: Arc<AgentReplica>,
+    /// Set in one of several proxies, where it takes the place of `replica` for the calls of the node.
+    pub(super) terms: Option<Terms>,
     /// Has one permit for each channel of a leader.
     pub(super) channels: Arc<Semaphore>,
     pub(super) tasks: TaskSet,
@@ -79,6 +82,7 @@ impl ServedDatabase {
             access,
             transactions: Transactions::default(),
             replica,
+            terms: None,
             channels: Arc::new(Semaphore::new(CHANNELS_MAX)),
             tasks: tasks.clone(),
             served_tables,
@@ -122,10 +126,26 @@ impl ServedDatabase {
     /// Closes what nodes have abandoned, or all connections if the server waits for them to end.
     pub(super) async fn tend(&self) {
         if self.database.yield_to_shutdown().await {
-            self.replica.close().await;
-        } else {
-            self.replica.tend().await;
+            self.close().await;
+        } else if let Some(serving) = self.serving() {
+            serving.tend().await;
         }
+    }
+
+    /// The replica that answers the leader; `None` in a proxy that follows another.
+    pub(super) fn serving(&self) -> Option<Arc<AgentReplica>> {
+        match &self.terms {
+            Some(terms) => terms.serving(),
+            None => Some(self.replica.clone()),
+        }
+    }
+
+    /// Closes all connections of the replica.
+    pub(super) async fn close(&self) {
+        if let Some(serving) = self.terms.as_ref().and_then(Terms::serving) {
+            serving.close().await;
+        }
+        self.replica.close().await;
     }
 
     /// Fails if a path names another database.

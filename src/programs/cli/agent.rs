@@ -18,6 +18,7 @@ use pyql_rpc::joining::JoinCredentials;
 use super::config::ConfigFlags;
 use super::listen::address;
 use super::original::{self, variable};
+use super::pool::PoolFlags;
 use super::run::{print, print_notes, wait_for_signal};
 use super::secret::{Login as User, secret};
 use super::tls::{ClientFlags, Hangups, ServerFlags};
@@ -92,6 +93,8 @@ pub(super) struct Agent {
     #[arg(long, env = "PYQL_RETAINED_MAX", value_name = "SIZE", default_value = "10GB",
         value_parser = super::quantities::bytes, help_heading = "Replication")]
     retained_max: usize,
+    #[command(flatten)]
+    pool: PoolFlags,
     #[command(flatten)]
     tls: ServerFlags,
     #[command(flatten)]
@@ -296,6 +299,7 @@ impl Cluster {
             let joining = self.joining(position, user.cloned())?;
             databases.push(DatabaseConfig {
                 location: location.clone(),
+                logged: None,
                 cluster: if is_released || joining.is_some() {
                     value_at(&self.cluster, position)
                 } else {
@@ -362,6 +366,7 @@ impl Cluster {
 impl Agent {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let hangups = Hangups::catch()?;
+        self.pool.apply();
         let locations = if self.db.is_empty() {
             from_variables(&variable)?
         } else {
@@ -381,6 +386,7 @@ impl Agent {
         let config = Config {
             databases,
             http: address(http.as_deref().unwrap_or(HTTP))?,
+            leadership: None,
             tls: self.tls.config(),
             data: self.data,
             login: self.local.login(user, !joins.is_empty())?,

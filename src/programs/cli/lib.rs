@@ -20,6 +20,7 @@ mod manual;
 mod moving;
 mod node;
 mod original;
+mod pool;
 mod proxy;
 mod quantities;
 mod recover;

@@ -73,8 +73,8 @@ pub(super) struct Listen {
     #[arg(long, env = "PYQL_KEEP_LOG", value_name = "DURATION", value_parser = duration,
         help_heading = "Storage")]
     keep_log: Option<Duration>,
-    /// The maximum size of the log kept for each database. Older entries are deleted even if
-    /// --keep-log or the archive still needs them
+    /// The maximum size of the log kept for all databases together. Older entries are deleted even
+    /// if an external replica, --keep-log or the archive still needs them
     #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "SIZE",
         default_value = in_megabytes(RETAINED_BYTES), value_parser = bytes,
         help_heading = "Storage")]

@@ -112,6 +112,9 @@ enum Step {
         #[arg(long)]
         set_aside: bool,
     },
+    /// Lets pyql accept writes again after a hand-over or a release. A released database accepts writes too, so use only one
+    #[command(after_help = example("reopen"))]
+    Reopen,
 }
 
 impl Step {
@@ -157,6 +160,7 @@ impl Step {
             | Step::Cutover { .. }
             | Step::Cutback { discard: false }
             | Step::Remove
+            | Step::Reopen
             | Step::HandOver { .. } => return None,
         };
         Some(format!("will overwrite {what} with the rows of {with}"))
@@ -383,7 +387,8 @@ fn next(state: &Json) -> &'static str {
         }
         (Some("handed over"), _) => {
             "point the application at that database. Once it works there, drop the data cluster. \
-             If a failed hand-over has left it refusing writes, stop its agent, and run `pyql release --force --db URL`."
+             If a failed hand-over has left it refusing writes, stop its agent, and run `pyql release --force --db URL`; \
+             or go on with pyql after `reopen`."
         }
         _ if !source["error"].is_null() => {
             "fix the error above; the step is retried. `remove` abandons it."

@@ -467,6 +467,7 @@ fn parts(
         is_proxy: config.is_proxy,
         is_taking_over: config.is_proxy.into(),
         proxied: Default::default(),
+        proxy_identity: Default::default(),
         led: Default::default(),
         join_turns: Default::default(),
         refused_copies: Default::default(),

@@ -118,6 +118,27 @@ pub async fn stopped_state(
     found.map(Some)
 }
 
+/// Returns the REST addresses of the other nodes that answer the stopped node in a directory.
+pub async fn running_nodes(
+    data: &Path,
+    catalog: &Catalog,
+    runtime: &Runtime,
+) -> Result<Vec<String>> {
+    let Some(group_file) = GroupFile::read(runtime, data)? else {
+        return Ok(Vec::new());
+    };
+    let peers = Peers::open(data, runtime).map_err(refused_certificate)?;
+    peers.learn(&group_file.nodes);
+    peers.learn(&catalog.reachable());
+    let mut running = Vec::new();
+    for node in catalog.nodes.values() {
+        if node.id != group_file.id && peers.connect(node.id).await.is_ok() {
+            running.push(node.address.clone());
+        }
+    }
+    Ok(running)
+}
+
 struct Survivor<'a> {
     data: &'a Path,
     group_file: GroupFile,

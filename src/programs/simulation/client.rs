@@ -13,6 +13,7 @@ use pyql_session::{Reply, Session};
 use pyql_types::Value;
 
 use super::history::{Effect, Operation};
+use super::server::REFUSED;
 use super::world::{NAME, World};
 
 /// The number of lists. It is low, so that clients conflict.
@@ -23,7 +24,7 @@ pub(super) type Lists = Vec<Vec<u64>>;
 const READ: &str = "SELECT items FROM lists ORDER BY id";
 
 /// The errors that faults may cause, and after which nothing was written.
-const REFUSALS: [&str; 3] = ["57P03", "40001", "58030"];
+const REFUSALS: [&str; 4] = ["57P03", "40001", "58030", "55P03"];
 
 /// A way to append to a list.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -138,7 +139,7 @@ impl World {
                 break Effect::Appended(item);
             };
             tracing::info!(item, %error);
-            let is_refused = REFUSALS.contains(&error.state().as_str());
+            let is_refused = REFUSALS.contains(&error.state().as_str()) || error.state() == REFUSED;
             assert!(
                 is_refused || error.state() == SqlState::OUTCOME_UNKNOWN,
                 "{error:?}"

@@ -1,7 +1,7 @@
 //! A deterministic simulation of a group of nodes, described in `docs/development/simulation.md`.
 //!
-//! [`random`], [`rules`] and [`impaired`] are the tests. They act on a [`world::World`] of processes and a
-//! network, in which clients write a history that is checked at the end.
+//! [`random`], [`rules`], [`impaired`], [`server`] and [`survivors`] are the tests. They act on a [`world::World`] of
+//! processes and a network, in which clients write a history that is checked at the end.
 
 #![cfg(test)]
 // The futures of statements that run other statements are deeply nested.
@@ -15,6 +15,8 @@ mod network;
 mod process;
 mod random;
 mod rules;
+mod server;
+mod survivors;
 mod world;
 
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use pyql_types::id::NodeId;
 use tokio::sync::oneshot;
 
 use super::process::AGENT;
+use super::server::Obstacle;
 use super::world::World;
 
 /// The size above which messages are lost on a link with a wrong MTU.
@@ -49,6 +50,8 @@ pub(super) struct Network {
     pub(super) repeated_percent: u64,
     /// Whether callers get an error for a lost message. Otherwise they hear nothing.
     pub(super) resets: bool,
+    /// What the agent's database answers to writes, unless it takes them.
+    pub(super) obstacle: Option<Obstacle>,
 }
 
 /// Carries the calls of the logs, or those about the catalog.
@@ -104,6 +107,7 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
     let process = world.process(call.to);
     let node = process.node.get().cloned();
     let agent = process.agent.get().cloned();
+    let obstacle = world.network.lock().obstacle;
     let answer = process.run(async move {
         match node {
             Some(node) if call.is_catalog => {
@@ -121,7 +125,10 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
                     .boxed()
                     .await
             }
-            None => agent?.receive(&bytes).boxed().await,
+            None => match obstacle {
+                Some(obstacle) => obstacle.answer(&agent?, &bytes).boxed().await,
+                None => agent?.receive(&bytes).boxed().await,
+            },
         }
     });
     let answer = answer.await??;

@@ -131,6 +131,7 @@ impl Process {
             is_proxy: false,
             is_taking_over: false.into(),
             proxied: Default::default(),
+            proxy_identity: Default::default(),
             logs: logs.clone(),
             runtime,
         });

@@ -11,6 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{KEYS, WriteMethod};
 use super::network::{MTU_BYTES, Network};
+use super::process::AGENT;
+use super::server::Obstacle;
+use super::survivors::lose_for_good;
 use super::world::{HEAL_MAX, HEIR, USER, World};
 use super::{Verdict, chosen_seeds, simulate};
 
@@ -53,6 +56,8 @@ enum Fault {
     BadNetwork,
     FailReplica,
     FailAllReplicas,
+    /// The agent's database takes no writes.
+    Obstruct(Obstacle),
     GoBack,
     Compact,
     HandOver,
@@ -64,6 +69,9 @@ enum Fault {
 /// may lose data by design.
 fn choose(world: &World, compacts: bool) -> Fault {
     use Fault::*;
+    if world.machines().contains(&AGENT) && world.chance(30) {
+        return Obstruct(world.any(&[Obstacle::Lock, Obstacle::HiddenLock, Obstacle::Refusal]));
+    }
     let other = world.any(&world.machines());
     let hang = Hang(world.any(&TASKS));
     let past = if compacts { Compact } else { GoBack };
@@ -152,6 +160,7 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             .machines()
             .into_iter()
             .for_each(|machine| world.process(machine).pid.fail()),
+        Fault::Obstruct(obstacle) => world.network.lock().obstacle = Some(obstacle),
         Fault::GoBack => {
             world.go_back(at);
             world.start(at).await;
@@ -199,7 +208,9 @@ fn compact(world: &World, leader: u64) {
         let end = replicas.log.state().applied;
         let truncation_index = replicas.retention().truncation_index(LogExtent {
             end,
+            budget: end,
             bytes_after: end,
+            ..LogExtent::default()
         })?;
         replicas.log.compact(truncation_index).await.ok()
     };
@@ -276,7 +287,7 @@ async fn revoker(world: Arc<World>, stop: CancellationToken) {
 async fn faults_under_load(world: Arc<World>) -> Verdict {
     let (nodes, voters) = world.any(&[(3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]);
     world.found_on(nodes, voters).await?;
-    if world.chance(25) {
+    if world.chance(40) {
         world.add_agent(world.chance(50)).await?;
     }
     let stop = CancellationToken::new();
@@ -325,8 +336,15 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
             _ => {}
         }
     }
-    world.calm().await;
     stop.cancel();
+    if !compacts {
+        lose_for_good(
+            &world,
+            world.any(&[world.machines(), world.leaders()].concat()),
+        )
+        .await?;
+    }
+    world.calm().await;
     let answered = world.runtime.timeout(HEAL_MAX, join_all(clients)).await;
     answered.map_err(|_| "a client is never answered")?;
     for shard in [world, other, revoked] {

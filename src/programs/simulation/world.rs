@@ -13,7 +13,7 @@ use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Runtime, Sleep, TaskSet};
 use pyql_catalog::group::Version;
 use pyql_catalog::placement::Placement;
-use pyql_catalog::{Agent, ClusterState, EngineKind, ReplicaLocation, ReplicaState};
+use pyql_catalog::{Agent, ClusterState, DatabasePlace, EngineKind, ReplicaLocation, ReplicaState};
 use pyql_endpoint::replica_files;
 use pyql_manager::admission::NodeRecord;
 use pyql_manager::{GroupServices, Groups, Serving};
@@ -450,6 +450,15 @@ impl World {
 
     /// Adds the replica of an agent, beside those of the nodes or instead of them.
     pub(super) async fn add_agent(self: &Arc<Self>, embedded: bool) -> Verdict {
+        self.add_agent_at(None, embedded).await
+    }
+
+    /// Like [`World::add_agent`], for an agent that says where its database is.
+    pub(super) async fn add_agent_at(
+        self: &Arc<Self>,
+        place: Option<DatabasePlace>,
+        embedded: bool,
+    ) -> Verdict {
         self.start(AGENT).await;
         let services = self.services(1).unwrap();
         let cluster = self.definition(1).id;
@@ -457,7 +466,7 @@ impl World {
             address: "agent:1".to_owned(),
             engine: EngineKind::Sqlite,
             token: String::new(),
-            place: None,
+            place,
         });
         let added = async move {
             services

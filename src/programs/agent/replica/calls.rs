@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pyql_base::runtime::TaskSet;
+use pyql_endpoint::delivery::SHORT_DELIVERY_ROWS;
 use pyql_endpoint::message::{CallResult, EndpointCall, EndpointRequest, EntryContent};
 use pyql_endpoint::{Fault, message};
 use pyql_types::chunk::changes;
@@ -16,9 +17,8 @@ use tokio::sync::oneshot;
 
 use super::AgentReplica;
 
-/// Calls with more bytes, or with more changed rows, are handled on a separate thread.
+/// Calls with more bytes are handled on a separate thread.
 const SHORT_CALL_BYTES: usize = 64 << 10;
-const SHORT_CALL_ROWS: u64 = 500;
 
 const TASK: &str = "serve the leader";
 
@@ -38,6 +38,15 @@ impl AgentReplica {
             self.receive_decoded(Self::decode(bytes)?, bytes.len())
                 .await
         })
+    }
+
+    /// Starts a task that may outlast its caller.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.tasks.spawn(name, work);
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<EndpointCall> {
@@ -113,7 +122,7 @@ fn is_large_delivery(request: &EndpointRequest) -> bool {
             .map(|transaction| changes(&transaction.writes))
             .sum::<u64>();
     }
-    rows > SHORT_CALL_ROWS
+    rows > SHORT_DELIVERY_ROWS
 }
 
 /// A call that continues in a task of its own if it is dropped.

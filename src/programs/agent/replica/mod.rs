@@ -124,11 +124,46 @@ impl AgentReplica {
     #[boxed_async]
     pub async fn start(
         runtime: &Runtime,
-        mut database: Box<dyn UserDatabase>,
+        database: Box<dyn UserDatabase>,
         uuid: uuid::Uuid,
         directory: PathBuf,
         options: AgentOptions,
     ) -> ErrorResult<Arc<AgentReplica>> {
+        let memory = Arc::new(SavedSchema::load(directory.join("source"), uuid, runtime));
+        let started = AgentReplica::new(runtime, database, uuid, directory, options, memory)?;
+        // Only pyql can write to the tables of a replica, even if no node calls.
+        let storage = |error: StorageError| Error::unavailable(error.to_string());
+        let replica = started.database.replica_schema(runtime).await;
+        let is_replica = replica.map_err(storage)?.is_some()
+            || started.source.claim().await.map_err(storage)?.is_some();
+        started.serves.store(is_replica, Ordering::Relaxed);
+        Ok(Arc::new(started))
+    }
+
+    /// The same replica as after a restart of the agent, over other sessions.
+    pub(crate) fn restarted(&self, database: Box<dyn UserDatabase>) -> ErrorResult<AgentReplica> {
+        let directory = self.directory.clone();
+        let memory = self.memory.clone();
+        let mut restarted = AgentReplica::new(
+            &self.runtime,
+            database,
+            self.uuid,
+            directory,
+            self.options,
+            memory,
+        )?;
+        restarted.process = self.process;
+        Ok(restarted)
+    }
+
+    fn new(
+        runtime: &Runtime,
+        mut database: Box<dyn UserDatabase>,
+        uuid: uuid::Uuid,
+        directory: PathBuf,
+        options: AgentOptions,
+        memory: Arc<SavedSchema>,
+    ) -> ErrorResult<AgentReplica> {
         if options.trusts_functions {
             database.trust_functions();
         }
@@ -137,10 +172,8 @@ impl AgentReplica {
         let removed = disk.remove_directory(&chunks);
         let made = removed.and_then(|()| disk.create_directory(&chunks));
         made.map_err(|error| failed("use", &directory, &error))?;
-        let storage = |error: StorageError| Error::unavailable(error.to_string());
-        remove_leftovers(&copies(&directory)).map_err(storage)?;
-        // Only pyql can write to the tables of a replica, even if no node calls.
-        let replica = database.replica_schema(runtime).await;
+        remove_leftovers(&copies(&directory))
+            .map_err(|error| Error::unavailable(error.to_string()))?;
         let source = SourceService::new(
             database.source(),
             pyql_planner::plan,
@@ -149,10 +182,7 @@ impl AgentReplica {
             runtime,
         )
         .with_review(crate::review);
-        let is_replica =
-            replica.map_err(storage)?.is_some() || source.claim().await.map_err(storage)?.is_some();
-        let memory = Arc::new(SavedSchema::load(directory.join("source"), uuid, runtime));
-        Ok(Arc::new(AgentReplica {
+        Ok(AgentReplica {
             runtime: runtime.clone(),
             database,
             uuid,
@@ -164,7 +194,7 @@ impl AgentReplica {
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             look_ups: Semaphore::new(LOOK_UPS_MAX),
             tasks: TaskSet::new(runtime),
-            serves: AtomicBool::new(is_replica),
+            serves: AtomicBool::new(false),
             is_accepted: AtomicBool::new(false),
             was_released: AtomicBool::new(false),
             has_left: AtomicBool::new(false),
@@ -172,7 +202,7 @@ impl AgentReplica {
             memory,
             updates: Arc::new(Semaphore::new(UPDATES_MAX)),
             options,
-        }))
+        })
     }
 
     /// Whether a data cluster has the database as a replica. Its tables may then
@@ -184,6 +214,11 @@ impl AgentReplica {
     /// Whether a leader has called the database as its replica since the agent started.
     pub(crate) fn is_accepted(&self) -> bool {
         self.is_accepted.load(Ordering::Relaxed)
+    }
+
+    /// Records that the data cluster has the database as a replica.
+    pub(crate) fn note_accepted(&self) {
+        self.is_accepted.store(true, Ordering::Relaxed);
     }
 
     /// Whether the replica was released since the last call.
@@ -251,7 +286,7 @@ impl AgentReplica {
     async fn serve(&self, call: EndpointCall) -> CallResult {
         self.check_database(&call)?;
         if call.term.is_some() {
-            self.is_accepted.store(true, Ordering::Relaxed);
+            self.note_accepted();
         }
         if let EndpointRequest::Progress(call) = call.request {
             return Ok(self.running.progress(call));
@@ -322,7 +357,8 @@ impl AgentReplica {
                         DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
                     )
                 });
-                let applied = replica.apply(apply).await?;
+                let mut applied = replica.apply(apply).await?;
+                applied.readers = Some(queries.usage());
                 if alters {
                     self.remember_source();
                 }
@@ -437,6 +473,7 @@ impl AgentReplica {
                 .map_err(failed)?
                 .map(|claim| claim.cluster),
             location: self.source.location(),
+            server: engine.server_address(),
             shards: self.source.shards().await.map_err(failed)?,
             forbids_replace: !self.source.may_replace().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,

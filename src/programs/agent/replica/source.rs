@@ -25,6 +25,16 @@ fn unreachable(error: StorageError) -> Fault {
 }
 
 impl AgentReplica {
+    /// The location of the database without the password.
+    pub(crate) fn location(&self) -> String {
+        self.source.location()
+    }
+
+    /// Whether a session can be opened in the database.
+    pub(crate) async fn can_connect(&self) -> bool {
+        self.source.claim().await.is_ok()
+    }
+
     /// Whether the database is the source of a data cluster. If that cannot be read, the database
     /// counts as unreachable, so that it is never mistaken for a replica that pyql owns.
     pub(super) async fn is_source(&self) -> Result<bool, Fault> {
@@ -92,7 +102,7 @@ impl AgentReplica {
     }
 
     /// Keeps what a refill would need, without delaying the caller.
-    pub(super) fn remember_source(&self) {
+    pub(crate) fn remember_source(&self) {
         let Ok(permit) = self.updates.clone().try_acquire_owned() else {
             return;
         };
@@ -104,6 +114,11 @@ impl AgentReplica {
             }
             drop(permit);
         });
+    }
+
+    /// See [`refill::SavedSchema::assume`].
+    pub(crate) async fn assume_source(&self, cluster: ClusterId) {
+        self.memory.assume(cluster).await;
     }
 
     /// Drops the tables that the database has as a mirror of the data cluster, and ends that mirror.
@@ -131,19 +146,14 @@ impl AgentReplica {
             .open(cluster, copies, &self.runtime)
             .await?
             .replica;
-        let emptied = mirror.copy_in(empty, Arc::default()).await;
-        let is_released = emptied.is_ok()
-            && (mirror
-                .release(SequenceValues::default(), ReleaseMode::Final)
-                .await)
-                .is_ok();
+        let ended = async {
+            mirror.copy_in(empty, Arc::default()).await?;
+            let values = SequenceValues::default();
+            mirror.release(values, ReleaseMode::Final).await
+        };
+        let ended = ended.await;
         mirror.close().await;
-        emptied?;
-        if !is_released {
-            let reason = "the mirror was not ended; the agent's log says why";
-            return Err(Fault::Failed(reason.to_owned()));
-        }
-        Ok(())
+        ended.map(drop)
     }
 
     /// Gives the database back if it is a source, of this data cluster or with `None` of any. Returns

@@ -8,7 +8,8 @@ use super::client::{Client, Confirmation, route};
 use super::examples;
 use crate::status::table::cell;
 
-const COLUMNS: &str = "cluster AS database, id, engine, address, state, behind, weight, reason";
+const COLUMNS: &str =
+    "cluster AS database, id, role, engine, address, state, behind, weight, reason";
 const FROM: &str = "pyql.replicas WHERE $1::text IS NULL OR cluster = $1 ORDER BY cluster, id";
 
 #[derive(Subcommand)]

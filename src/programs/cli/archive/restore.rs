@@ -535,9 +535,9 @@ impl Restoring<'_> {
         let with_source = self
             .existing(cluster)
             .filter(|own| own.has_source && !own.is_empty);
-        let archived = match with_source {
-            Some(existing) => self.archived_until(existing).await?,
-            None => None,
+        let is_archived = match with_source {
+            Some(existing) => self.is_archived(existing).await?,
+            None => false,
         };
         let order = Order {
             request: &request,
@@ -549,25 +549,20 @@ impl Restoring<'_> {
             permission: Permission {
                 flags: &self.flags.in_place,
                 s3: self.s3,
-                is_archived: archived.is_some(),
+                is_archived,
+                is_authentic: true,
             },
         };
         let parts = || PartSource::Snapshot(&export, runtime);
-        let time = restore_persistently(&self.node, parts, order).await?;
-        if !is_dry_run && let Some(time) = archived.map(shown_time) {
-            say(&format!(
-                "note: for the state from before this command, restore again with --at '{time}'"
-            ));
-        }
-        Ok(time)
+        restore_persistently(&self.node, parts, order).await
     }
 
-    /// Waits until the archive has the state that a database had when the command began, and returns
-    /// that time. Returns `None` if the target does not archive the database here.
-    async fn archived_until(&self, existing: &ExistingDatabase) -> Result<Option<i64>> {
+    /// Waits until the archive has the state that a database had when the command began. Returns false
+    /// if the target does not archive the database here.
+    async fn is_archived(&self, existing: &ExistingDatabase) -> Result<bool> {
         let is_own = self.archive.group == self.target.group && self.target.is_archived;
         let (true, Some(now)) = (is_own, self.target.time) else {
-            return Ok(None);
+            return Ok(false);
         };
         let runtime = &self.node.runtime;
         let deadline = runtime.now() + CATCH_UP_MAX;
@@ -576,10 +571,10 @@ impl Restoring<'_> {
             let coverage = Coverage::read(&self.archive).await?;
             let plan = RestorePlan::new(&self.archive, &coverage, existing.id, end).await;
             if plan.is_ok_and(|plan| plan.check_covers(now).is_ok()) {
-                return Ok(Some(now));
+                return Ok(true);
             }
             runtime.sleep(CATCH_UP_PAUSE).await;
         }
-        Ok(None)
+        Ok(false)
     }
 }

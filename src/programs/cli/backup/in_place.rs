@@ -2,7 +2,7 @@
 //! that the present state has a backup.
 
 use clap::Args;
-use pyql_backup::message::{ExistingDatabase, JobProgress};
+use pyql_backup::message::{Approval, ExistingDatabase, JobProgress, RUNS_CODE};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::consent::{Consent, Finding, flags_for, names_for};
 use uuid::Uuid;
@@ -35,6 +35,8 @@ pub(crate) struct Permission<'a> {
     pub(crate) s3: &'a S3Flags,
     /// Whether the archive is known to have the database's present state.
     pub(crate) is_archived: bool,
+    /// Whether the restored state comes from an archive, which only the holders of its key can write.
+    pub(crate) is_authentic: bool,
 }
 
 impl Permission<'_> {
@@ -51,7 +53,8 @@ impl Permission<'_> {
         if let Some(failure) = progress.failure {
             return Err(failure.into());
         }
-        for finding in &progress.findings {
+        let findings = progress.findings.iter();
+        for finding in findings.filter(|own| !self.is_authentic || own.name != RUNS_CODE) {
             say(&finding.to_string());
         }
         if !existing.is_empty && !self.is_archived && self.store().is_none() {
@@ -82,25 +85,32 @@ impl Permission<'_> {
         }
     }
 
-    /// Asks for the consent that the flags lack, and takes the backup. Returns the accepted names.
-    pub(super) async fn obtain<'f>(
+    /// Asks for the consent that the flags lack, and takes the backup.
+    pub(super) async fn obtain(
         self,
         node: &BackupClient,
         existing: &ExistingDatabase,
-        findings: &'f [Finding],
-    ) -> Result<Vec<&'f str>> {
+        findings: &[Finding],
+    ) -> Result<Approval> {
         let subject = format!("the restore of {}", existing.name);
         consent::require(&mut self.consent(), findings.to_vec(), &subject)?;
+        let mut saved = None;
         if let Some(address) = self.store() {
             let run = BackupRun {
                 node,
                 cluster: existing.name.clone(),
                 keep: None,
             };
-            run.write_to(&shelf::open(address, self.s3, &node.runtime)?)
-                .await?;
+            let store = shelf::open(address, self.s3, &node.runtime)?;
+            saved = Some(run.write_to(&store).await?.index);
         }
-        Ok(names_for(findings))
+        // The flags may also accept what the leader only finds once the writers wait.
+        let mut accepted = self.flags.accept.clone();
+        accepted.extend(names_for(findings).into_iter().map(str::to_owned));
+        Ok(Approval {
+            accepted,
+            saved: if self.is_archived { None } else { saved },
+        })
     }
 
     fn store(&self) -> Option<&str> {
@@ -111,6 +121,10 @@ impl Permission<'_> {
     }
 
     fn consent(self) -> Consent {
-        Consent::new(self.flags.accept.clone(), false)
+        let mut consent = Consent::new(self.flags.accept.clone(), false);
+        if self.is_authentic {
+            consent.accept(RUNS_CODE);
+        }
+        consent
     }
 }

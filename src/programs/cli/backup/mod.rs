@@ -125,7 +125,7 @@ impl Backup {
         let store = shelf::open(&to, &self.s3, &runtime)?;
         match self.every {
             Some(interval) => taking.repeat(&store, interval).await,
-            None => taking.write_to(&store).await,
+            None => taking.write_to(&store).await.map(drop),
         }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use parking_lot::Mutex;
 use pyql_backup::catalog::{CatalogRestore, GroupDirectory};
 use pyql_backup::format::PART_BYTES_MAX;
-use pyql_backup::message::{JobFailure, JobProgress, JobRequest, JobStatus};
+use pyql_backup::message::{Approval, JobFailure, JobProgress, JobRequest, JobStatus};
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::msgpack;
 use pyql_base::runtime::Runtime;
@@ -147,9 +147,10 @@ impl BackupClient {
             .map(drop)
     }
 
-    /// Like [`BackupClient::finish`], with the names of the findings that the owner has accepted.
-    pub(crate) async fn confirm(&self, job: Uuid, names: &[&str]) -> Result<()> {
-        let body = serde_json::to_vec(names).map_err(|error| Error::internal(error.to_string()))?;
+    /// Like [`BackupClient::finish`], for a restore into a source.
+    pub(crate) async fn confirm(&self, job: Uuid, approval: &Approval) -> Result<()> {
+        let body =
+            serde_json::to_vec(approval).map_err(|error| Error::internal(error.to_string()))?;
         self.call(Method::POST, &format!("backups/{job}/confirm"), body.into())
             .await
             .map(drop)

@@ -122,6 +122,7 @@ impl Restore {
                 flags: &self.in_place,
                 s3: &self.s3,
                 is_archived: false,
+                is_authentic: false,
             },
         };
         let restored = async {
@@ -324,12 +325,19 @@ async fn finish_in_place(
             permission.say_missing(&checked.findings);
             return Ok(checked);
         }
-        let accepted = permission.obtain(node, existing, &checked.findings).await?;
+        let approval = permission.obtain(node, existing, &checked.findings).await?;
         let confirmed = async {
-            node.confirm(job, &accepted).await?;
+            node.confirm(job, &approval).await?;
             node.follow(job, meter).await
         };
-        confirmed.await.map_err(unless_unknown)
+        let progress = confirmed.await.map_err(unless_unknown)?;
+        if let (Some(time), true) = (progress.replaced_at, permission.is_archived) {
+            say(&format!(
+                "note: for the state from before this command, restore again with --at '{}'",
+                shown_time(time)
+            ));
+        }
+        Ok(progress)
     };
     let finished = finished.await;
     // The next attempt must be checked against the database as it is then.

@@ -73,14 +73,15 @@ impl BackupRun<'_> {
         expect_restorable(is_restorable)
     }
 
-    /// Writes a backup to a store, and prints its name.
-    pub(super) async fn write_to(&self, store: &Store) -> Result<()> {
-        expect_restorable(self.write_and_prune(store).await?)
+    /// Writes a backup to a store, prints its name, and returns its head.
+    pub(super) async fn write_to(&self, store: &Store) -> Result<Head> {
+        let (head, is_restorable) = self.write_and_prune(store).await?;
+        expect_restorable(is_restorable).map(|()| head)
     }
 
-    /// Writes a backup and deletes older ones. Returns whether the backup can be restored. If not,
+    /// Writes a backup and deletes older ones. Also returns whether the backup can be restored. If not,
     /// it replaces no other.
-    async fn write_and_prune(&self, store: &Store) -> Result<bool> {
+    async fn write_and_prune(&self, store: &Store) -> Result<(Head, bool)> {
         let mut attempts = 1;
         let (folder, head, is_restorable) = loop {
             match self.attempt(store).await {
@@ -96,7 +97,7 @@ impl BackupRun<'_> {
         if is_restorable && let Some(keep) = self.keep {
             shelf::prune(store, &head, keep).await?;
         }
-        Ok(is_restorable)
+        Ok((head, is_restorable))
     }
 
     /// Writes backups until a signal comes. The first is due an interval after the last one

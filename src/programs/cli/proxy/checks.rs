@@ -8,7 +8,9 @@ use pyql_base::terminal::printable_lines;
 use pyql_catalog::EngineKind;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
+use pyql_endpoint::directory;
 use pyql_engine::source::message::Scope;
+use pyql_node::recover::stopped_state;
 
 use super::database::{Database, Role};
 use super::refused;
@@ -73,6 +75,8 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
         );
         return Err(refused(message).hint(OTHER_DIRECTORY));
     }
+    refuse_forgotten_peers(setup, &progress).await?;
+    super::origin::check_alone(setup, &progress).await?;
     if !setup.mirrors.is_empty() {
         refuse_aliases(setup).await?;
     }
@@ -120,6 +124,27 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
             )))
         }
     }
+}
+
+/// Fails if one of several proxies starts without `--proxies`. It would become the only proxy that can
+/// connect to the servers, and its failure would stop the others.
+async fn refuse_forgotten_peers(setup: &Setup<'_>, progress: &Progress) -> Result<()> {
+    if setup.peers.is_some() || !progress.has_peers {
+        return Ok(());
+    }
+    let data = &setup.config.data;
+    let _lock = directory::open(data, setup.runtime)?;
+    let log = stopped_state(data, None, setup.runtime).await?;
+    if log.is_none_or(|log| log.catalog.nodes.len() <= 1) {
+        return Ok(());
+    }
+    let message = format!(
+        "{} belongs to one of several proxies, but --proxies is missing",
+        data.display()
+    );
+    Err(refused(message).hint(
+        "Add --proxies. To go back to one proxy, first remove the others with `pyql nodes remove`.",
+    ))
 }
 
 /// Whether a source without pyql's marks still has its tables, and all mirrors have left too. That

@@ -1,15 +1,19 @@
 //! A database behind the proxy, and its agent.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pyql_agent::{AgentOptions, Config, DatabaseLocation, LocalLogin, RunningAgent, UserDatabase};
+use pyql_agent::{
+    AgentOptions, Config, DatabaseConfig, DatabaseLocation, LocalLogin, LoggedEndpoint,
+    RunningAgent, UserDatabase,
+};
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::{ClusterState, DatabasePlace};
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
-use pyql_manager::joining::{Applicant, Intent};
+use pyql_manager::joining::{Applicant, known_replica};
 use pyql_source::engine::Connection;
 use pyql_source::shard::Shard;
 use pyql_source::shard_tables;
@@ -21,6 +25,9 @@ use super::setup::{Progress, Setup};
 
 /// The pause between two attempts to start the agent of a database that is down.
 const START_PAUSE: Duration = Duration::from_secs(2);
+
+/// The interval at which an agent that needs the log looks whether its node has it.
+const LOG_POLL: Duration = Duration::from_millis(200);
 
 /// The file in an agent's directory with its last port, at which other nodes keep calling it.
 const PORT_FILE: &str = "port";
@@ -146,10 +153,15 @@ impl Database {
         let is_known = last_port.is_some() && Progress::read(&node.data)?.has_served;
         let mut last_failure = String::new();
         let agent = loop {
-            let port = last_port.filter(|port| TcpListener::bind((host, *port)).is_ok());
-            let config = Config {
-                databases: vec![self.location.clone().into()],
+            let port = last_port
+                .filter(|port| setup.peers.is_none() && TcpListener::bind((host, *port)).is_ok());
+            let config = |logged| Config {
+                databases: vec![DatabaseConfig {
+                    logged,
+                    ..self.location.clone().into()
+                }],
                 http: SocketAddr::new(host, port.unwrap_or(0)),
+                leadership: setup.leadership(),
                 tls: node.tls.clone(),
                 data: data.clone(),
                 login: LocalLogin::Refused,
@@ -160,7 +172,11 @@ impl Database {
                 },
                 consent: setup.accepted.clone(),
             };
-            match RunningAgent::start(config, runtime).await {
+            let started = match self.logged_endpoint(setup).await {
+                Ok(logged) => RunningAgent::start(config(logged), runtime).await,
+                Err(error) => Err(error),
+            };
+            match started {
                 Ok(agent) => break agent,
                 Err(error) if !is_known && is_lasting(&error) => {
                     return Err(self.cannot_join(&error));
@@ -184,10 +200,38 @@ impl Database {
             database: Some(agent.uuid()),
             replace: false,
             by_admin: true,
-            intent: Intent::Proxy(Vec::new()),
+            intent: setup.intent(),
         };
         self.agent.get_or_init(|| (agent, applicant));
         Ok(())
+    }
+
+    /// What the log of several proxies knows of this database, if the database has lost pyql's own
+    /// tables. It then waits until this node has the log.
+    async fn logged_endpoint(&self, setup: &Setup<'_>) -> Result<Option<LoggedEndpoint>> {
+        let runtime = setup.runtime;
+        let progress = Progress::read(&setup.config.data)?;
+        let (Some(id), Some(_), true) = (progress.cluster, setup.peers, progress.has_served) else {
+            return Ok(None);
+        };
+        // An error of `role` would not tell a refused login from an outage.
+        self.location.check_login(runtime).await?;
+        if !matches!(self.role(runtime).await?, Role::Free) {
+            return Ok(None);
+        }
+        let state = loop {
+            match current_state(setup, id).await {
+                Some(state) => break state,
+                None => runtime.sleep(LOG_POLL).await,
+            }
+        };
+        let is_here = |place: &DatabasePlace| place.location == self.name;
+        let mut replicas = state.replicas.values();
+        let found = replicas.find(|replica| replica.place().is_some_and(is_here));
+        Ok(found.map(|replica| LoggedEndpoint {
+            uuid: replica.endpoint,
+            source_of: state.schema.is_source(replica.endpoint).then_some(id),
+        }))
     }
 
     /// How the agent joins; `None` until it has started.
@@ -195,11 +239,29 @@ impl Database {
         self.agent.get().map(|agent| &agent.1)
     }
 
+    /// Lets the agent remember the database's endpoint id, which the log has.
+    pub(super) fn note_accepted(&self) {
+        if let Some((agent, _)) = self.agent.get() {
+            agent.note_accepted();
+        }
+    }
+
     pub(super) async fn stop_agent(&self) {
         if let Some((agent, _)) = self.agent.get() {
             agent.stop().await;
         }
     }
+}
+
+/// The state of a data cluster on this node, once that has all the external replicas that have joined.
+async fn current_state(setup: &Setup<'_>, id: ClusterId) -> Option<Arc<ClusterState>> {
+    let logs = &setup.node.get()?.logs;
+    logs.node.lease.confirm().await.ok()?;
+    let catalog = logs.node.catalog();
+    let state = logs.get(id)?.cluster()?;
+    let mut joined = catalog.clusters.get(&id)?.joined.iter();
+    let is_current = joined.all(|endpoint| known_replica(&state, *endpoint).is_some());
+    is_current.then_some(state)
 }
 
 /// Whether a failed join would fail again unless the owner acts. An outage passes by itself.

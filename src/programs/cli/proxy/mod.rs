@@ -5,6 +5,8 @@
 
 mod checks;
 mod database;
+mod origin;
+mod peers;
 mod release;
 mod setup;
 
@@ -18,17 +20,20 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory;
 use pyql_node::{Bootstrap, GroupConfig, Node, NodeConfig};
+use pyql_rpc::joining::JoinCredentials;
 
 use super::archive::ArchiveFlags;
 use super::config::ConfigFlags;
 use super::consent::ConsentFlags;
 use super::listen::{Listen, address};
-use super::run::until_stopped;
+use super::pool::PoolFlags;
+use super::run::{until_stopped, wait_for_signal};
 use super::secret::secret;
-use super::tls::Hangups;
+use super::tls::{ClientFlags, Hangups};
 use database::Database;
+use peers::Peers;
 pub(crate) use release::OfflineRelease;
-use setup::{OTHER_DIRECTORY, Setup};
+use setup::{OTHER_DIRECTORY, Progress, Setup, admin_name};
 
 /// How long the node waits for the agents before it starts. It takes the replicas of later agents
 /// out of sync.
@@ -39,6 +44,12 @@ Examples:
   # Serve a database on port 5433, and keep a copy on a second server
   pyql proxy --db postgres://ann:password@db1/shop \\
     --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
+
+  # For high availability, run this same command on three machines
+  pyql proxy --db postgres://ann:password@db1/shop --data /var/lib/pyql \\
+    --pg 0.0.0.0:5433 --http 0.0.0.0:8080 --peer 0.0.0.0:7433 \\
+    --proxies proxy1:8080,proxy2:8080,proxy3:8080 \\
+    --admin-password-file /etc/pyql/admin-password --yes
 
   # After you have stopped the proxy, give the databases back
   pyql release --db postgres://ann:password@db1/shop \\
@@ -75,7 +86,18 @@ pub(super) struct Proxy {
     rejoin: Vec<String>,
     #[command(flatten)]
     accepted: ConsentFlags,
-    /// The password of the user "admin" [default: generated and printed once]
+    /// The --http addresses of all proxies that serve these databases, including this one, separated
+    /// by commas. Three proxies survive the loss of one
+    #[arg(
+        long,
+        env = "PYQL_PROXIES",
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        help_heading = "Cluster"
+    )]
+    proxies: Vec<String>,
+    /// The password of the user "admin", with which new proxies also join [default without --proxies:
+    /// generated and printed once]
     #[arg(
         long,
         env = "PYQL_CLUSTER_INIT_ADMIN_PW",
@@ -94,7 +116,10 @@ pub(super) struct Proxy {
     admin_password_file: Option<PathBuf>,
     #[command(flatten)]
     listen: Listen,
-    /// The address on which to listen for other nodes. The agents take free ports of the same host
+    #[command(flatten)]
+    trust: ClientFlags,
+    /// The address on which to listen for other nodes. Without --proxies, the agents take free ports
+    /// of the same host
     #[arg(
         long,
         env = "PYQL_PEER",
@@ -104,7 +129,7 @@ pub(super) struct Proxy {
     )]
     peer: String,
     /// The host name at which other nodes and REST clients reach the proxy. Required if --http or
-    /// --peer is 0.0.0.0
+    /// --peer is 0.0.0.0, unless --proxies has an address of this machine
     #[arg(
         long,
         env = "PYQL_ADVERTISE",
@@ -114,6 +139,8 @@ pub(super) struct Proxy {
     advertise: Option<String>,
     #[command(flatten)]
     archive: ArchiveFlags,
+    #[command(flatten)]
+    pool: PoolFlags,
 }
 
 /// What the owner of the databases permits.
@@ -126,7 +153,8 @@ struct Consent {
     #[arg(long)]
     replace: bool,
     /// With --release: accepts the loss of writes that only a mirror has. Otherwise: serves from the
-    /// mirrors although your database was emptied or replaced
+    /// mirrors although your database was emptied or replaced, or from a copied directory although a
+    /// database does not answer
     #[arg(long)]
     force: bool,
 }
@@ -134,23 +162,26 @@ struct Consent {
 impl Proxy {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let hangups = Hangups::catch()?;
+        self.pool.apply();
         let source = Database::new(&self.db)?;
         let mirrors = self.mirror.iter().map(|url| Database::new(url));
         let mirrors = mirrors.collect::<Result<Vec<_>>>()?;
         let all: Vec<_> = [&source].into_iter().chain(&mirrors).collect();
         checks::refuse_repeated(&all)?;
         let peer = address(&self.peer)?;
-        let config = NodeConfig {
+        let mut config = NodeConfig {
             archive: self.archive.config()?,
             is_proxy: true,
-            group: Some(GroupConfig {
-                listen: peer,
-                advertise: self.advertise,
-                joining: Bootstrap::Found,
-                roots: None,
-            }),
             ..self.listen.config(self.data.clone().unwrap_or_default())?
         };
+        let list = if self.release { &[] } else { &self.proxies[..] };
+        let peers = Peers::find(list, [config.http, peer], self.advertise.as_deref(), &all)?;
+        config.group = Some(GroupConfig {
+            listen: peer,
+            advertise: self.advertise.or_else(|| peers.as_ref()?.host.clone()),
+            joining: Bootstrap::Found,
+            roots: self.trust.roots()?,
+        });
         config.check()?;
         if self.settings.check_config {
             return Ok(());
@@ -171,10 +202,6 @@ impl Proxy {
             return Err(refused("the data directory is missing: set --data"));
         }
         let admin_password = secret(self.admin_password, self.admin_password_file.as_deref())?;
-        // The agents start before the node, and must not touch the databases of a refused directory.
-        pyql_node::check_format(&config.data, &runtime)?;
-        drop(directory::open(&config.data, &runtime)?);
-        config.prepare_process()?;
         let mut setup = Setup {
             source: &source,
             mirrors: &mirrors,
@@ -182,12 +209,11 @@ impl Proxy {
             consent: self.consent,
             rejoin: &self.rejoin,
             accepted: self.accepted.consent(),
+            peers: peers.as_ref(),
+            node: Default::default(),
             runtime: &runtime,
         };
-        let served = match checks::before_start(&mut setup).await {
-            Ok(()) => serve(&setup, &all, peer.ip(), hangups, admin_password).await,
-            refused => refused,
-        };
+        let served = start(&mut setup, peer.ip(), hangups, admin_password).await;
         let hint = served
             .as_ref()
             .err()
@@ -199,15 +225,73 @@ impl Proxy {
     }
 }
 
+/// Checks the directory and the databases, and serves until the proxy is stopped.
+async fn start(
+    setup: &mut Setup<'_>,
+    host: IpAddr,
+    hangups: Hangups,
+    admin_password: Option<String>,
+) -> Result<()> {
+    let mut config = setup.config.clone();
+    // The agents start before the node, and must not touch the databases of a refused directory.
+    pyql_node::check_format(&config.data, setup.runtime)?;
+    drop(directory::open(&config.data, setup.runtime)?);
+    config.prepare_process()?;
+    if let Some((peers, group)) = setup.peers.zip(config.group.as_mut()) {
+        group.joining = tokio::select! {
+            joining = bootstrap(setup, peers, admin_password.clone()) => joining?,
+            // The first process of a container has no default handlers.
+            stopped = wait_for_signal() => return stopped,
+        };
+    }
+    checks::before_start(setup).await?;
+    serve(setup, &config, host, hangups, admin_password).await
+}
+
+/// Returns how the node of one of several proxies finds its cluster, in case it has none yet.
+async fn bootstrap(
+    setup: &Setup<'_>,
+    peers: &Peers,
+    password: Option<String>,
+) -> Result<Bootstrap> {
+    let progress = Progress::read(&setup.config.data)?;
+    let Some(password) = password else {
+        // Only a directory whose node has started has an origin.
+        if progress.origin.is_some() {
+            return Ok(Bootstrap::Nothing);
+        }
+        let message = "with --proxies, a new proxy needs --admin-password or --admin-password-file";
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .hint("Give all proxies the same password. They admit each other with it."));
+    };
+    if progress.cluster.is_none() {
+        match peers.enter(setup).await? {
+            Some(_) if origin::origin(&setup.config.data).is_some() => {
+                let data = setup.config.data.display();
+                return Err(refused(format!("{data} has a node of another cluster"))
+                    .hint("To join the other proxies, give --data an empty directory."));
+            }
+            Some(id) => setup.adopt(id)?,
+            None => return Ok(Bootstrap::Found),
+        }
+    }
+    let user = admin_name(setup.source)?.to_owned();
+    Ok(Bootstrap::Join {
+        url: peers.others.join(","),
+        login: JoinCredentials::Password { user, password },
+    })
+}
+
 /// Starts the agents of all databases on `host`, and runs the node until it is stopped.
 async fn serve(
     setup: &Setup<'_>,
-    all: &[&Database],
+    config: &NodeConfig,
     host: IpAddr,
     hangups: Hangups,
     admin_password: Option<String>,
 ) -> Result<()> {
     let runtime = setup.runtime;
+    let all: Vec<_> = [setup.source].into_iter().chain(setup.mirrors).collect();
     let starts = all.iter().map(|database| database.start_agent(setup, host));
     let mut starting = Box::pin(try_join_all(starts));
     let started = runtime
@@ -215,7 +299,8 @@ async fn serve(
         .await
         .ok()
         .transpose()?;
-    let node = Node::start(setup.config, runtime).await?;
+    let node = Node::start(config, runtime).await?;
+    setup.node.get_or_init(|| node.groups.parts().clone());
     let late_agents = async {
         match started {
             Some(_) => Ok(()),
@@ -226,7 +311,7 @@ async fn serve(
         tokio::try_join!(late_agents, Box::pin(setup.run(&node, admin_password))).map(drop)
     };
     let stopped = until_stopped(&node, hangups, served).await;
-    for database in all {
+    for database in &all {
         database.stop_agent().await;
     }
     stopped

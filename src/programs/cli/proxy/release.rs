@@ -15,7 +15,7 @@ use pyql_endpoint::directory::failed;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::Losses;
 use pyql_moves::known_losses;
-use pyql_node::recover::{StoppedState, stopped_state};
+use pyql_node::recover::{StoppedState, running_nodes, stopped_state};
 use pyql_source::shard_tables::identity;
 use pyql_source::standing::{Standing, sequences_at_release};
 use pyql_types::id::ClusterId;
@@ -35,6 +35,9 @@ const WRITER_LOOKS: u32 = 10;
 const WRITER_PAUSE: Duration = Duration::from_millis(200);
 
 const FORMER_SOURCE: &str = "The former source was not released, and may lack writes. If it still exists, release it with --db and --force.\n";
+
+const OTHER_MIRRORS: &str =
+    "The other mirrors stay as they are. Release each by itself, with --db and --force.\n";
 
 const SOURCE_IS_LOST: &str = "If the source is lost, give a mirror as --db, with --data.";
 
@@ -134,6 +137,7 @@ impl OfflineRelease<'_> {
         let role = final_role(source, is_in_use, &mut risks, runtime).await?;
         let log = read_log(data, role.cluster(), &mut risks, runtime).await;
         let state = log.as_ref().and_then(|log| log.cluster.as_ref());
+        risks.extend(check_other_proxies(data.zip(log.as_ref()), runtime).await);
         // The proxy goes on after the release of a copy, or of a mirror.
         let successor = successor_standing(source, &role, state, runtime).await?;
         let is_original = successor.is_some()
@@ -178,9 +182,7 @@ impl OfflineRelease<'_> {
             }
         }
         if checked.len() < mirrors.len() {
-            print(
-                "The other mirrors stay as they are. Release each by itself, with --db and --force.\n",
-            );
+            print(OTHER_MIRRORS);
         }
         if successor.is_some() && state.is_some_and(|state| state.schema.source.is_some()) {
             print(FORMER_SOURCE);
@@ -386,6 +388,25 @@ fn is_at(place: &DatabasePlace, location: &str, run: Option<u64>) -> bool {
     place.location == location || run.is_some() && place.run == run
 }
 
+/// Returns a risk if another of several proxies runs. During an election, no proxy has a writer in the
+/// databases.
+async fn check_other_proxies(
+    directory: Option<(&Path, &StoppedState)>,
+    runtime: &Runtime,
+) -> Option<String> {
+    let (data, log) = directory?;
+    let mut replicas = log.cluster.as_ref()?.replicas.values();
+    replicas.find(|replica| replica.follows_leader())?;
+    match running_nodes(data, &log.catalog, runtime).await {
+        Ok(running) if running.is_empty() => None,
+        Ok(running) => Some(format!(
+            "Other proxies still run, at {}. Stop all proxies first.",
+            printable(&running.join(", "))
+        )),
+        Err(error) => Some(format!("Other proxies may still run: {}.", error.message())),
+    }
+}
+
 /// Returns a risk if the log has prepared transactions. Their coordinator may have decided to commit.
 fn check_prepared(log: &StoppedState) -> Option<String> {
     let names = printable(&log.prepared.join(", "));
@@ -571,7 +592,7 @@ async fn refuse_fenced(mirrors: &[Database], runtime: &Runtime) -> Result<()> {
     Ok(())
 }
 
-async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
+pub(super) async fn has_writer(source: &Database, runtime: &Runtime) -> Result<bool> {
     let unread = |error| source.unread(&error);
     let mut connection = source.connect(runtime).await?;
     for _ in 0..WRITER_LOOKS {

@@ -2,21 +2,24 @@
 //! so a start continues where an earlier one was interrupted.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use pyql_agent::Leadership;
 use pyql_auth::password::{self, random_verifier};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::consent;
 use pyql_catalog::source::Phase;
-use pyql_catalog::{Cluster, ReplicaLocation, ScramVerifier, UserKind};
+use pyql_catalog::{Cluster, ClusterState, ReplicaLocation, ScramVerifier, UserKind};
 use pyql_endpoint::directory::{failed, keep};
-use pyql_manager::GroupServices;
 use pyql_manager::joining::{Applicant, Intent, known_replica};
+use pyql_manager::proxies::ProxyIdentity;
 use pyql_manager::source::Order;
+use pyql_manager::{GroupServices, NodeParts};
 use pyql_node::{Node, NodeConfig};
 use pyql_session::joining::{self, JoinOptions, StartFlags};
 use pyql_types::id::ClusterId;
@@ -24,6 +27,8 @@ use serde::{Deserialize, Serialize};
 
 use super::checks::{native_obstacle, of_another_cluster};
 use super::database::{Database, is_lasting};
+use super::origin::origin;
+use super::peers::{Peers, servers_hash};
 use super::{Consent, refused};
 use crate::agent::encoded;
 use crate::explained;
@@ -51,6 +56,10 @@ const AGENT_POLL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// The time that the leading proxy has to let a new database join, before another proxy takes the
+/// leadership for that. New proxies are also kept waiting for at most this time.
+const LEADER_PATIENCE: Duration = Duration::from_secs(10);
+
 /// How far the first start has come.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Progress {
@@ -63,6 +72,12 @@ pub(super) struct Progress {
     pub(super) is_released: bool,
     /// The last password of the URL, so that a restart does not undo an ALTER USER.
     password: Option<ScramVerifier>,
+    /// The directory's [`origin`] at the last start.
+    #[serde(default)]
+    pub(super) origin: Option<u64>,
+    /// Whether the last start had `--proxies`.
+    #[serde(default)]
+    pub(super) has_peers: bool,
 }
 
 impl Progress {
@@ -101,14 +116,61 @@ pub(super) struct Setup<'a> {
     pub(super) rejoin: &'a [String],
     /// The findings that the owner has accepted, by flags or on the terminal.
     pub(super) accepted: consent::Consent,
+    /// `None` for a proxy that runs alone.
+    pub(super) peers: Option<&'a Peers>,
+    /// Set once the node has started.
+    pub(super) node: Arc<OnceLock<Arc<NodeParts>>>,
     pub(super) runtime: &'a Runtime,
 }
 
+/// The name of pyql's admin, which differs from the user of the source's URL.
+pub(super) fn admin_name(source: &Database) -> Result<&'static str> {
+    let is_taken = source.location.login()?.user.as_deref() == Some(ADMIN);
+    Ok(if is_taken { OTHER_ADMIN } else { ADMIN })
+}
+
 impl Setup<'_> {
+    /// Tells the agents in which term this proxy leads; `None` for a proxy that runs alone.
+    pub(super) fn leadership(&self) -> Option<Leadership> {
+        self.peers?;
+        let node = self.node.clone();
+        Some(Arc::new(move |cluster| {
+            let log = node.get()?.logs.get(cluster)?;
+            // In this order, the term cannot be one in which another node leads.
+            let term = log.term();
+            (log.is_leader() && log.term() == term).then_some(term)
+        }))
+    }
+
+    pub(super) fn intent(&self) -> Intent {
+        let all = [self.source].into_iter().chain(self.mirrors);
+        Intent::Proxy {
+            locations: all.map(|given| given.name.clone()).collect(),
+            follows_leader: self.peers.is_some(),
+        }
+    }
+
+    /// Records that this proxy is going to join other proxies, which serve the source already.
+    pub(super) fn adopt(&self, id: ClusterId) -> Result<()> {
+        let password = self.source.location.login()?.password;
+        let progress = Progress {
+            cluster: Some(id),
+            has_served: true,
+            password: password.map(|password| random_verifier(&password, self.runtime)),
+            ..Progress::default()
+        };
+        progress.store(&self.config.data, self.runtime)
+    }
+
     /// Returns when all databases have joined. Fails if a new database never can. A database that is
     /// down, or that has joined before, does not stop the proxy.
     pub(super) async fn run(&self, node: &Node, admin_password: Option<String>) -> Result<()> {
-        let progress = Progress::read(&self.config.data)?;
+        let mut progress = Progress::read(&self.config.data)?;
+        let start = (origin(&self.config.data), self.peers.is_some());
+        if (progress.origin, progress.has_peers) != start {
+            (progress.origin, progress.has_peers) = start;
+            progress.store(&self.config.data, self.runtime)?;
+        }
         let is_taking_over = &node.groups.parts().is_taking_over;
         is_taking_over.store(!progress.has_served, Ordering::Relaxed);
         node.groups.system.leader().await;
@@ -143,18 +205,38 @@ impl Setup<'_> {
             tracing::warn!(%error, "the user and password of --db may not work on pyql's port");
         }
         self.greet(node, id)?;
-        let mirrors = try_join_all(
-            self.mirrors
-                .iter()
-                .map(|mirror| self.keep_joining(node, id, mirror)),
-        );
-        tokio::try_join!(self.keep_joining(node, id, self.source), mirrors).map(drop)
+        self.join_all(node, id).await
+    }
+
+    /// Lets the databases join, and then further proxies.
+    async fn join_all(&self, node: &Node, id: ClusterId) -> Result<()> {
+        let all = [self.source].into_iter().chain(self.mirrors);
+        let mut joining = pin!(try_join_all(
+            all.map(|database| self.keep_joining(node, id, database))
+        ));
+        let joined = self.runtime.timeout(LEADER_PATIENCE, &mut joining).await;
+        let has_joined = joined.ok().transpose()?.is_some();
+        if self.peers.is_some() {
+            node.groups
+                .parts()
+                .proxy_identity
+                .get_or_init(|| ProxyIdentity {
+                    database: id.0,
+                    servers: servers_hash(self),
+                });
+        }
+        if !has_joined {
+            joining.await?;
+        }
+        Ok(())
     }
 
     fn store_progress(&self, id: ClusterId, has_served: bool) -> Result<()> {
         let progress = Progress {
             cluster: Some(id),
             has_served,
+            origin: origin(&self.config.data),
+            has_peers: self.peers.is_some(),
             ..Progress::default()
         };
         progress.store(&self.config.data, self.runtime)
@@ -164,7 +246,7 @@ impl Setup<'_> {
     async fn create(&self, node: &Node, admin_password: Option<String>) -> Result<ClusterId> {
         let login = self.source.location.login()?;
         let user = login.user.as_deref().unwrap_or(DEFAULT_USER);
-        let admin = if user == ADMIN { OTHER_ADMIN } else { ADMIN };
+        let admin = admin_name(self.source)?;
         if let Some(password) = first_admin(node, self.runtime, admin, admin_password).await? {
             show_password(admin, &password);
         }
@@ -303,25 +385,9 @@ impl Setup<'_> {
     /// Adds a new mirror, or tells the data cluster the new address of an agent.
     async fn announce(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
         let mut applicant = self.applicant(database).await;
-        let state = node
-            .groups
-            .parts()
-            .logs
-            .get(id)
-            .and_then(|log| log.cluster());
-        let state =
-            state.ok_or_else(|| Error::unavailable("the pyql database is not on this node"))?;
         applicant.replace = self.consent.replace && database.name != self.source.name;
-        let known = applicant
-            .database
-            .and_then(|endpoint| known_replica(&state, endpoint));
-        // Only a join records that --replace is used up, also for a mirror that is older than the flag.
-        if let Some(ReplicaLocation::Remote(agent)) = known.map(|replica| &replica.location)
-            && !applicant.replace
-            && agent.address == applicant.address
-            && agent.token == applicant.token
-            && agent.place.is_some()
-        {
+        if !self.needs_join(node, id, database, &applicant).await? {
+            database.note_accepted();
             return Ok(());
         }
         // With --replace, the join would take the database from its cluster.
@@ -342,6 +408,7 @@ impl Setup<'_> {
             ..self.options(applicant)
         };
         join(node, id, options).await?;
+        database.note_accepted();
         if is_new {
             print(&format!(
                 "{} has joined as a mirror. `pyql status` shows when it is in sync.\n",
@@ -351,17 +418,62 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Whether the log lacks the database as this proxy has it. Among several proxies, waits until this
+    /// node has the log, and gives the leader time to let the database join.
+    async fn needs_join(
+        &self,
+        node: &Node,
+        id: ClusterId,
+        database: &Database,
+        applicant: &Applicant,
+    ) -> Result<bool> {
+        let mut missed_at = None;
+        loop {
+            let log = node.groups.parts().logs.get(id);
+            match log.and_then(|log| Some((log.cluster()?, log.is_leader()))) {
+                Some((state, _)) if self.is_logged(&state, database, applicant) => {
+                    return Ok(false);
+                }
+                Some((_, leads)) => {
+                    let now = self.runtime.now();
+                    let waited = now.since(*missed_at.get_or_insert(now));
+                    if self.peers.is_none() || leads || waited >= LEADER_PATIENCE {
+                        return Ok(true);
+                    }
+                }
+                None if self.peers.is_none() => {
+                    return Err(Error::unavailable("the pyql database is not on this node"));
+                }
+                None => {}
+            }
+            self.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn is_logged(&self, state: &ClusterState, database: &Database, applicant: &Applicant) -> bool {
+        let known = applicant
+            .database
+            .and_then(|endpoint| known_replica(state, endpoint));
+        let Some(ReplicaLocation::Remote(agent)) = known.map(|replica| &replica.location) else {
+            return false;
+        };
+        let is_same = agent.place.as_ref().is_some_and(|place| match self.peers {
+            Some(_) => place.follows_leader && place.location == database.name,
+            None => {
+                !place.follows_leader
+                    && agent.address == applicant.address
+                    && agent.token == applicant.token
+            }
+        });
+        // Only a join records that --replace is used up, also for a mirror that is older than the flag.
+        is_same && !applicant.replace
+    }
+
     /// Waits until the agent of a database has started.
     async fn applicant(&self, database: &Database) -> Applicant {
         loop {
             match database.applicant() {
-                Some(applicant) => {
-                    let all = [self.source].into_iter().chain(self.mirrors);
-                    return Applicant {
-                        intent: Intent::Proxy(all.map(|given| given.name.clone()).collect()),
-                        ..applicant.clone()
-                    };
-                }
+                Some(applicant) => return applicant.clone(),
                 None => self.runtime.sleep(AGENT_POLL).await,
             }
         }
@@ -383,9 +495,14 @@ impl Setup<'_> {
 
     fn greet(&self, node: &Node, id: ClusterId) -> Result<()> {
         let login = self.source.location.login()?;
+        let availability = match self.peers {
+            Some(_) => "The proxies are highly available once `pyql status` shows three of them.",
+            None => {
+                "One process is not highly available: while it is down, nobody can write. The guide \"Run a proxy\" shows how to run three."
+            }
+        };
         print(&format!(
-            "pyql proxy is ready. PostgreSQL: {pg}. REST: {scheme}://{http}\n\n  psql postgres://{user}@{pg}/{database}\n\n\
-             One process is not highly available: while it is down, nobody can write. The guide \"Run a proxy\" shows how to add nodes.\n",
+            "pyql proxy is ready. PostgreSQL: {pg}. REST: {scheme}://{http}\n\n  psql postgres://{user}@{pg}/{database}\n\n{availability}\n",
             pg = node.pg,
             scheme = node.tls.scheme(),
             http = node.http,

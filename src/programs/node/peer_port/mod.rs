@@ -305,6 +305,7 @@ impl PeerServer {
             Service::Indirect => self.indirect_routes.pass_on(parts, bytes).await,
             Service::Clones => self.groups.node_services.answer_clone_call(bytes),
             Service::Stable => self.wait_until_stable(bytes).await,
+            Service::Reach => pyql_manager::proxies::answer_reach(parts, bytes).await,
             Service::Jobs => self.http.has_job(bytes),
         };
         answer.ok_or(CallRefusal::Invalid)

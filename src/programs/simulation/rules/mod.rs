@@ -4,6 +4,7 @@ mod commits;
 mod distance;
 mod members;
 mod point_reads;
+mod proxies;
 mod rights;
 mod skips;
 

@@ -103,28 +103,29 @@ fn a_change_that_was_not_found_never_takes_effect() {
                     .unwrap()
                     .group
                     .leave_to(Some(NodeId(to)));
-                world
-                    .until("the successor", || world.leaders() == [to])
-                    .await
+                // Another voter takes over if the chosen voter does not.
+                let has_moved = || matches!(world.leaders()[..], [leader] if leader != from);
+                let moved = world.until("a successor", has_moved).await;
+                moved.map(|()| world.leaders()[0])
             };
-            move_lead(1, 3).await?;
+            let first = move_lead(1, 3).await?;
             world.network.lock().resets = true;
-            world.cut(|message| message.is_catalog && message.from == 3);
+            world.cut(move |message| message.is_catalog && message.from == first);
             let request = Relayed {
                 session: 1,
                 request: 1,
                 is_first: true,
             };
-            let admin = world.services(3).unwrap().admin();
+            let admin = world.services(first).unwrap().admin();
             let admin = admin.on_behalf_of(vec![USER]).for_request(Some(request));
-            let process = world.process(3);
+            let process = world.process(first);
             let changed = async move { admin.change(revocation()).await };
             world.spawn(async move { drop(process.run(changed.boxed()).await) });
             world.sleep(50).await;
-            move_lead(3, 2).await?;
-            let admin = world.services(2).unwrap().admin();
+            let second = move_lead(first, 2).await?;
+            let admin = world.services(second).unwrap().admin();
             let found = async move { admin.was_logged(request).await };
-            let found = world.process(2).run(found.boxed()).await;
+            let found = world.process(second).run(found.boxed()).await;
             require(matches!(found, Some(Ok(false))), "it was not delayed")?;
             world.calm().await;
             world.sleep(500).await;
