@@ -12,7 +12,8 @@ use super::own_dump::{assert_dump, own_dump};
 use super::proxy::restorable_moment;
 use super::stores::start_bucket;
 use crate::harness::proxied::{Proxied, connect};
-use crate::harness::query::{answer, run};
+use crate::harness::query::{answer, becomes, run};
+use crate::moves::proxies::Three;
 
 const GUIDE: &str = include_str!("../../docs/guides/proxy.md");
 
@@ -162,4 +163,52 @@ async fn guide_undoes_a_delete_and_recovers_from_the_loss_of_all_machines() {
     }
     let insert = "INSERT INTO orders (item) VALUES ('pin') RETURNING id > 4";
     assert_eq!(answer(&proxy.client().await, insert).await, "t");
+}
+
+/// The restore is sent to a proxy that follows, after a failover.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn three_proxies_undo_a_delete() {
+    let server = Postgres::reference();
+    let url = |name| format!("postgres://app:password@127.0.0.1:{}/{name}", server.port);
+    let superuser = connect(&url("postgres").replace("app:password", "test")).await;
+    run(&superuser, "CREATE USER app SUPERUSER").await;
+    for name in ["shop", "mirror"] {
+        run(&superuser, &format!("CREATE DATABASE {name}")).await;
+    }
+    let urls = ["shop", "mirror"].map(url);
+    let tables = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1)";
+    run(&connect(&urls[0]).await, tables).await;
+    let directory = Arc::new(crate::directory());
+    let path = directory.path().display();
+    std::fs::write(directory.path().join("key"), "k".repeat(32)).expect("it is written");
+    let flags = [
+        format!("--archive={path}/store"),
+        format!("--archive-key-file={path}/key"),
+        "--archive-log-every=200ms".to_owned(),
+    ];
+    let archive = format!("--from {path}/store --key-file {path}/key");
+
+    let mut three = Three::start(|_| urls.to_vec(), &flags).await;
+    let leader = three.leader().await;
+    three.0[leader].restart().await;
+    let follower = &three.0[leader];
+    let tool = Tool::of_proxy(&directory, follower);
+    let client = follower.client().await;
+    becomes(
+        &client,
+        "INSERT INTO orders VALUES (2) ON CONFLICT DO NOTHING",
+        "",
+    )
+    .await;
+    let at = restorable_moment(follower, &tool, &archive).await;
+    let dump = own_dump(&urls[0]).await;
+    run(&client, "DELETE FROM orders").await;
+    let undo =
+        format!("archive restore {archive} --cluster app/shop --replace {at} --accept overwrite");
+    tool.says(&undo, "app/shop has the state");
+    follower.await_sync().await;
+    for url in &urls {
+        assert_dump(url, &dump).await;
+    }
 }

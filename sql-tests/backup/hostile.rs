@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_backup::format::{BackupPart, Definitions, Header, PartKind};
 use pyql_base::msgpack;
+use pyql_catalog::index_method::ChosenClass;
 use pyql_catalog::partition::Bound;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
@@ -62,9 +63,12 @@ fn view(schema: &mut Schema) -> &mut View {
     Arc::make_mut(schema.views.values_mut().next().expect("it is there"))
 }
 
+/// What a forger wants a PostgreSQL replica to run.
+const STATEMENT: &str = "; COPY (SELECT 1) TO PROGRAM 'id'; --";
+
 type Forgery = (&'static str, fn(&mut Schema));
 
-const FORGERIES: [Forgery; 15] = [
+const FORGERIES: [Forgery; 20] = [
     ("cannot have the id", |schema| {
         table(schema, "audit", |table| table.id.0 = u32::MAX);
     }),
@@ -103,6 +107,35 @@ const FORGERIES: [Forgery; 15] = [
     ("syntax error", |schema| {
         table(schema, "accounts", |table| {
             table.checks[0].expression = StoredSql::verbatim("true); DROP TABLE x; --")
+        });
+    }),
+    ("ends in a comment", |schema| {
+        table(schema, "accounts", |table| {
+            table.checks[0].expression = StoredSql::verbatim("true --")
+        });
+    }),
+    ("no valid type", |schema| {
+        let ty = Arc::make_mut(schema.types.values_mut().next().expect("it is there"));
+        Arc::make_mut(&mut ty.defined).stored_name += " --";
+    }),
+    ("invalid name", |schema| {
+        let option = (
+            format!("security_barrier) AS SELECT 1{STATEMENT}"),
+            String::new(),
+        );
+        view(schema).options.push(option);
+    }),
+    ("invalid operator", |schema| {
+        table(schema, "accounts", |table| {
+            table.indexes[0].options.operators = vec![format!("=){STATEMENT}")];
+        });
+    }),
+    ("invalid operator", |schema| {
+        table(schema, "accounts", |table| {
+            table.indexes[0].options.classes = vec![Some(ChosenClass {
+                name: format!("text_ops){STATEMENT}"),
+                parameters: Vec::new(),
+            })];
         });
     }),
     ("depends on itself", |schema| {

@@ -75,6 +75,9 @@ const MIGRATIONS: [&str; 6] = [
     "INSERT INTO later DEFAULT VALUES",
 ];
 
+/// In SQLite, the rows that come back to this table get new rowids.
+const ROWIDS: &str = "--accept storage:notes";
+
 const SUMS: &str = "SELECT (SELECT sum(age) FROM users), (SELECT count(total) FROM orders), (SELECT count(line) FROM notes)";
 
 /// A source with a mirror behind a proxy.
@@ -113,7 +116,9 @@ impl Shop {
     }
 
     fn restore(&self, flags: &str) -> String {
-        let command = self.archived.restore(&format!("--replace {flags}"));
+        let command = self
+            .archived
+            .restore(&format!("--replace {ROWIDS} {flags}"));
         self.archived.tool.says(&command, "has the state")
     }
 
@@ -161,7 +166,7 @@ impl Shop {
         self.run(&MIGRATIONS).await;
         let mistaken = own_dump(&self.source).await;
         let tool = &self.archived.tool;
-        let command = self.archived.restore(&format!("--replace {at}"));
+        let command = self.archived.restore(&format!("--replace {ROWIDS} {at}"));
         let needed = "--accept drop:later --accept overwrite --accept recreate:tags";
         tool.says(&format!("{command} --dry-run"), needed);
         tool.fails(
@@ -177,7 +182,9 @@ impl Shop {
             .expect("it says how")
             .1;
         let undo = undo.lines().next().expect("it has a line");
-        self.restore(&format!("{undo} --accept overwrite,drop,recreate"));
+        // MySQL's index on the beginning of a column was not imported.
+        let names = "overwrite,drop,recreate,lose:notes.beginning";
+        self.restore(&format!("{undo} --accept {names}"));
         assert_dump(&self.source, &mistaken).await;
         self.crash_during(&format!("{command} {needed}")).await;
         self.is_back(&dump).await;
@@ -235,8 +242,9 @@ impl Shop {
             .split_once('/')
             .expect("it has an owner")
             .1;
-        let command =
-            format!("archive restore {ARCHIVE} --cluster {name} --as {new} --replace {at}");
+        let command = format!(
+            "archive restore {ARCHIVE} --cluster {name} --as {new} --replace {ROWIDS} {at}"
+        );
         self.archived.tool.says(&command, "has the state");
         let is_lacking = |line: &&String| {
             ["extra", "nowhere", "nothing", "    a integer"]

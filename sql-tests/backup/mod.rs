@@ -7,6 +7,7 @@ mod clones;
 mod guide;
 mod hostile;
 mod in_place;
+mod losses;
 mod mistakes;
 mod old;
 mod outages;
@@ -56,11 +57,7 @@ impl Tool {
             variables: Vec::new(),
             directory: directory.clone(),
         };
-        tool.at(
-            format!("http://127.0.0.1:{}", proxy.http),
-            "admin",
-            PASSWORD,
-        )
+        tool.at(proxy.rest.clone(), "admin", PASSWORD)
     }
 
     /// The same directory with another node or user.
@@ -87,7 +84,7 @@ impl Tool {
     }
 
     /// A shell command that begins with the program, which is `$PYQL` in the rest.
-    fn command(&self, arguments: &str) -> Command {
+    pub(crate) fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("exec \"$PYQL\" {arguments}")]);
         command

@@ -297,6 +297,16 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: 'ALERTS{alertname="PyqlLongTransaction", alertstate="firing", severity="warning", instance="a"}', value: 1}
+  - name: PyqlReplicaSlow
+    interval: 1m
+    input_series:
+      - {series: 'pyql_replica_slow{job="a", replica="1"}', values: 1x30}
+      - {series: 'pyql_replica_slow{job="b", replica="1"}', values: 0x30}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlReplicaSlow", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlReplicaSlow", alertstate="firing", severity="warning", job="a", replica="1"}', value: 1}
   - name: PyqlLongLockWait
     interval: 1m
     input_series:

@@ -11,7 +11,7 @@ mod damaged_logs;
 pub(crate) mod doctor;
 pub(crate) mod encodings;
 pub(crate) mod failover;
-mod faults;
+pub(crate) mod faults;
 mod fences;
 mod key_rotation;
 mod labelled;

@@ -13,6 +13,7 @@ use crate::backup::archive::{directory, flags, populate};
 use crate::harness::group::Group;
 use crate::harness::query::{answer, run};
 use crate::harness::sandbox::{Sandbox, http};
+use crate::harness::wait::eventually;
 
 /// The time from one fault to the next.
 const ROUND: Duration = Duration::from_secs(60);
@@ -197,18 +198,24 @@ async fn dropped_databases_leave_no_memory_counted() {
     let node = Sandbox::start();
     let admin = node.client_as("admin", "abcd1234", "pyql").await;
     let admin = admin.expect("the admin may connect");
-    let mut levels = Vec::new();
+    churn(&admin).await;
+    let before = allocated_kib(&node).await;
+    let mut lowest = before;
     for _ in 0..CLUSTERS {
         churn(&admin).await;
-        levels.push(allocated_kib(&node).await);
+        lowest = lowest.min(allocated_kib(&node).await);
     }
-    // A data cluster is closed in the background, so the lowest values are compared.
-    let lowest = levels
-        .chunks(10)
-        .filter_map(|chunk| chunk.iter().min().copied());
-    let lowest: Vec<u64> = lowest.collect();
-    println!("allocated KiB: {lowest:?}");
-    assert!(lowest[0].abs_diff(lowest[lowest.len() - 1]) < NOISE_KIB);
+    // Data clusters are closed in the background, and on a busy machine several at a time are left.
+    eventually("the memory is free again", async || {
+        let now = allocated_kib(&node).await;
+        lowest = lowest.min(now);
+        let is_free = now < before + NOISE_KIB;
+        is_free
+            .then_some(())
+            .ok_or(format!("{before} KiB, now {now}"))
+    })
+    .await;
+    assert!(lowest + NOISE_KIB > before, "{before} KiB, then {lowest}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -278,6 +278,16 @@ fn tutorial_existing_database_works() {
 
 #[test]
 #[ignore = "run by ./test"]
+fn tutorial_three_proxies_works() {
+    Postgres::program("initdb");
+    run(
+        "walk",
+        &["docs/tutorials/three-proxies.md", crate::program()],
+    );
+}
+
+#[test]
+#[ignore = "run by ./test"]
 fn tutorial_mysql_to_postgresql_works() {
     Postgres::program("initdb");
     require("mariadbd");

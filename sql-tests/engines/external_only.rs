@@ -230,10 +230,10 @@ pub(crate) async fn consists_of(client: &Client, expected: &str) {
 }
 
 /// Clients look up rows of a table that is too large to be fetched whole, by keys and by
-/// an index, while they change them. Queries of the barrier view are never sent whole.
+/// an index, while they change them. Queries of the view are never sent whole.
 pub(super) async fn look_ups(testbed: &Testbed, client: &Client) -> Vec<String> {
     let table = "CREATE TABLE wide (id int PRIMARY KEY, part int, v int, filler text); CREATE INDEX ON wide (part);
-        CREATE VIEW fetched WITH (security_barrier) AS SELECT * FROM wide;
+        CREATE VIEW fetched AS SELECT * FROM wide WHERE random() >= 0;
         INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
     run(client, table).await;
     let one = async |first: i32| {
@@ -347,8 +347,8 @@ async fn isolation(testbed: &Testbed) -> Vec<String> {
 
 /// Fetched rows may take no more room than temporary files.
 async fn limit(client: &Client) -> Vec<String> {
-    // Queries of a barrier view are never sent whole.
-    let view = "CREATE VIEW fetched WITH (security_barrier) AS SELECT * FROM children";
+    // No condition with a volatile function is pushed down.
+    let view = "CREATE VIEW fetched AS SELECT * FROM children WHERE random() >= 0";
     run(client, view).await;
     // The rows of a table are fetched again after such a change.
     run(

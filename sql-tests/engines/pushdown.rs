@@ -9,7 +9,7 @@ use super::external_only::{Joined, consists_of, counted_reads, print_share};
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, becomes, check, run};
 use crate::harness::testbed::{Engine, Testbed};
-use crate::harness::wait::{LOOK_EVERY, REACH_MAX};
+use crate::harness::wait::{LOOK_EVERY, REACH_MAX, eventually};
 use crate::harness::wire::Login;
 use crate::sql::differential;
 
@@ -141,6 +141,10 @@ pub(crate) async fn queries_are_sent(joined: Joined) -> Vec<String> {
     if !shown.contains("Sent: whole") {
         wrong.push(shown);
     }
+    let shuffled = "SELECT id FROM items ORDER BY random() LIMIT 9";
+    if answer(&client, shuffled).await == answer(&client, shuffled).await {
+        wrong.push(format!("{shuffled} repeats its rows"));
+    }
     let slow = "SELECT count(*) FROM items WHERE name LIKE '%' || repeat('a', 300)";
     if !matches!(joined, Joined::File) && watched(&client, slow).await.1 {
         wrong.push(format!("{slow} was sent"));
@@ -151,7 +155,7 @@ pub(crate) async fn queries_are_sent(joined: Joined) -> Vec<String> {
     run(&client, "CALL pyql.set_embedded(false)").await;
     consists_of(&client, &format!("{} in_sync", joined.engine())).await;
     wrong.extend(same_answers(&client, &expected).await);
-    wrong.extend(hidden_rows_stay(&client).await);
+    wrong.extend(hidden_rows_stay(&client, joined).await);
     wrong
 }
 
@@ -176,45 +180,48 @@ async fn same_answers(client: &Client, expected: &[(&str, String)]) -> Vec<Strin
     wrong
 }
 
-/// Statements with row policies, security barriers or system relations are never sent.
-async fn hidden_rows_stay(client: &Client) -> Vec<String> {
+/// Without embedded replicas, policies are sent. Only PostgreSQL gets a barrier, and nobody gets the
+/// rows of a system relation. The queries of writes are not counted as sent.
+async fn hidden_rows_stay(client: &Client, joined: Joined) -> Vec<String> {
     for sql in HIDDEN.lines() {
         run(client, sql).await;
     }
     let as_ann = |sql: &str| format!("SET ROLE ann; {sql}; RESET ROLE");
+    let is_postgres = matches!(joined, Joined::Server(Engine::Postgres));
+    let of_system = "SELECT count(*) FROM parts, pg_am WHERE amname = 'btree'";
     let mut wrong = Vec::new();
-    for (sql, expected) in [
-        ("SELECT count(*) FROM secrets", "1"),
-        ("SELECT count(*) FROM over_secrets", "1"),
+    for (sql, expected, is_sent) in [
+        ("SELECT count(*) FROM secrets", "1", true),
+        ("SELECT count(*) FROM over_secrets", "1", true),
         (
             "SELECT count(*) FROM items WHERE id IN (SELECT id FROM secrets)",
             "1",
+            true,
         ),
-        ("SELECT count(*) FROM unchanged", "1"),
-        ("SELECT count(*) FROM computed", "1"),
+        ("SELECT count(*) FROM unchanged", "1", true),
+        ("SELECT count(*) FROM computed", "1", is_postgres),
         (
             "UPDATE secrets SET is_open = true WHERE id > 0 RETURNING id",
             "1",
+            false,
         ),
         (
             "UPDATE unchanged SET part = 1 WHERE id > 0 RETURNING id",
             "1",
+            false,
         ),
-        (
-            "SELECT count(*) FROM parts, pg_am WHERE amname = 'btree'",
-            "3",
-        ),
+        (of_system, "3", false),
     ] {
         let found = watched(client, &as_ann(sql)).await;
-        if found != (expected.to_owned(), false) {
+        if found != (expected.to_owned(), is_sent) {
             wrong.push(format!("{sql}: {found:?}"));
         }
     }
     if !watched(client, &as_ann(COUNT)).await.1 {
         wrong.push("the user's other queries are not sent".to_owned());
     }
-    let shown = answer(client, &as_ann("EXPLAIN SELECT count(*) FROM secrets")).await;
-    if !shown.contains("Sent: no, because of row policies") {
+    let shown = answer(client, &as_ann(&format!("EXPLAIN {of_system}"))).await;
+    if !shown.contains("Sent: no, because of a system relation") || shown.contains("Sent in part") {
         wrong.push(shown);
     }
     wrong
@@ -273,15 +280,32 @@ pub(crate) async fn queries_are_bounded() {
     for _ in 0..2 * CONNECTED_MAX {
         clients.push(testbed.client(NAME).await);
     }
-    let direct = locked(&testbed, NAME).await;
+    let id = answer(&client, "SELECT id FROM pyql.replicas").await;
+
+    // The readers of a locked table would leave the server. These wait for one long value, so they
+    // look like slow queries.
+    let long = "UPDATE items SET name = (SELECT string_agg(md5(i::text), '') FROM generate_series(1, 1000) AS i) WHERE id = 1";
+    run(&client, long).await;
+    let direct = testbed.database(NAME).await;
+    let toast = "SELECT reltoastrelid::regclass::text FROM pg_class WHERE oid = 'items'::regclass";
+    let toast = answer(&direct, toast).await;
+    run(&direct, &format!("BEGIN; REINDEX INDEX {toast}_index")).await;
+    let slow = format!("{COUNT} WHERE name NOT LIKE '%z%'");
     let meanwhile = async {
+        // Each of the other queries first has a short turn.
+        let queued = format!("pyql_reader_queries_waiting{{replica=\"{id}\"}}");
+        eventually("the other queries wait", async || {
+            testbed.node.metric(&queued).await == Some((2 * CONNECTED_MAX - RUNNING_MAX) as u64)
+        })
+        .await;
         becomes(&direct, WAITING, &RUNNING_MAX.to_string()).await;
+        assert_eq!(answer(&client, "SELECT max(id) FROM parts").await, "2");
         run(&client, "INSERT INTO parts SELECT max(id) + 1 FROM parts").await;
         assert_eq!(answer(&ann, "SELECT max(id) FROM parts").await, "3");
         assert_eq!(answer(&direct, WAITING).await, RUNNING_MAX.to_string());
         run(&direct, "COMMIT").await;
     };
-    let answers = join_all(clients.iter().map(|client| answer(client, COUNT)));
+    let answers = join_all(clients.iter().map(|client| answer(client, &slow)));
     assert_eq!(
         tokio::join!(answers, meanwhile).0,
         ["3000"; 2 * CONNECTED_MAX]
@@ -308,7 +332,6 @@ pub(crate) async fn queries_are_bounded() {
     run(&client, "TRUNCATE items").await;
     assert_eq!(answer(&ann, "MOVE ALL c1").await, "57P03");
 
-    let id = answer(&client, "SELECT id FROM pyql.replicas").await;
     run(&ann, "ROLLBACK").await;
     run(&ann, &format!("SET pyql.replica = {id}")).await;
     assert_eq!(answer(&ann, COUNT).await, "0");

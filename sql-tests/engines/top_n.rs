@@ -1,6 +1,6 @@
 //! Queries with ORDER BY and LIMIT, `min` and `max` on fetched rows.
 //!
-//! A row policy or a barrier view keeps each query from being sent whole, and `temp_file_limit`
+//! A function in a row policy or a barrier view keeps each query from being sent whole, and `temp_file_limit`
 //! fails it if a table is copied. A data cluster with an embedded replica gives the answers.
 
 use rand::rngs::StdRng;
@@ -29,18 +29,18 @@ INSERT INTO events SELECT i,
 FROM generate_series(1, 20000) AS i;
 CREATE TABLE owners (id int PRIMARY KEY, name text, filler text);
 INSERT INTO owners SELECT i, 'o' || i, repeat('x', 300) FROM generate_series(1, 9000) AS i;
-CREATE VIEW owned WITH (security_barrier) AS
-    SELECT e.id, e.at, o.name FROM events e JOIN owners o ON o.id = e.owner;
-CREATE VIEW orphans WITH (security_barrier) AS
-    SELECT e.id FROM events e LEFT JOIN owners o ON o.id = e.owner WHERE o.id IS NULL;
-CREATE VIEW named WITH (security_barrier) AS SELECT id, name FROM owners;
 CREATE FUNCTION twice(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2 * x; END';
+CREATE VIEW owned WITH (security_barrier) AS
+    SELECT e.id, e.at, o.name FROM events e JOIN owners o ON o.id = e.owner WHERE twice(e.id) > 0;
+CREATE VIEW orphans WITH (security_barrier) AS
+    SELECT e.id FROM events e LEFT JOIN owners o ON o.id = e.owner WHERE o.id IS NULL AND twice(e.id) > 0;
+CREATE VIEW named WITH (security_barrier) AS SELECT id, name FROM owners WHERE twice(id) > 0;
 CREATE FUNCTION owner_name(x int) RETURNS text LANGUAGE plpgsql
     AS 'BEGIN RETURN (SELECT name FROM named WHERE id = x); END';
 CREATE FUNCTION depth(x int) RETURNS int LANGUAGE plpgsql
     AS 'BEGIN RETURN coalesce((SELECT depth(id - 1) + 1 FROM named WHERE id = x), 0); END';
 ALTER TABLE events ENABLE ROW LEVEL SECURITY;
-CREATE POLICY most ON events USING (id % 7 <> 0) WITH CHECK (true);
+CREATE POLICY most ON events USING (twice(id) % 7 <> 0) WITH CHECK (true);
 GRANT ALL ON events, owned, orphans, named TO reader;";
 
 const LIMIT: &str = "SET temp_file_limit = '2MB'";

@@ -7,6 +7,7 @@ pub(crate) mod proxied;
 pub(crate) mod proxy;
 pub(crate) mod query;
 pub(crate) mod replicas;
+pub(crate) mod round_trips;
 pub(crate) mod sampling;
 pub(crate) mod sandbox;
 pub(crate) mod scripts;

@@ -1,6 +1,6 @@
 //! Runs `pyql proxy` in front of databases, and kills it on drop.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
@@ -8,18 +8,22 @@ use tokio_postgres::Client;
 
 use super::group::PASSWORD;
 use super::query::becomes;
-use super::sandbox::ServerLog;
+use super::sandbox::{Sandbox, ServerLog};
 use super::wait::eventually;
 
 /// A running `pyql proxy`.
 pub(crate) struct Proxied {
     child: Child,
     pub(crate) log: ServerLog,
+    /// The address on which it listens for SQL clients.
+    host: String,
     pub(crate) pg: u16,
     pub(crate) http: u16,
+    /// The URL of the REST API, without a path.
+    pub(crate) rest: String,
     /// The flags that name the databases. A restart uses them again.
     pub(crate) databases: Vec<String>,
-    flags: Vec<String>,
+    pub(crate) flags: Vec<String>,
     /// The user, the password and the database of the application, encoded for a URL.
     login: [String; 3],
     directory: TempDir,
@@ -48,29 +52,42 @@ impl Proxied {
         mirrors: &[&str],
         flags: &[&str],
     ) -> Result<Proxied, String> {
+        let proxy = Proxied::try_launch(program, database, mirrors, flags).await?;
+        proxy.await_sync().await;
+        Ok(proxy)
+    }
+
+    /// Like [`Proxied::try_start_program`], but does not wait for the replicas to be in sync.
+    pub(crate) async fn try_launch(
+        program: &str,
+        database: &str,
+        mirrors: &[&str],
+        flags: &[impl ToString],
+    ) -> Result<Proxied, String> {
         let mut databases = vec![format!("--db={database}")];
         databases.extend(mirrors.iter().map(|mirror| format!("--mirror={mirror}")));
         let directory = crate::directory();
-        let mut flags: Vec<_> = flags.iter().map(|flag| flag.to_string()).collect();
+        let mut flags: Vec<_> = flags.iter().map(ToString::to_string).collect();
         flags.push(format!("--data={}/data", directory.path().display()));
         let (child, log) = spawn(program, &databases, &flags);
         let mut proxy = Proxied {
             child,
             log,
+            host: String::new(),
             pg: 0,
             http: 0,
+            rest: String::new(),
             databases,
             flags,
             login: Default::default(),
             directory,
         };
         proxy.await_ready().await?;
-        proxy.await_sync().await;
         Ok(proxy)
     }
 
     async fn await_ready(&mut self) -> Result<(), String> {
-        let ready = "not highly available";
+        let ready = "highly available";
         eventually("the proxy is ready, or ends", async || {
             self.log.text().contains(ready) || self.has_ended()
         })
@@ -87,6 +104,8 @@ impl Proxied {
         let pg = url(after("  psql ", '\n'));
         let rest = url(after("REST: ", '\n'));
         (self.pg, self.http) = pg.port().zip(rest.port()).expect("both have ports");
+        self.host = pg.host_str().expect("it has a host").to_owned();
+        self.rest = rest.origin().ascii_serialization();
         let given = url(self.databases[0].strip_prefix("--db=").map(str::to_owned));
         let generated = after(&format!("The password of \"{}\" is ", pg.username()), ';');
         let password = given.password().map(str::to_owned).or(generated);
@@ -97,6 +116,16 @@ impl Proxied {
             pg.path()[1..].to_owned(),
         ];
         Ok(())
+    }
+
+    /// Starts an ordinary node that joins the proxy's cluster.
+    pub(crate) fn add_node(&self, data: &Path) -> Sandbox {
+        let flags = [
+            format!("--join={}", self.rest),
+            format!("--admin-password={PASSWORD}"),
+            "--peer=127.0.0.1:0".to_owned(),
+        ];
+        Sandbox::node(data, &flags)
     }
 
     /// Waits until all databases are in sync.
@@ -114,8 +143,8 @@ impl Proxied {
     pub(crate) fn url(&self) -> String {
         let [user, password, database] = &self.login;
         format!(
-            "postgres://{user}:{password}@127.0.0.1:{}/{database}",
-            self.pg
+            "postgres://{user}:{password}@{}:{}/{database}",
+            self.host, self.pg
         )
     }
 
@@ -132,8 +161,8 @@ impl Proxied {
     /// Connects as the admin to a database.
     pub(crate) async fn admin_of(&self, database: &str) -> Client {
         connect(&format!(
-            "host=127.0.0.1 port={} user=admin password='{PASSWORD}' dbname={database}",
-            self.pg
+            "host={} port={} user=admin password='{PASSWORD}' dbname={database}",
+            self.host, self.pg
         ))
         .await
     }
@@ -155,6 +184,11 @@ impl Proxied {
     pub(crate) fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+
+    /// Sends a signal such as `-STOP`.
+    pub(crate) fn signal(&self, signal: &str) {
+        pyql_fixtures::send_signal(&self.child, signal);
     }
 
     /// Stops the process with SIGTERM, and waits until it has ended.

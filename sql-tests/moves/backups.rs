@@ -18,13 +18,7 @@ pub(crate) async fn backups() -> Vec<String> {
     let later = "INSERT INTO items (name) SELECT 'bolt' FROM generate_series(1, 5); INSERT INTO log VALUES ('b')";
     moved.direct().await.run(later).await;
     moved.followed("").await;
-    let store = moved
-        .bed
-        .directory
-        .path()
-        .join("backups")
-        .display()
-        .to_string();
+    let store = moved.backup_store();
     let restore = |flags: &[&str]| {
         moved.command(
             "restore",

@@ -62,12 +62,12 @@ const EVENTS: &str = "
     ALTER TABLE events ATTACH PARTITION new_events DEFAULT;
     ALTER TABLE new_events ADD CONSTRAINT positive CHECK (id > 0);
     CREATE TABLE notes (event int, day date, FOREIGN KEY (event, day) REFERENCES events);
-    CREATE TABLE pages (url text PRIMARY KEY); CREATE TABLE tags (name text);
+    CREATE TABLE pages (url text PRIMARY KEY); CREATE TABLE tags (name text CONSTRAINT unsigned_tag CHECK (name <> 'signed'));
     CREATE UNIQUE INDEX one_tag ON tags (lower(name));
     INSERT INTO events (id, day) VALUES (1, '2023-05-05'), (2, '2024-05-05'); INSERT INTO notes VALUES (2, '2024-05-05');
     INSERT INTO pages VALUES (repeat('x', 900))";
 
-async fn mirror_id(client: &Client) -> String {
+pub(super) async fn mirror_id(client: &Client) -> String {
     let last = "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1";
     answer(client, last).await
 }
@@ -125,6 +125,8 @@ async fn from_mysql_to_postgresql() {
     handed.expect("nothing is lost");
     let again = moved.step(&["hand-over", &mirror_id(&client).await]);
     refused(again, "already handed over");
+    refused(moved.step(&["remove"]), "pyql move reopen");
+    refused(failure(&client, "DELETE FROM log").await, "25006");
     let target = moved.bed.database("target").await;
     for (sql, expected) in IN_POSTGRESQL {
         assert_eq!(answer(&target, sql).await, *expected, "{sql}");
@@ -256,6 +258,7 @@ async fn hand_over_to_sqlite() {
         "the partitioning",
         "check positive of partition new_events",
         "index one_tag of table tags",
+        "[set-aside] check unsigned_tag of table tags",
         "the default of column token",
     ] {
         refused(moved.step(&["hand-over", &mirror]), loss);

@@ -2,6 +2,7 @@
 //!
 //! The source belongs to a user who is no superuser, as `docs/guides/move.md` describes.
 
+mod advice;
 mod altered;
 mod backups;
 mod bank;
@@ -11,21 +12,31 @@ mod copies;
 mod dialect;
 pub(crate) mod direct;
 mod endings;
+mod failing_alone;
 mod filled;
 mod following;
+mod hand_over;
 mod join_faults;
 mod large_objects;
+mod large_writes;
+mod latency;
+mod leading_proxy;
 mod leaving;
+mod locks;
 mod losses;
 mod mysql;
 mod mysql_migrations;
 mod other_users;
+mod overlap;
 mod ownership;
+mod partial_pushdown;
 mod postgres;
 mod privileges;
 mod promotion;
+pub(crate) mod proxies;
 mod proxy;
 mod proxy_faults;
+mod proxy_load;
 mod proxy_mysql;
 mod proxy_sqlite;
 mod pushdown;
@@ -35,8 +46,12 @@ mod refill;
 mod refusals;
 mod rest_contract;
 mod round_trip;
+mod scale;
 pub(crate) mod shards;
 pub(crate) mod sources;
+mod survivors;
+mod terms;
+mod typical_reads;
 mod undisturbed;
 mod unknown_types;
 mod upgrade;
@@ -149,6 +164,11 @@ impl Move {
             Kind::Mysql => format!("mysql://app@127.0.0.1:{}/{name}", self.bed.mysql().port),
             Kind::File => format!("sqlite:{}/{name}.db", self.bed.directory.path().display()),
         }
+    }
+
+    /// A directory for backups.
+    fn backup_store(&self) -> String {
+        format!("{}/backups", self.bed.directory.path().display())
     }
 
     /// Connects to the source, as its application does.

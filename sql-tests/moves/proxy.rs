@@ -320,15 +320,7 @@ async fn growth() {
     let directory = crate::directory();
     rotate_keys(&url);
 
-    let flags = [
-        "--join",
-        &url,
-        "--admin-password",
-        PASSWORD,
-        "--peer=127.0.0.1:0",
-    ]
-    .map(str::to_owned);
-    let nodes = ["2", "3"].map(|name| Sandbox::node(&directory.path().join(name), &flags));
+    let nodes = ["2", "3"].map(|name| proxy.add_node(&directory.path().join(name)));
     let admin = proxy.admin().await;
     becomes(
         &admin,
@@ -376,6 +368,19 @@ async fn growth() {
     becomes(&client, &insert("c"), "").await;
     assert_eq!(answer(&client, NAMES).await, "a b c");
     assert_eq!(directly(&mirror, file).await, before);
+}
+
+async fn index_is_replaced() {
+    let server = Server::start(Kind::Postgres).await;
+    let mirror = server.create("copy").await;
+    let proxy = Proxied::start(&server.shop().await, &[&mirror]).await;
+    let client = proxy.client().await;
+    for keys in ["(lower(name))", "(name)", "USING brin (id)", "(name, id)"] {
+        let sql = format!("DROP INDEX IF EXISTS by_name; CREATE INDEX by_name ON items {keys}");
+        run(&client, &sql).await;
+    }
+    let definition = directly(&mirror, "SELECT pg_get_indexdef('by_name'::regclass)").await;
+    assert!(definition.ends_with("(name, id)"), "{definition}");
 }
 
 /// The database has 400 MB of rows.
@@ -466,6 +471,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    index_takes_the_name_of_a_dropped_index_of_another_kind: index_is_replaced().await,
     proxy_serves_and_releases_a_database: rotate(Kind::ALL, round_trip),
     release_raises_sequences_also_in_a_restored_dump: empty_database_and_its_dump().await,
     long_query_on_an_idle_database_runs_once: long_query().await,

@@ -71,6 +71,21 @@ const PUSHED: &[&str] = &[
     "SELECT id FROM people p WHERE NOT EXISTS (SELECT 1 FROM teams WHERE code = p.team) ORDER BY 1",
     "SELECT count(*) FROM (SELECT id FROM people WHERE age = 30 ORDER BY id LIMIT 5) AS page",
     "SELECT * FROM notes ORDER BY person",
+    "SELECT p.id, t.title FROM teams t RIGHT JOIN people p ON t.code = p.team AND t.title > 'B' ORDER BY 1",
+    "SELECT team, paid FROM people UNION SELECT code, 9.00 FROM teams ORDER BY 1, 2",
+    "SELECT team FROM people EXCEPT SELECT code FROM teams ORDER BY 1",
+    "SELECT seen FROM people INTERSECT SELECT seen FROM people WHERE id > 1 ORDER BY 1",
+    "SELECT DISTINCT ON (is_active) is_active, id FROM people ORDER BY is_active, seen DESC, id",
+    "WITH p AS (SELECT * FROM people) SELECT a.id, b.id FROM p a, p b WHERE a.team = b.team ORDER BY 1, 2",
+    "WITH RECURSIVE up (next, t) AS (SELECT id + 1, mail::text FROM people WHERE id = 1 UNION ALL \
+     SELECT p.id + 1, up.t || p.mail FROM up, people p WHERE p.id = up.next) SELECT * FROM up ORDER BY 1",
+    "SELECT rank() OVER (ORDER BY seen), lag(paid) OVER w, sum(paid) OVER w, avg(age) OVER (w ROWS 1 PRECEDING) \
+     FROM people WINDOW w AS (ORDER BY id) ORDER BY id",
+    "SELECT avg(age), sum(paid), bool_and(is_active), array_agg(DISTINCT team ORDER BY team DESC), \
+     string_agg(mail, ',' ORDER BY seen, id) FILTER (WHERE id > 1) FROM people",
+    "SELECT id FROM people WHERE paid > (SELECT avg(paid) FROM people) OR mail ILIKE 'ZOË%' ORDER BY id",
+    "SELECT id, (SELECT title FROM teams WHERE code = team) FROM people ORDER BY id",
+    "SELECT id FROM people WHERE id NOT IN (SELECT age FROM people)",
     "BEGIN; DELETE FROM teams WHERE code = 'c'; SELECT max(age) FROM people; ROLLBACK",
     "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT max(age) FROM people; COMMIT",
 ];
@@ -79,10 +94,14 @@ const PUSHED: &[&str] = &[
 const OTHERS: &[&str] = &[
     "SELECT id FROM people WHERE odd > '1.7' ORDER BY odd",
     "SELECT id FROM people WHERE nick = 'ANN'",
+    "SELECT id, nick FROM people WHERE nick LIKE '%O%' ORDER BY nick DESC",
     "SELECT id FROM people ORDER BY mood, id",
     "SELECT id FROM people WHERE age * 100000000 > 0 ORDER BY id",
     "BEGIN; UPDATE notes SET body = 'y' WHERE person = 3; SELECT count(*) FROM notes; ROLLBACK",
     "SELECT 1 / (id - 2) FROM people",
+    "SELECT array_agg(1 / (id - 2)) FROM people",
+    "SELECT CASE WHEN code = 'none' THEN (SELECT id FROM people) END FROM teams",
+    "SELECT id FROM (SELECT id FROM people ORDER BY id DESC) AS sorted",
     "SELECT (SELECT id FROM people) FROM teams",
     "SELECT mail FROM people WHERE random() < 2 AND mail > 'a' ORDER BY mail DESC LIMIT 2",
     "BEGIN; DELETE FROM teams WHERE code = 'c'; SELECT count(*) FROM teams; ROLLBACK",

@@ -198,6 +198,57 @@ async fn migrations_with_two_sources() {
     shows(&mut direct, traces, "0").await;
 }
 
+/// Rows go back in each source. Definitions cannot, and then nothing changes.
+async fn restore_of_two_sources() {
+    let mut moved = Move::new(Kind::Postgres, "shop", OWN).await;
+    let mut file = Other::new(&moved, "stocks", None, STOCKS).await;
+    moved.join(&[INIT]).await;
+    file.join(&moved, &[INIT]).await.expect("it joins");
+    let client = moved.client().await;
+    expect(
+        &client,
+        &[(
+            "CREATE TABLE m (id int PRIMARY KEY); INSERT INTO m VALUES (5)",
+            "",
+        )],
+    )
+    .await;
+    let store = moved.backup_store();
+    let backup = moved.command("backup", &["--cluster", "shop", "--to", &store]);
+    backup.expect("it is backed up");
+    let restore = |accepted: &str| {
+        let flags = format!(
+            "--from={store} --cluster=shop --replace --backup-to={store}_before --accept={accepted}"
+        );
+        moved.command("restore", &flags.split(' ').collect::<Vec<_>>())
+    };
+    let mistake = (
+        "DELETE FROM a; DELETE FROM m; UPDATE stocks SET qty = 0",
+        "",
+    );
+    let sums =
+        "SELECT (SELECT sum(qty) FROM stocks), (SELECT count(*) FROM a), (SELECT count(*) FROM m)";
+
+    expect(&client, &[mistake]).await;
+    refused(restore("overwrite"), "--accept storage:stocks");
+    restore("overwrite,storage:stocks").expect("it is restored");
+    expect(&client, &[(sums, "150 1 1"), ("CALL pyql.verify()", "")]).await;
+    shows(
+        &mut file.direct().await,
+        "SELECT sum(qty) FROM stocks",
+        "150",
+    )
+    .await;
+    shows(&mut moved.direct().await, "SELECT n FROM a", "1").await;
+
+    expect(&client, &[mistake, ("ALTER TABLE a ADD later int", "")]).await;
+    refused(
+        restore("overwrite,storage,recreate"),
+        "not all objects come from one source",
+    );
+    expect(&client, &[(sums, "0 0 0")]).await;
+}
+
 async fn ascii_citext() {
     const MATCHES: &str = "SELECT count(*) FROM words JOIN tags USING (c)";
     let mut moved = Move::new(Kind::File, "company", STOCKS).await;
@@ -286,13 +337,7 @@ async fn source_is_away_and_leaves(hr: &mut Move, shop: &Other) {
     hr.join(&[INIT]).await;
     shows(&mut hr.direct().await, "SELECT sum(lot) FROM stocks", "10").await;
 
-    let store = hr
-        .bed
-        .directory
-        .path()
-        .join("backups")
-        .display()
-        .to_string();
+    let store = hr.backup_store();
     hr.command("backup", &["--cluster=company", "--to", &store])
         .expect("it is backed up");
     hr.command("restore", &["--cluster=copy", "--from", &store])
@@ -667,6 +712,7 @@ tests! {
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
     failed_import_leaves_both_sides_unchanged: failed_imports().await,
     ascii_citext_admits_sqlite_and_clones: ascii_citext().await,
+    two_sources_get_their_rows_back: restore_of_two_sources().await,
     two_sources_stay_in_native_mode: native_mode().await,
 }
 

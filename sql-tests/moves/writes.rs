@@ -76,10 +76,10 @@ async fn record(mut client: TcpStream, target: u16, requests: Requests) -> std::
     }
 }
 
-/// Checks what the writers send for a transaction: the number of round trips and of Sync messages,
-/// and whether they have SQL.
+/// Checks what the writers of a mirror and its source send for a transaction: the number of round trips
+/// and of Sync messages, and whether they have SQL. A source must read the rows that it changes.
 /// Periodic checks and the first use of a statement add more, so the best try counts.
-async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, usize, bool)]) {
+async fn expect_trips(client: &Client, requests: &Requests) {
     let has =
         |trips: &[Vec<u8>], text: &str| String::from_utf8_lossy(&trips.concat()).contains(text);
     let syncs = |trips: &[Vec<u8>]| {
@@ -88,20 +88,22 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             .count()
     };
     let mut id = 0;
-    for sql in [
-        "INSERT INTO accounts VALUES (#, 'marked', 0)",
-        "INSERT INTO numbered (note) VALUES ('marked')",
-        "UPDATE accounts SET note = 'marked #' WHERE id = 0",
-        "UPDATE accounts SET balance = balance + 1 WHERE id = 0; DELETE FROM accounts WHERE id = # - 1;
-         INSERT INTO accounts VALUES (#, '', 0); INSERT INTO history VALUES (#, 'marked')",
+    for (of_source, sql) in [
+        (1, "INSERT INTO accounts VALUES (#, 'marked', 0)"),
+        (1, "INSERT INTO numbered (note) VALUES ('marked')"),
+        (2, "UPDATE accounts SET note = 'marked #' WHERE id = 0"),
+        (2, "UPDATE accounts SET balance = balance + 1 WHERE id = 0; DELETE FROM accounts WHERE id = # - 1;
+             INSERT INTO accounts VALUES (#, '', 0); INSERT INTO history VALUES (#, 'marked')"),
     ] {
+        let expected = [(1, 1, false), (of_source, of_source, false)];
         eventually(sql, async || {
             id += 1;
             requests.lock().clear();
             run(client, &sql.replace('#', &id.to_string())).await;
             let all = requests.lock();
             let writers = all.values().filter(|trips| has(trips, "marked"));
-            let found: Vec<_> = writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))).collect();
+            let mut found: Vec<_> = writers.map(|trips| (trips.len(), syncs(trips), has(trips, "accounts"))).collect();
+            found.sort_unstable();
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
         .await;
@@ -174,7 +176,7 @@ async fn trips_of_postgres() {
     copy.run(&format!("{commit} = 'off')")).await;
     let numbered = "CREATE TABLE numbered (id serial PRIMARY KEY, note text)";
     run(&client, numbered).await;
-    expect_trips(&client, &requests, &[(2, 2, false); 2]).await;
+    expect_trips(&client, &requests).await;
     expect_one_trip(&proxy.client().await, &requests).await;
 
     // The mirror has prepared this row before the source refuses it.
@@ -322,7 +324,7 @@ async fn mirror_gives_way() {
 
 tests! {
     #![ignore = "run by ./test"]
-    write_takes_two_prepared_round_trips_in_postgresql: trips_of_postgres().await,
+    write_takes_one_or_two_prepared_round_trips_in_postgresql: trips_of_postgres().await,
     write_is_batched_in_a_mysql_source: trips_of_mysql().await,
     index_build_in_postgresql_stops_no_writer: index_builds().await,
     unlogged_index_of_a_mirror_refuses_no_row: mirror_gives_way().await,

@@ -42,6 +42,7 @@ tests! {
     #![ignore = "run by ./test all"]
     postgresql_regression_suite_passes_nightly:
         suite_holds("regression.py", &[Postgres::start(), Postgres::reference()]).await,
+    isolation_specs_pass_through_proxy_nightly: isolation::run_through_proxy().await,
     postgresql_isolation_suite_passes_nightly: suite_holds("isolation.py", &[Postgres::start()]).await,
     pgadmin_output_matches_postgresql_nightly: objects::listings::pgadmin_works().await,
     large_transactions_use_little_memory_nightly: bulk::large_transactions(directory().path()).await,

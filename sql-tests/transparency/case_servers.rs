@@ -104,16 +104,21 @@ async fn converted_rows(
 ) -> Result<Vec<String>, String> {
     let columns = format!(
         "SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
-         WHERE attrelid = '{quoted}'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
+         WHERE attrelid = '{}'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
+        quoted.replace('\'', "''")
     );
     let columns = rows(reference, &columns).await;
+    let backquoted = |name: &str| format!("`{}`", name.replace('`', "``"));
     let selected = columns.iter().map(|column| match column[1].as_str() {
-        "bytea" => format!("CASE WHEN `{0}` IS NOT NULL THEN hex(`{0}`) END", column[0]),
-        _ => format!("`{}`", column[0]),
+        "bytea" => format!(
+            "CASE WHEN {0} IS NOT NULL THEN hex({0}) END",
+            backquoted(&column[0])
+        ),
+        _ => backquoted(&column[0]),
     });
     let selected = selected.collect::<Vec<_>>().join(", ");
     let values = source
-        .values(&format!("SELECT {selected} FROM `{name}`"))
+        .values(&format!("SELECT {selected} FROM {}", backquoted(name)))
         .await?;
 
     let literal =

@@ -6,6 +6,7 @@
 //! `PYQL_TEST_SEED` and are printed, so a failure can be repeated.
 
 use std::collections::BTreeMap;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use crate::backup::archive::{self, ARCHIVE};
 use crate::backup::own_dump::{assert_dump, own_dump};
 use crate::backup::proxy::{qualified_name, restorable_moment, url_of};
 use crate::harness::proxied::Proxied;
+use crate::harness::query::becomes;
 use crate::harness::sampling::rotate;
 use crate::harness::{seed, tests};
 use crate::moves::direct::Direct;
@@ -46,11 +48,27 @@ enum Step {
     RestoreCopy,
     /// Sets the source and the mirror back to a remembered time, and at once to another.
     RestoreTwice,
+    /// Restores twice while the source or the mirror admits nobody.
+    RestoreWhileDown,
+    /// Kills the proxy during a restore, and restores again.
+    CrashInRestore,
+    /// Adds a node, without which the proxy refuses a clone. After the clone, both directories are lost.
+    Clone,
     LoseDirectory,
     Release,
     /// Starts a proxy that has nothing to serve any more. It must end, and change nothing.
     StaleRestart,
 }
+
+/// Each life begins with these steps, since few random steps may restore nothing.
+const FIRST_STEPS: [Step; 6] = [
+    Step::Join,
+    Step::BackUp,
+    Step::Migrate,
+    Step::BackUp,
+    Step::Write,
+    Step::RestoreTwice,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
@@ -188,6 +206,7 @@ impl Life {
     fn choose_step(&mut self) -> Step {
         let was_joined = u32::from(self.proxy.is_some());
         let has_moment = u32::from(!self.moments.is_empty());
+        let has_server = u32::from(!self.dispensable_servers().is_empty());
         let weighted: &[(Step, u32)] = match self.phase {
             Phase::Free => &[
                 (Step::Join, 4),
@@ -203,6 +222,9 @@ impl Life {
                 (Step::BackUp, 4 - 2 * has_moment),
                 (Step::RestoreCopy, has_moment),
                 (Step::RestoreTwice, 3 * has_moment),
+                (Step::RestoreWhileDown, 2 * has_server),
+                (Step::CrashInRestore, has_moment),
+                (Step::Clone, 1),
                 (Step::LoseDirectory, 1),
                 (Step::Release, 2),
             ],
@@ -228,11 +250,10 @@ impl Life {
                 self.restore_in_place().await;
                 self.restore_in_place().await;
             }
-            Step::LoseDirectory => {
-                self.proxy().kill();
-                std::fs::remove_dir_all(self.proxy().data()).expect("it can be removed");
-                self.phase = Phase::Orphaned;
-            }
+            Step::RestoreWhileDown => self.restore_while_down().await,
+            Step::CrashInRestore => self.crash_in_restore().await,
+            Step::Clone => self.clone_database().await,
+            Step::LoseDirectory => self.lose_directory(),
             Step::Release => self.release().await,
             Step::StaleRestart => {
                 // With an empty directory, it would be a new proxy for a free database.
@@ -307,8 +328,32 @@ impl Life {
         );
         println!("    pyql {command}");
         tool.says(&command, "has the state");
+        self.check_copy(&moment.tables).await;
+    }
+
+    fn lose_directory(&mut self) {
+        self.proxy().kill();
+        std::fs::remove_dir_all(self.proxy().data()).expect("it can be removed");
+        self.phase = Phase::Orphaned;
+    }
+
+    async fn clone_database(&mut self) {
+        let (_, name) = self.tool().await;
+        let (owner, database) = name.split_once('/').expect("it has an owner");
+        let directory = crate::directory();
+        let _node = self.proxy().add_node(&directory.path().join("data"));
+        let admin = self.proxy().admin().await;
+        crate::harness::query::run(&admin, &format!("ALTER ROLE {owner} CREATEDB")).await;
+        let clone = format!("CREATE DATABASE copy TEMPLATE {database}");
+        run(&mut self.application().await, &clone).await;
+        self.check_copy(&self.tables.clone()).await;
+        self.lose_directory();
+    }
+
+    /// Checks and drops the database `copy`.
+    async fn check_copy(&mut self, tables: &[Table]) {
         let mut copy = open(&url_of(self.proxy(), "copy")).await;
-        for table in &moment.tables {
+        for table in tables {
             table.check_rows(&mut copy, "the copy").await;
             table.insert(&mut copy, 0).await;
         }
@@ -319,19 +364,102 @@ impl Life {
         .await;
     }
 
-    async fn restore_in_place(&mut self) {
-        let moment = self.choose_moment();
+    /// Chooses a command that sets the database back to a moment.
+    async fn restoring(&mut self, moment: &Moment) -> (Tool, String) {
         let (tool, name) = self.tool().await;
         let from = if self.random.random_ratio(1, 3) {
-            format!("restore --from {} --backup-to before", moment.store)
+            format!(
+                "restore --from {} --backup-to before --accept code",
+                moment.store
+            )
         } else {
             format!("archive restore {ARCHIVE} {}", moment.at)
         };
         let command = format!("{from} --cluster {name} --replace --accept overwrite,drop,recreate");
         println!("    pyql {command}");
+        (tool, command)
+    }
+
+    async fn restore_to(&mut self, moment: &Moment) {
+        let (tool, command) = self.restoring(moment).await;
         tool.says(&command, "has the state");
+        self.tables.clone_from(&moment.tables);
+        self.large_objects.clone_from(&moment.large_objects);
+    }
+
+    async fn restore_in_place(&mut self) {
+        let moment = self.choose_moment();
+        self.restore_to(&moment).await;
         assert_dump(&self.source, &moment.dump).await;
-        (self.tables, self.large_objects) = (moment.tables, moment.large_objects);
+    }
+
+    /// The PostgreSQL databases without which the proxy still serves.
+    fn dispensable_servers(&self) -> Vec<String> {
+        let both = self.mirror.iter().flat_map(|mirror| [&self.source, mirror]);
+        both.filter(|url| url.starts_with("postgres:"))
+            .cloned()
+            .collect()
+    }
+
+    async fn restore_while_down(&mut self) {
+        // Only a restore that changes definitions needs the source, so these moments differ in rows.
+        let mut moments = Vec::new();
+        for _ in 0..2 {
+            self.back_up().await;
+            moments.extend(self.moments.last().cloned());
+            let n = self.next_number();
+            let mut session = self.application().await;
+            let table = &mut self.tables[0];
+            table.last_id = table.insert(&mut session, n).await;
+            table.rows.insert(table.last_id, n);
+        }
+        let servers = self.dispensable_servers();
+        let url = servers.choose(&mut self.random).expect("there is one");
+        let (server, database) = url.rsplit_once('/').expect("it is a URL");
+        let mut server = open(&format!("{server}/postgres")).await;
+        let admit = format!("ALTER DATABASE {database} ALLOW_CONNECTIONS");
+        run(&mut server, &format!("{admit} false")).await;
+        let end = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}'"
+        );
+        run(&mut server, &end).await;
+        let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
+        becomes(&self.proxy().client().await, in_sync, "1").await;
+
+        for moment in &moments {
+            self.restore_to(moment).await;
+            for table in &moment.tables {
+                table
+                    .check_rows(&mut self.application().await, "the application")
+                    .await;
+            }
+        }
+        run(&mut server, &format!("{admit} true")).await;
+        self.proxy().await_sync().await;
+        assert_dump(&self.source, &moments[1].dump).await;
+    }
+
+    /// Wherever the crash comes, the source has all of the restore or nothing of it.
+    async fn crash_in_restore(&mut self) {
+        let moment = self.choose_moment();
+        let before = own_dump(&self.source).await;
+        let (tool, command) = self.restoring(&moment).await;
+        let restoring = tool.command(&command).stderr(Stdio::null()).spawn();
+        let mut restoring = restoring.expect("it starts");
+        tokio::time::sleep(Duration::from_millis(self.random.random_range(0..1500))).await;
+        self.proxy().kill();
+        let _ = restoring.kill();
+        let _ = restoring.wait();
+        self.proxy().restart().await;
+        self.proxy().await_sync().await;
+        // A read waits for the entries from before the crash.
+        let tables = "SELECT count(*) FROM pg_tables";
+        run(&mut self.application().await, tables).await;
+        if own_dump(&self.source).await != before {
+            assert_dump(&self.source, &moment.dump).await;
+        }
+        self.restore_to(&moment).await;
+        assert_dump(&self.source, &moment.dump).await;
     }
 
     async fn release(&mut self) {
@@ -559,6 +687,7 @@ async fn live(engine: Engine, seed: u64, steps: usize) {
     let mut life = Life::begin(engine, seed).await;
     for number in 1.. {
         let step = match life.phase {
+            _ if number <= FIRST_STEPS.len() => FIRST_STEPS[number - 1],
             _ if number <= steps => life.choose_step(),
             Phase::Free => return,
             Phase::Served | Phase::Orphaned => Step::Release,

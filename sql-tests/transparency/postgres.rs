@@ -28,6 +28,7 @@ tests! {
     created_objects_are_transparent: run_all(object_scripts("")),
     imported_objects_are_transparent: run_all(object_scripts("imported/")),
     objects_are_transparent_without_a_superuser: run_on(15),
+    objects_are_transparent_through_three_proxies: run_through_three_proxies(),
 }
 
 tests! {
@@ -83,14 +84,21 @@ fn choose(scripts: Vec<Script>) -> Vec<Script> {
 
 /// See `other_servers.py`.
 fn run_on(version: u32) -> Vec<String> {
-    run(object_scripts(&format!("{version}/")), version)
+    run(object_scripts(&format!("{version}/")), version, 1)
 }
 
 fn run_all(scripts: Vec<Script>) -> Vec<String> {
-    run(scripts, Postgres::REFERENCE_VERSION)
+    run(scripts, Postgres::REFERENCE_VERSION, 1)
 }
 
-fn run(scripts: Vec<Script>, version: u32) -> Vec<String> {
+/// The scripts run through a proxy that does not lead. Forming the cluster takes longer than a script.
+fn run_through_three_proxies() -> Vec<String> {
+    let mut scripts = object_scripts("");
+    scripts.retain(|script| tries_all() || script.name == "alter");
+    run(scripts, Postgres::REFERENCE_VERSION, 3)
+}
+
+fn run(scripts: Vec<Script>, version: u32, proxies: u32) -> Vec<String> {
     let chosen = choose(scripts);
     if chosen.is_empty() {
         return Vec::new();
@@ -100,6 +108,7 @@ fn run(scripts: Vec<Script>, version: u32) -> Vec<String> {
     let servers = [(); 3].map(|()| Postgres::of_version(version));
     let mut command = compare("run");
     command.env("PATH", Postgres::path_of(version));
+    command.env("TRANSPARENCY_PROXIES", proxies.to_string());
     command.arg(crate::program());
     command.args(servers.iter().map(|server| server.port.to_string()));
     for Script { name, path } in &chosen {

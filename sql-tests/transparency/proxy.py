@@ -4,6 +4,7 @@ import contextlib
 import os
 import pathlib
 import re
+import socket
 import subprocess
 import tempfile
 import time
@@ -16,6 +17,9 @@ WAIT_MAX = 90
 
 # The pause between two looks at a condition, in seconds.
 PAUSE = 0.05
+
+# The number of proxies. With several, the scripts use one that does not lead.
+PROXIES = int(os.environ.get("TRANSPARENCY_PROXIES", 1))
 
 # What the log says about a replica that has failed, even if it was repaired at once, and about a panic.
 TROUBLE = re.compile(r"(?m)^.*(out of sync|quarantined|\(XX001\)|panicked).*$")
@@ -30,6 +34,13 @@ def wait_until(condition):
         time.sleep(PAUSE)
 
 
+def free_addresses(count):
+    """Returns addresses on a host that few tests use, so that no other process takes the ports."""
+    with contextlib.ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.87", 0))) for _ in range(count)]
+        return sorted("%s:%d" % listener.getsockname() for listener in listeners)
+
+
 class Proxy:
     def __init__(self, program, source, mirror):
         self.program, self.source, self.process = program, urllib.parse.urlsplit(source), None
@@ -39,23 +50,36 @@ class Proxy:
         # The flags with which the owner has accepted what the first check names.
         self.consent = []
         self.delays = 0
+        self.addresses = free_addresses(PROXIES) if PROXIES > 1 else []
+        self.followers = []
 
     def said(self):
         return self.log.read_text(errors="replace")
 
+    def spawn(self, number):
+        """Starts a proxy, and waits until it is ready or has ended."""
+        addresses = dict.fromkeys(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"], "127.0.0.1:0")
+        if self.addresses:
+            addresses |= {"PYQL_PROXIES": ",".join(self.addresses), "PYQL_HTTP": self.addresses[number]}
+        flags = [*self.flags[:-1], self.flags[-1] + "+" * number]
+        command = [self.program, "proxy", "--yes", "--admin-password", self.source.password, *flags, *self.consent]
+        with self.log.open("a") as log:
+            process = subprocess.Popen(command, env=os.environ | addresses, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        wait_until(lambda: self.said().count("highly available") > number or process.poll() is not None)
+        return process
+
     def start(self):
         """Returns when both replicas are in sync, or describes what has prevented that."""
-        addresses = dict.fromkeys(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"], "127.0.0.1:0")
-        command = [self.program, "proxy", "--yes", "--admin-password", self.source.password, *self.flags, *self.consent]
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(command, env=os.environ | addresses, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_until(lambda: "not highly available" in self.said() or self.process.poll() is not None)
-        if not (ready := re.search(r"  psql postgres://\w+@(\S+)", self.said())):
+        self.log.write_text("")
+        self.process = self.spawn(0)
+        if "highly available" not in self.said():
             if not self.consent and (asked := re.search(r"To accept that, add: (.*)", self.said())):
                 self.consent = asked[1].split()
                 return self.start()
             return self.said()
-        self.url = f"postgres://{self.source.username}:{self.source.password}@{ready[1]}"
+        self.followers = [self.spawn(number) for number in range(1, PROXIES)]
+        address = re.findall(r"  psql postgres://\w+@(\S+)", self.said())[-1]
+        self.url = f"postgres://{self.source.username}:{self.source.password}@{address}"
         if problem := self.await_sync():
             return f"{problem}\n{self.said()}"
         self.replicas = [replica for replica, _, _ in self.states]
@@ -80,9 +104,9 @@ class Proxy:
         return self.await_sync() if self.delays > delays else self.trouble()
 
     def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        for process in filter(None, [self.process, *self.followers]):
+            process.kill()
+            process.wait()
 
     def release(self):
         """Describes a failure."""

@@ -385,16 +385,43 @@ class OnOneNode(Pages):
         page.sees("on node 1", ".replica")
 
     def test_the_commands_of_a_move_work_when_pasted(self):
-        page, file = self.page, f"{self.enterContext(tempfile.TemporaryDirectory())}/ann's shop.db"
-        sqlite3.connect(file).execute("CREATE TABLE t (id INTEGER PRIMARY KEY)").connection.close()
+        page = self.page
         page.visit("Moves")
+        self.move("ann's shop.db", "t")
+        page.sees("Cut back")
+        page.sees("You can still go back")
+
+        page.press(Keys.ESCAPE)
+        self.move("second.db", "u")
+        until("both sources", lambda: page.text().count("You cannot cut back") == 2)
+        page.loses("Cut back")
+
+    def move(self, name, table):
+        page, file = self.page, f"{self.enterContext(tempfile.TemporaryDirectory())}/{name}"
+        sqlite3.connect(file).execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY)").connection.close()
         page.click("Start a move")
         page.submit(url=f"sqlite:{file}", name="shop", address=f"127.0.0.1:{free_port()}", password=PASSWORD)
         page.sees("pyql agent", "dialog pre")
         check, agent = page.text("dialog pre").split("\n", 1)
         self.assertEqual(paste(self.addCleanup, check).wait(), 0)
         paste(self.addCleanup, agent)
-        page.sees("Cut back")
+
+
+class UnderAProxy(Pages):
+    def test_servers_and_the_way_back(self):
+        page, directory = self.page, self.enterContext(tempfile.TemporaryDirectory())
+        sqlite3.connect(f"{directory}/shop.db").execute("CREATE TABLE t (id INTEGER PRIMARY KEY)").connection.close()
+        databases = [f"--db=sqlite:{directory}/shop.db", f"--mirror=sqlite:{directory}/copy.db"]
+        proxy = Server("proxy", "--yes", "--peer=127.0.0.1:0", f"--admin-password={PASSWORD}", *databases)
+        self.addCleanup(proxy.remove)
+        page.sign_in(proxy.url, "admin")
+        for text in ["Source", f"{directory}/shop.db", "Mirror", f"{directory}/copy.db"]:
+            page.sees(text, ".replica")
+        page.loses("127.0.0.1", ".replica")
+        page.visit("Moves")
+        page.sees("run pyql release")
+        page.loses("go back")
+        page.loses("Cut back")
 
 
 class WithAnArchive(Pages):

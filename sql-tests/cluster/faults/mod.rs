@@ -10,7 +10,7 @@ mod history;
 mod lists;
 mod load;
 mod nemesis;
-mod network;
+pub(crate) mod network;
 mod power;
 mod proxy;
 mod register;
@@ -129,30 +129,11 @@ fn say(line: &str) {
     writeln!(std::io::stderr(), "faults: {line}").expect("the output is open");
 }
 
-/// Runs a fault on a thread of its own, with which the namespaces end.
 fn run(fault: Fault, members: Members, rounds: usize) {
-    for program in ["ip", "nft", "faketime"] {
-        pyql_fixtures::require(program);
-    }
-    let name = std::thread::current().name().unwrap_or("faults").to_owned();
-    let thread = std::thread::Builder::new().name(name).spawn(move || {
-        if let Err(error) = network::enter() {
-            return crate::left_out(&format!(
-                "{fault:?}, because this process may not make namespaces: {error}"
-            ));
-        }
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        crate::report(
-            &runtime
-                .expect("threads can start")
-                .block_on(under_load(fault, members, rounds)),
-        );
-    });
+    pyql_fixtures::require("faketime");
+    let scenario = async move || crate::report(&under_load(fault, members, rounds).await);
     assert!(
-        thread.expect("threads can start").join().is_ok(),
+        network::run(format!("{fault:?}"), scenario),
         "{fault:?} with PYQL_TEST_SEED={}",
         crate::seed()
     );

@@ -10,15 +10,37 @@ pub(super) const HOSTS: usize = 6;
 pub(super) const HTTP: u16 = 8080;
 pub(super) const PEER: u16 = 7433;
 
-pub(super) fn address(host: usize) -> String {
+pub(crate) fn address(host: usize) -> String {
     format!("10.7.{host}.2")
+}
+
+/// Runs a scenario on the router of a new network, which ends with the scenario's thread. Returns
+/// whether the scenario has passed, or is left out for lack of privileges.
+pub(crate) fn run(what: String, scenario: impl AsyncFnOnce() + Send + 'static) -> bool {
+    for program in ["ip", "nft"] {
+        pyql_fixtures::require(program);
+    }
+    let name = std::thread::current().name().unwrap_or("faults").to_owned();
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        if let Err(error) = enter() {
+            return crate::left_out(&format!(
+                "{what}, because this process may not make namespaces: {error}"
+            ));
+        }
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
+        runtime.expect("threads can start").block_on(scenario());
+    });
+    thread.expect("threads can start").join().is_ok()
 }
 
 /// Moves this thread, and what it starts later, to a new router with mounts of its own. Fails
 /// without the privileges for that.
-pub(super) fn enter() -> io::Result<()> {
+fn enter() -> io::Result<()> {
     pyql_base::platform::testing::enter_router_namespace()?;
-    shell("mount --make-rprivate /; mount -t tmpfs pyql-test /run")?;
+    shell("mount --make-rprivate /; mount -t tmpfs pyql-test /run; ip link set lo up")?;
     for host in 0..HOSTS {
         let script = format!(
             "ip netns add host{host}
@@ -42,12 +64,12 @@ pub(super) fn on(host: usize) -> Command {
 }
 
 /// Selects the packets that a host sends.
-pub(super) fn from(host: usize) -> String {
+pub(crate) fn from(host: usize) -> String {
     format!("ip saddr {} ", address(host))
 }
 
 /// Selects the packets for a host.
-pub(super) fn to(host: usize) -> String {
+pub(crate) fn to(host: usize) -> String {
     format!("ip daddr {} ", address(host))
 }
 
@@ -60,7 +82,7 @@ pub(super) fn calls() -> String {
 pub(super) const LARGE: &str = "meta length > 1400 ";
 
 /// Drops exactly the selected packets from now on.
-pub(super) fn cut(selections: &[String]) {
+pub(crate) fn cut(selections: &[String]) {
     let rules: Vec<_> = selections
         .iter()
         .map(|selection| format!("add rule ip pyql passing {selection} drop"))

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rusqlite::{Connection, OpenFlags};
 
 use crate::backup::Tool;
-use crate::harness::query::answer;
+use crate::harness::query::{answer, run};
 use crate::harness::replicas;
 use crate::harness::sandbox::Sandbox;
 use crate::harness::wait::eventually_within;
@@ -100,6 +100,49 @@ pub(crate) async fn the_log_is_compacted(data: &Path) -> Vec<String> {
     }
     wrong.extend(replicas::differences(data));
     wrong
+}
+
+/// Each database alone would fit into the budget, and is idle when the next one needs room.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn databases_share_one_budget_for_retained_log() {
+    const ENTRY_MEGABYTES: usize = 2;
+    let directory = crate::directory();
+    let flags = ["--replicas=1", "--keep-log=1h", "--keep-log-bytes=30MB"];
+    let sandbox = Sandbox::with(directory.path(), &flags.map(str::to_owned));
+    let log = Connection::open(log_file(directory.path()).expect("there is a log"));
+    let log = log.expect("the log opens");
+    let largest_log = || {
+        let large = "SELECT count(*) FROM entries WHERE length(data) > 1000000 GROUP BY idx >> 44 ORDER BY 1 DESC";
+        let count = log.query_row(large, [], |row| row.get::<_, u32>(0));
+        count.expect("the log is readable") as usize * ENTRY_MEGABYTES
+    };
+    let mut sessions = Vec::new();
+    for name in ["first", "second", "third"] {
+        run(&sandbox.client().await, &format!("CREATE DATABASE {name}")).await;
+        let client = sandbox.client_as("demo", "demo1234", name).await;
+        let client = client.expect("its owner may connect");
+        run(&client, "CREATE TABLE large (filling text)").await;
+        let insert = format!("INSERT INTO large VALUES (repeat('x', {ENTRY_MEGABYTES}000000))");
+        for _ in 0..26 / ENTRY_MEGABYTES {
+            run(&client, &insert).await;
+        }
+        if sessions.is_empty() {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert_eq!(largest_log(), 26, "one database may use the whole budget");
+        }
+        sessions.push(client);
+    }
+    // A share is at most 14 MB, and up to 8 MiB more are not worth a compaction yet.
+    eventually_within(COMPACT_MAX, "the logs are compacted", async || {
+        let kept = largest_log();
+        if kept <= 22 {
+            Ok(())
+        } else {
+            Err(kept.to_string())
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,5 @@
 """Renders the chart with helm, and checks that each value reaches its objects."""
+import re
 import subprocess
 import sys
 
@@ -59,6 +60,19 @@ assert rule["http"]["paths"][0]["backend"]["service"]["name"] == "db-lb"
 assert ("StatefulSet", "myrelease-pyql") in render(nameOverride="pyql")
 for wrong in [{"podLabels": {"app": "x"}}, {"ingress": {"enabled": True}}, {"fullnameOverride": "a.b"}]:
     assert fails(ValueError, render, **wrong), wrong
+
+# The binary accepts the flags and variables of each proxy's pod.
+PROXY = {"secretName": "shop", "args": ["--read-connections=40"]}
+proxies = render(proxy=PROXY)["StatefulSet", "myrelease"]
+utils.validate(proxies, VERSIONS[-1], strict=True)
+[container] = proxies["spec"]["template"]["spec"]["containers"]
+assert {"secretRef": {"name": "shop"}} in container["envFrom"]
+for pod in ["myrelease-0", "myrelease-2"]:
+    known = {"$(POD)": pod, "$(NAMESPACE)": "default", "$(PYQL_PORT)": "80"}
+    variables = {it["name"]: re.sub(r"\$\(\w+\)", lambda name: known[name[0]], it.get("value", "")) for it in container["env"]}
+    subprocess.run([sys.argv[1], *container["args"], "--check-config"], env=variables | {"PYQL_DB": "postgres://app@db1/shop"},
+                   check=True, stdout=subprocess.DEVNULL)
+assert fails(ValueError, render, proxy=PROXY, autoscaling={"enabled": True})
 
 AUTOSCALER, ON = "HorizontalPodAutoscaler", {"enabled": True, "maxReplicas": 8}
 READERS = {"name": "readers", "cluster": "shop", "action": "join", "secretName": "token", "autoscaling": ON}

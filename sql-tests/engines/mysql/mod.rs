@@ -118,7 +118,9 @@ async fn restored(testbed: &Testbed) -> Vec<String> {
     let dump = String::from_utf8_lossy(&dump.expect("it is installed").stdout).into_owned();
     let load = Load::start(testbed, "restored", 0).await;
     // It may fail halfway, because the agent makes the tables again.
-    let _ = testbed.mysql().rows("restored", &dump);
+    if let Err(error) = testbed.mysql().rows("restored", &dump) {
+        println!("restored: {error}");
+    }
     leaves(testbed, "restored").await;
     repaired(testbed, "restored", load).await
 }

@@ -28,7 +28,7 @@ CREATE EXTENSION vector;
 CREATE EXTENSION ltree;
 CREATE EXTENSION pg_trgm;
 CREATE TABLE extended (id int4 PRIMARY KEY, e vector(3), h halfvec, p ltree);
-INSERT INTO extended VALUES (1, '[1,2,3]', '[1,2,3]', 'a.b'), (2, '[0,0,0]', '[-2,0.5,1]', ''), (3, NULL, NULL, NULL), (4, '[-1,4,0]', '[1,2,3]', 'a.b.c'), (5, '[1,2,3]', '[0,1,0]', 'a-b');
+INSERT INTO extended VALUES (1, '[1,2,3]', '[1,2,3]', 'a.b'), (2, '[0,0,0]', '[-2,0.5,1]', ''), (3, NULL, NULL, NULL), (4, '[-1,4,0]', '[1,2,3]', 'a.b.c'), (5, '[1,2,3]', '[0,1,0]', 'a_b');
 CREATE FUNCTION halved(int4) RETURNS int4 LANGUAGE sql IMMUTABLE STRICT AS 'SELECT $1 / 2';
 CREATE FUNCTION either(bool, anycompatible, anycompatible) RETURNS anycompatible LANGUAGE sql IMMUTABLE AS 'SELECT CASE WHEN $1 THEN $2 ELSE $3 END';
 CREATE FUNCTION pairs_below(int4) RETURNS int8 LANGUAGE sql STABLE AS 'SELECT count(*) FROM pairs WHERE n < $1';

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use pyql_fixtures::Postgres;
 
+use crate::harness::proxied::Proxied;
 use crate::harness::sampling::{sample, tries_all};
 use crate::harness::sandbox::Sandbox;
 use play::{Server, Stage, Transcript};
@@ -29,6 +30,9 @@ const STRIDE: usize = 3;
 
 /// The number of cases that run at the same time. They mostly wait.
 const WORKERS: usize = 12;
+
+/// The same number behind proxies, each of which serves one database.
+const PROXIES: usize = 6;
 
 /// A step counts as blocked after this time without an answer. If the result
 /// differs, the case runs again with more time, since the machine may be busy.
@@ -43,8 +47,30 @@ const REASONS: &str = include_str!("../../../docs/reference/isolation.md");
 
 /// Runs every spec on both servers and returns the undeclared differences.
 pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
-    let specs = load();
-    let mut wrong = unknown_reasons(&specs);
+    let mut servers = Vec::new();
+    for number in 0..WORKERS {
+        servers.push(Server::ours(sandbox, &format!("isolation_{number}")).await);
+    }
+    run_on(servers, &load()).await
+}
+
+/// Like [`run`], through proxies in front of PostgreSQL, where lookups are prefetched.
+pub(crate) async fn run_through_proxy() -> Vec<String> {
+    let source = Postgres::start();
+    let start = async |number| {
+        let database = format!("isolation_{number}");
+        Server::postgres(&source, &database).await;
+        let url = format!("postgres://test@127.0.0.1:{}/{database}", source.port);
+        Proxied::start(&url, &[]).await
+    };
+    let proxies = futures::future::join_all((0..PROXIES).map(start)).await;
+    let servers = proxies.iter().map(|proxy| Server::at(&proxy.url()));
+    run_on(servers.collect(), &load()).await
+}
+
+/// Runs specs with one worker for each of our servers.
+async fn run_on(servers: Vec<Server>, specs: &[Arc<Spec>]) -> Vec<String> {
+    let mut wrong = unknown_reasons(specs);
     let postgres = Postgres::start();
     let chosen = std::env::var("ISOLATION").is_ok();
     let stride = if chosen { 1 } else { STRIDE };
@@ -52,8 +78,7 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     let cases: Arc<Vec<Case>> = Arc::new(cases.collect());
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = tokio::task::JoinSet::new();
-    for number in 0..WORKERS {
-        let ours = Server::ours(sandbox, &format!("isolation_{number}")).await;
+    for (number, ours) in servers.into_iter().enumerate() {
         let theirs = Server::postgres(&postgres, &format!("isolation_{number}")).await;
         workers.spawn(work(ours, theirs, cases.clone(), next.clone()));
     }
@@ -71,7 +96,7 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
         }
     }
     if tries_all() && !chosen {
-        wrong.extend(stale(&specs, &used));
+        wrong.extend(stale(specs, &used));
     }
     wrong
 }

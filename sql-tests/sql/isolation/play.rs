@@ -31,6 +31,11 @@ impl Server {
         Server::with(config, "company", database).await
     }
 
+    pub(super) fn at(url: &str) -> Server {
+        let config = url.parse().expect("it is a URL");
+        Server { config }
+    }
+
     pub(super) async fn postgres(postgres: &Postgres, database: &str) -> Server {
         let mut config = Config::new();
         config.host("127.0.0.1").port(postgres.port).user("test");

@@ -172,3 +172,19 @@ create unique index on t (u);
 insert into t values (2, 'b', 'u');
 insert into t values (3, '');
 -- released listed: insert into t values (3, 'c', 'v');
+
+-- passed-names [mysql maria] a name passes to another column beside a change of an index, after an instant change
+-- before: create table t (id int primary key, a int, b varchar(20)); create table u (id int primary key, a int, b varchar(20), c int); create index own on u (c); insert into t values (1, 2, '3'), (2, 1, null); insert into u values (1, 2, '3', 4), (2, 1, null, 5);
+alter table t add c bigint default 1;
+begin; alter table t rename a to x; alter table t rename b to a; alter table t rename x to b; create index i on t (c); commit;
+alter table t add d int;
+-- direct: select * from t order by id;
+-- fails 54000: begin; alter table t rename a to x; alter table t rename b to a; alter table t rename x to b; drop index i; create table y (k varchar(2000) primary key); commit;
+alter table t add e int;
+-- direct: select * from t order by id;
+alter table u alter c type varchar(9) using c + 1;
+alter table u add d int;
+-- direct: select * from u order by id;
+begin; alter table u rename a to old; alter table u rename b to a; drop index own; commit;
+alter table u add e int;
+-- direct: select * from u order by id;

@@ -151,6 +151,7 @@ select d.name, s.name from staff s right join dept d on s.dept = d.id and s.remo
 select d.name, p.name from dept d left join dept p on p.id = d.parent where p.id is null or p.name <> 'board';
 select name from dept where id not in (select dept from staff);
 select name from dept d where not exists (select from staff where dept = d.id);
+select name from dept d where exists (select generate_series(2, s.id) from staff s where s.dept = d.id);
 select name, (select max(pay) from staff where dept = d.id) from dept d;
 select id from staff where pay >= all (select pay from staff where dept = 2);
 select d.id, s.id from dept d, lateral (select id from staff where dept = d.id order by pay desc, id limit 1) s;
@@ -164,6 +165,8 @@ select name, count(*) from staff group by name having count(*) > 1;
 select dept, remote, sum(pay) from staff group by rollup (dept, remote);
 select distinct on (dept) dept, id from staff order by dept, pay desc nulls last, id;
 select distinct name from staff order by name desc;
+select id, row_number() over () from (select id from staff order by pay desc nulls last, id desc limit 4) best;
+select dept, array_agg(id) from (select dept, id from staff order by id desc limit 4) newest group by dept;
 select id, sum(pay) over (order by id), lag(name) over (partition by dept order by id), dense_rank() over (order by pay) from staff;
 select percentile_cont(0.5) within group (order by pay), round(stddev(pay), 2) from staff;
 select id from staff order by hired, id;

@@ -50,3 +50,10 @@ create function hide(bigint) returns bigint language plpgsql as $$ begin return 
 -- pages: select id from t
 -- pages: select id from t where day >= '2024-01-01'
 -- pages: select id, rank() over () from t
+
+-- late-refusal [lite] SQLite fails in the last row of a large result, and PostgreSQL does not, or differently
+-- before: create table t (id integer primary key, pad text); insert into t with recursive s (g) as (select 1 union all select g + 1 from s where g < 6000) select g, printf('%.300c', 'x') from s; create table two (k integer primary key); insert into two values (1), (2);
+-- reference: create table t (id bigint primary key, pad text); insert into t select g, repeat('x', 300) from generate_series(1, 6000) g; create table two (k bigint primary key); insert into two values (1), (2);
+select id, pad, case when id < 6000 then (select count(*) from two where k < 9 / (6000 - id)) end from t;
+select id, pad, sum(case when id = 6000 then 9223372036854775807 else 1 end) from t, two group by id;
+select id, pad, 1 / (6000 - id) from t where id in (select id from t);
