@@ -293,6 +293,10 @@ async fn blocks_of_ids() {
     }
 
     // No fence stops a direct client from drawing numbers, and the release must not hand them out again.
+    eventually("the source's sequence follows", async || {
+        directly(&source, "SELECT last_value FROM ids").await == "15000"
+    })
+    .await;
     directly(&source, "SELECT setval('ids', 20000)").await;
     run(&proxy.client().await, "SELECT nextval('ids')").await;
     let data = format!("--data={}", proxy.data().display());

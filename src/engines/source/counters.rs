@@ -10,6 +10,7 @@ use pyql_catalog::{EngineKind, SequenceValue, SequenceValues};
 use pyql_engine::StorageError;
 use pyql_engine::source::message::{Counter, SourceError};
 
+use crate::layout::CounterChange;
 use crate::state::{self, entry};
 use crate::switch::{Switch, run_each};
 use crate::{ownership, standing};
@@ -69,7 +70,12 @@ impl Switch<'_> {
                 if !may_fall && !Counter::is_ahead(sequence, *wanted, found) {
                     continue;
                 }
-                statements.push((self.connection.syntax().set_counter)(counter, *wanted));
+                let change = CounterChange {
+                    found,
+                    wanted: *wanted,
+                    ascends: sequence.increment > 0,
+                };
+                statements.push((self.connection.syntax().set_counter)(counter, change));
             }
             left.insert(name.clone(), *wanted);
         }

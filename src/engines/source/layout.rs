@@ -51,7 +51,18 @@ pub struct Syntax {
     /// Writes a value; `None` if the column cannot hold it.
     pub literal: fn(&StoredColumn, &Value) -> Option<String>,
     /// Writes the statement that sets a counter which the database has.
-    pub set_counter: fn(&Counter, SequenceValue) -> String,
+    pub set_counter: fn(&Counter, CounterChange) -> String,
+}
+
+/// A new position for a counter, which other programs may move at the same time.
+#[derive(Clone, Copy)]
+pub struct CounterChange {
+    /// The position that was read.
+    pub found: SequenceValue,
+    /// The new position.
+    pub wanted: SequenceValue,
+    /// Whether the counter's increment is positive.
+    pub ascends: bool,
 }
 
 /// The layouts of the tables that were found in the source.

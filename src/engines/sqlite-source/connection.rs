@@ -58,7 +58,8 @@ pub(super) static SYNTAX: Syntax = Syntax {
     row_addresses: &["_rowid_", "rowid", "oid"],
     has_transactional_ddl: true,
     literal: values::literal,
-    set_counter: |counter, value| {
+    set_counter: |counter, change| {
+        let value = change.wanted;
         let last = value.last_value.saturating_sub(i64::from(!value.is_called));
         let table = values::text(counter.table.as_deref().unwrap_or_default());
         // A table has no counter before its first row.

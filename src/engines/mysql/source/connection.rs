@@ -52,8 +52,8 @@ pub(super) static SYNTAX: Syntax = Syntax {
     row_addresses: &[],
     has_transactional_ddl: false,
     literal: values::literal,
-    set_counter: |counter, value| {
-        let next = i128::from(value.last_value) + i128::from(value.is_called);
+    set_counter: |counter, change| {
+        let next = i128::from(change.wanted.last_value) + i128::from(change.wanted.is_called);
         format!(
             "ALTER TABLE {} AUTO_INCREMENT = {}",
             quote(counter.table.as_deref().unwrap_or_default()),

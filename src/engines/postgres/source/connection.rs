@@ -8,10 +8,11 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{LockWait, PendingCommit, Result};
 use pyql_engine::StorageError;
+use pyql_engine::source::message::Counter;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::large_entries::LargeEntries;
-use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::layout::{CounterChange, StoredColumn, Syntax};
 use pyql_source::shard::Shard;
 use pyql_source::statement::Statement;
 use pyql_types::settings::Io;
@@ -79,15 +80,24 @@ pub(super) static SYNTAX: Syntax = Syntax {
     row_addresses: &["ctid"],
     has_transactional_ddl: true,
     literal,
-    set_counter: |counter, value| {
-        format!(
-            "SELECT pg_catalog.setval({}, {}, {})",
-            text(&counter.sequence),
-            value.last_value,
-            value.is_called
-        )
-    },
+    set_counter,
 };
+
+/// Leaves a sequence alone that another program has moved past the new position since it was read.
+fn set_counter(counter: &Counter, change: CounterChange) -> String {
+    let CounterChange { found, wanted, .. } = change;
+    let name = &counter.sequence;
+    format!(
+        "SELECT pg_catalog.setval({}, {last}, {}) FROM {name} \
+         WHERE last_value = {} AND is_called = {} OR last_value {} {last}",
+        text(name),
+        wanted.is_called,
+        found.last_value,
+        found.is_called,
+        if change.ascends { "<" } else { ">" },
+        last = wanted.last_value,
+    )
+}
 
 pub(crate) fn text(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
