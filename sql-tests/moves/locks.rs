@@ -288,6 +288,8 @@ async fn locked_database(has_mirror: bool) {
         drop(holder);
     } else {
         limits_apply(&shop.proxy, &insert("never")).await;
+        // No probe watches this table yet, so its writers wait in the sequencer's queue.
+        limits_apply(&shop.proxy, "UPDATE other SET n = 1 WHERE id = 1").await;
         assert_eq!(answered(&client, NAMES).await, "a");
         assert_eq!(answer(&client, STATES).await, "in_sync");
         drop(holder);

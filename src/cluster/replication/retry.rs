@@ -6,6 +6,7 @@
 //! outcome.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -13,7 +14,7 @@ use pyql_base::runtime::Instant;
 use pyql_raft::command::ChunkList;
 use pyql_transaction::chunks::{abandon, log_chunk};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
-use pyql_transaction::error::StatementError;
+use pyql_transaction::error::{StatementError, lock_timed_out};
 use pyql_types::id::TableId;
 use pyql_types::write::Write;
 use tokio_util::sync::CancellationToken;
@@ -30,6 +31,9 @@ const RETRY_PAUSES: [Duration; 3] = [
     Duration::from_secs(2),
     Duration::from_secs(8),
 ];
+
+/// The interval at which a queued transaction whose `lock_timeout` is over looks for a lock.
+const QUEUE_POLL: Duration = Duration::from_millis(50);
 
 /// Whether a transaction could meet a lock, and may then be proposed again. The transactions of an
 /// import have no locks and no user, and must keep their order.
@@ -78,8 +82,19 @@ pub(crate) async fn around_locks(
 
         // The log ignores an id that it has seen, and refuses one that is too old.
         order.id = cluster.ids.next();
-        let decided = attempt(cluster, order.clone(), Some(tables.clone()), cancel).await;
+        let withdrawal = cancel.child_token();
+        let deadline = lock_timeout.map(|timeout| began + timeout);
+        let decided = tokio::select! {
+            biased;
+            decided = attempt(cluster, order.clone(), Some(tables.clone()), &withdrawal) => decided,
+            never = withdraw_behind_lock(cluster, deadline, &withdrawal) => match never {},
+        };
         match &decided {
+            Err(StatementError::Error(error))
+                if error.state() == SqlState::QUERY_CANCELED && !cancel.is_cancelled() =>
+            {
+                return Err(lock_timed_out().into());
+            }
             // The sequencer has kept it out of the log.
             Err(StatementError::Error(error)) if error.state() == SqlState::LOCK_NOT_AVAILABLE => {}
             Ok((_, outcome))
@@ -97,6 +112,23 @@ pub(crate) async fn around_locks(
             _ => return decided,
         }
     }
+}
+
+/// Cancels `withdrawal` once the deadline has passed and a lock stops the log. A lock on pyql's own
+/// tables does that, and transactions then wait in the sequencer's queue.
+async fn withdraw_behind_lock(
+    cluster: &DataCluster,
+    deadline: Option<Instant>,
+    withdrawal: &CancellationToken,
+) -> Infallible {
+    if let Some(deadline) = deadline {
+        cluster.runtime.sleep_until(deadline).await;
+        while !cluster.replicas.foreign_locks().stops_the_log() {
+            cluster.runtime.sleep(QUEUE_POLL).await;
+        }
+        withdrawal.cancel();
+    }
+    std::future::pending().await
 }
 
 async fn until_free(

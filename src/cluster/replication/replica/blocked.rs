@@ -34,10 +34,12 @@ impl Sender {
     ) -> bool {
         let order = self.source_first();
         let is_last = self.is_in_sync() && !order.has_others();
+        let applied = self.handle.applied();
+        self.handle
+            .update(|status| status.locked_at = Some(applied));
         let Some((index, id)) = blocked else {
             // The whole database is locked, as for a backup. No client's write is in the log, and
             // new ones wait in the sequencer's queue.
-            let applied = self.handle.applied();
             let is_pending = |entry: &Delivery| entry.index > applied && has_writes(entry);
             let waits = is_last && !request.entries.iter().any(is_pending);
             if waits {

@@ -163,6 +163,18 @@ impl ForeignLocks<'_> {
             .any(|handle| !handle.probes.all.lock().is_empty())
     }
 
+    /// Whether a lock has stopped a replica that is in sync, and the replica has applied nothing since.
+    pub(crate) fn stops_the_log(self) -> bool {
+        let definition = self.replicas.definition();
+        let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
+        in_sync
+            .filter_map(|replica| self.replicas.handle(replica.id))
+            .any(|handle| {
+                let applied = handle.applied();
+                handle.status().locked_at == Some(applied)
+            })
+    }
+
     /// The probe for which a transaction must wait. `tables` are all that it writes, also in chunks.
     pub(crate) fn write_lock(self, tables: &[TableId], writes: &[Write]) -> Option<Arc<Probe>> {
         let is_in_the_way = |probe: &Probe| match &probe.need {

@@ -55,6 +55,8 @@ pub struct ReplicaStatus {
     pub copying_after: Option<Index>,
     /// The same for a conversion of the replica's file, with its progress.
     pub conversion: Option<(Index, Arc<CopyProgress>)>,
+    /// The applied index at which another program's lock has last stopped a delivery.
+    pub locked_at: Option<Index>,
     /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
     /// The position to which this leader's last delivery brought it while it was out of sync.
