@@ -65,8 +65,11 @@ impl Writer {
         loop {
             let done = self.apply_at_pace(batch, announce).await;
             let is_large = |error: &StorageError| error.code() == Some(ErrorCode::LargeAnswer);
-            if !done.as_ref().is_err_and(is_large) || self.pace.0 == 1 {
+            if done.is_ok() {
                 self.pace.0 = CHANGES_MAX.min(self.pace.0 * 2);
+            }
+            // At a pace of 1 no answer is too large, so this loop ends.
+            if !done.as_ref().is_err_and(is_large) {
                 return done;
             }
             self.pace.0 = self.pace.0.div_ceil(SLOWDOWN);

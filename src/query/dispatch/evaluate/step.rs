@@ -358,6 +358,7 @@ impl WriteExecutor<'_> {
             read::read(&cluster, &request).await?,
         ))
     }
+
     /// The size of the rows in which replicas can fill a new column. A MySQL or SQLite source cannot tell
     /// the rows of a table without a key apart, so its writer needs all of them at once.
     fn fill_bytes_max(&self, table: &Table, position: usize) -> usize {
