@@ -200,6 +200,26 @@ fn sslmode_for_postgresql() {
     prints(here, &setup, "42000");
     let url = format!("postgres://test@127.0.0.1:{}/postgres", server.port);
     check_modes(here, &url, |text| text.contains("Nothing is refused"));
+
+    let clients = crate::directory();
+    issue(clients.path(), "clients");
+    let files = clients.path().display();
+    let setup = format!(
+        "data=$({psql} -c 'SHOW data_directory') && cp {files}/clients.pem $data/root.crt && chown --reference=$data $data/root.crt \
+         && {psql} -c 'CREATE ROLE \"rcgen self signed cert\" LOGIN SUPERUSER' && echo \"ssl_ca_file = 'root.crt'\" >> $data/postgresql.conf \
+         && echo 'hostssl all all all cert' > $data/pg_hba.conf && {psql} -c 'SELECT pg_reload_conf()' \
+         && for _ in $(seq 300); do {psql} -c '' || {{ echo refused; break; }}; sleep 0.1; done"
+    );
+    prints(here, &setup, "refused");
+    let url = url.replace("test@", "rcgen%20self%20signed%20cert@");
+    let doctor = |parameters: &str| format!("$pyql doctor --db '{url}?{parameters}'");
+    prints(
+        here,
+        &doctor("sslmode=require"),
+        "requires a valid client certificate",
+    );
+    let own = format!("sslcert={files}/cert.pem&sslkey={files}/key.pem");
+    prints(here, &doctor(&own), "Nothing is refused");
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod groups;
 mod hash;
 pub mod index_builder;
 pub mod pages;
+pub mod password_file;
 pub mod pool;
 pub mod pooler;
 pub mod query;

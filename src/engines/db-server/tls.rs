@@ -1,10 +1,11 @@
-//! The parameters `sslmode` and `sslrootcert` in the URL of a database server, as libpq has them.
+//! The parameters in the URL of a database server that protect its connections, as libpq has them.
 
 use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::tls::client::{Roots, Verification};
+use pyql_base::tls::TlsError;
+use pyql_base::tls::client::{ClientCertificate, Roots, Verification};
 
 /// How the connections to a server are protected.
 #[derive(Clone, Debug, PartialEq)]
@@ -13,6 +14,15 @@ pub struct ClientTls {
     pub encryption: Encryption,
     /// How the server's certificate is checked.
     pub verification: Verification,
+    /// The certificate with which the client logs in, if any.
+    pub certificate: Option<ClientCertificate>,
+}
+
+impl ClientTls {
+    /// Reads the files, and builds the configuration for one handshake.
+    pub fn client(&self) -> Result<rustls::ClientConfig, TlsError> {
+        self.verification.client_with(self.certificate.as_ref())
+    }
 }
 
 /// Whether connections use TLS.
@@ -28,13 +38,19 @@ pub enum Encryption {
     Required,
 }
 
-/// The values of `sslmode` and `sslrootcert`.
+/// The values of the parameters that no driver reads.
 #[derive(Debug, Default, PartialEq)]
 pub struct TlsParameters {
     /// The TLS mode as the URL spells it.
     pub mode: Option<String>,
     /// The trusted root certificates, as the URL names them.
     pub roots: Option<String>,
+    /// `sslcert`: the file with the client's certificate.
+    pub certificate: Option<String>,
+    /// `sslkey`: the file with the client's key.
+    pub key: Option<String>,
+    /// `passfile`: see [`PasswordFile`](crate::password_file::PasswordFile).
+    pub password_file: Option<String>,
 }
 
 impl TlsParameters {
@@ -54,6 +70,9 @@ impl TlsParameters {
             let field = match name {
                 "sslmode" => &mut found.mode,
                 "sslrootcert" => &mut found.roots,
+                "sslcert" => &mut found.certificate,
+                "sslkey" => &mut found.key,
+                "passfile" => &mut found.password_file,
                 _ if others.contains(&name) => {
                     kept.push(parameter);
                     continue;
@@ -113,10 +132,24 @@ impl TlsParameters {
             let read = roots.read();
             read.map_err(|error| wrong(format!("sslrootcert: {error}")))?;
         }
-        Ok(ClientTls {
+        let certificate = match (self.certificate, self.key) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => Some(ClientCertificate {
+                certificate: certificate.into(),
+                key: key.into(),
+            }),
+            _ => return Err(wrong("a client certificate needs both sslcert and sslkey")),
+        };
+        let tls = ClientTls {
             encryption,
             verification,
-        })
+            certificate,
+        };
+        if tls.certificate.is_some() {
+            tls.client()
+                .map_err(|error| wrong(format!("sslcert and sslkey: {error}")))?;
+        }
+        Ok(tls)
     }
 }
 
@@ -128,7 +161,7 @@ fn unknown_parameter(name: &str, others: &[&str]) -> Error {
         "the parameters in the address of the database must be like name=value".to_owned()
     };
     wrong(message).hint(format!(
-        "Known are sslmode, sslrootcert, {}.",
+        "Known are passfile, sslcert, sslkey, sslmode, sslrootcert, {}.",
         others.join(", ")
     ))
 }
@@ -157,6 +190,8 @@ mod tests {
             ("secret", "must be like name=value"),
             ("sslmode=require&sslmode=disable", "sslmode twice"),
             ("sslmode=required", "sslmode must be"),
+            ("sslcert=/a", "both sslcert and sslkey"),
+            ("sslcert=/no/such/file&sslkey=/b", "cannot read"),
             ("sslmode=verify-ca", "needs sslrootcert"),
             ("sslmode=require&sslrootcert=system", "needs sslmode"),
             ("sslmode=require&sslrootcert=/no/such/file", "cannot read"),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::tls::client::Verification;
+use pyql_db_server::password_file::PasswordFile;
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
 use pyql_source::shard::Shard;
 use pyql_types::id::Term;
@@ -50,6 +51,7 @@ pub struct Config {
     /// The [term](pyql_db_server::term) with which each session claims the database, if any.
     pub term: Option<Term>,
     tls: ClientTls,
+    password_file: Option<PasswordFile>,
     pub(super) shared: Arc<SessionDirectory>,
 }
 
@@ -111,6 +113,12 @@ impl Config {
                 parameters.roots.get_or_insert("system".to_owned());
             }
         }
+        let password_file = match parameters.password_file.take() {
+            Some(path) if options.pass().is_none() => {
+                Some(PasswordFile::open(path.into(), login_of(&options))?)
+            }
+            _ => None,
+        };
         let mut tls = parameters.resolve(None)?;
         if options.socket().is_some() {
             // The driver has no TLS on a Unix socket.
@@ -127,6 +135,7 @@ impl Config {
             shard: Shard::FIRST,
             term: None,
             tls,
+            password_file,
             shared: Arc::default(),
         })
     }
@@ -134,7 +143,7 @@ impl Config {
     /// Opens a connection. With `allow` and `prefer`, a second attempt uses the opposite TLS mode
     /// if the server has refused the first.
     pub(super) async fn connect(&self) -> mysql_async::Result<Conn> {
-        let plain = || Conn::new(self.options.clone());
+        let plain = || Conn::new(self.options_with_password());
         let lacks_tls = self.shared.lacks_tls.load(Ordering::Relaxed);
         match self.tls.encryption {
             Encryption::Disabled => plain().await,
@@ -177,11 +186,20 @@ impl Config {
                 .with_danger_skip_domain_validation(true)
                 .with_danger_tls_hostname_override(Some(ANY_HOST));
         }
-        let options = OptsBuilder::from_opts(self.options.clone()).ssl_opts(tls);
+        let identity = self.tls.certificate.clone();
+        let identity =
+            identity.map(|own| ClientIdentity::new(own.certificate.into(), own.key.into()));
+        let options = self
+            .options_with_password()
+            .ssl_opts(tls.with_client_identity(identity));
         let connected = Conn::new(options).await;
         let lacks_tls = connected.as_ref().is_err_and(is_without_tls);
         self.shared.lacks_tls.store(lacks_tls, Ordering::Relaxed);
         connected
+    }
+
+    fn options_with_password(&self) -> OptsBuilder {
+        OptsBuilder::from_opts(self.options.clone()).pass(self.login().1)
     }
 
     /// The name of the database in the URL.
@@ -189,9 +207,13 @@ impl Config {
         self.options.db_name().unwrap_or_default()
     }
 
-    /// The user and the password of the URL.
-    pub fn login(&self) -> (Option<&str>, Option<&str>) {
-        (self.options.user(), self.options.pass())
+    /// The user, and the password that the URL or its password file has now.
+    pub fn login(&self) -> (Option<&str>, Option<String>) {
+        let password = match &self.password_file {
+            Some(file) => file.password(),
+            None => self.options.pass().map(str::to_owned),
+        };
+        (self.options.user(), password)
     }
 
     /// The host and port, or the path of the socket.
@@ -205,6 +227,18 @@ impl Config {
             ),
         }
     }
+}
+
+/// The host, port, database and user by which a password file is searched.
+fn login_of(options: &Opts) -> [String; 4] {
+    let port = options.tcp_port().to_string();
+    let names = [
+        Some(options.ip_or_hostname()),
+        Some(&port),
+        options.db_name(),
+        options.user(),
+    ];
+    names.map(|name| name.unwrap_or_default().to_owned())
 }
 
 fn is_without_tls(error: &mysql_async::Error) -> bool {

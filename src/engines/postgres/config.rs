@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_db_server::password_file::PasswordFile;
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
 use pyql_source::large_entries::LargeEntries;
 use pyql_source::shard::Shard;
@@ -47,14 +48,15 @@ pub struct Config {
     /// privileges of this user, for checks, indexes and generated columns.
     pub trusts_functions: bool,
     pub(super) tls: ClientTls,
+    password_file: Option<PasswordFile>,
     /// What all connections have read, and need not read again unless it changes.
     pub(super) large_entries: Arc<LargeEntries>,
     pub(super) columns: Arc<KnownColumns>,
 }
 
 impl Config {
-    /// Parses `postgres://user:password@host:5432/name`. As in libpq, `PGSSLMODE`, `PGSSLROOTCERT`
-    /// and `~/.postgresql/root.crt` stand in for missing parameters. Fails with 22023.
+    /// Parses `postgres://user:password@host:5432/name`. As in libpq, `PGSSLMODE`, `PGSSLROOTCERT`,
+    /// `PGSSLCERT`, `PGSSLKEY`, `PGPASSFILE` and `~/.postgresql/root.crt` stand in for missing parameters. Fails with 22023.
     pub fn parse(url: &str) -> Result<Config> {
         let (given, rest) = TlsParameters::split(url, OF_DRIVER)?;
         // The parser's message may contain parts of the password.
@@ -66,6 +68,16 @@ impl Config {
         let parameters = TlsParameters {
             mode: given.mode.or_else(|| variable("PGSSLMODE")),
             roots: given.roots.or_else(|| variable("PGSSLROOTCERT")),
+            certificate: given.certificate.or_else(|| variable("PGSSLCERT")),
+            key: given.key.or_else(|| variable("PGSSLKEY")),
+            password_file: None,
+        };
+        let open = |path: String| PasswordFile::open(path.into(), login_of(&driver));
+        let password_file = match given.password_file {
+            _ if driver.get_password().is_some() => None,
+            Some(path) => Some(open(path)?),
+            // The variable is not about this server alone, which may need no password.
+            None => variable("PGPASSFILE").and_then(|path| open(path).ok()),
         };
         let home = variable("HOME").map(PathBuf::from);
         let mut tls = parameters.resolve(home.map(|home| home.join(".postgresql/root.crt")))?;
@@ -80,8 +92,30 @@ impl Config {
             term: None,
             trusts_functions: false,
             tls,
+            password_file,
             large_entries: Arc::default(),
             columns: Arc::default(),
         })
     }
+
+    /// The password of the URL, or else the password that its password file has now.
+    pub fn password(&self) -> Option<Vec<u8>> {
+        match &self.password_file {
+            Some(file) => file.password().map(String::into_bytes),
+            None => self.driver.get_password().map(<[u8]>::to_vec),
+        }
+    }
+}
+
+/// The host, port, database and user by which libpq searches a password file.
+fn login_of(driver: &tokio_postgres::Config) -> [String; 4] {
+    let host = match (driver.get_hosts().first(), driver.get_hostaddrs().first()) {
+        (Some(Host::Tcp(name)), _) => name.clone(),
+        (None, Some(address)) => address.to_string(),
+        _ => "localhost".to_owned(),
+    };
+    let port = driver.get_ports().first().unwrap_or(&5432);
+    let user = driver.get_user().unwrap_or_default();
+    let database = driver.get_dbname().unwrap_or(user);
+    [host, port.to_string(), database.to_owned(), user.to_owned()]
 }

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use postgres_protocol::message::frontend;
-use pyql_base::tls::client::Verification;
 use pyql_base::tls::tls_error;
 use pyql_db_server::tls::{ClientTls, Encryption};
 use rustls_pki_types::ServerName;
@@ -83,7 +82,7 @@ pub(super) fn is_mismatch(error: &Error) -> bool {
 
 #[derive(Clone)]
 pub(super) struct Connector {
-    verification: Verification,
+    tls: ClientTls,
     host: String,
     /// Whether the server has agreed to a handshake.
     has_begun: Arc<AtomicBool>,
@@ -95,7 +94,7 @@ pub(super) struct Connector {
 impl Connector {
     fn new(tls: &ClientTls) -> Connector {
         Connector {
-            verification: tls.verification.clone(),
+            tls: tls.clone(),
             host: String::new(),
             has_begun: Arc::default(),
             mode: None,
@@ -140,7 +139,7 @@ impl Connector {
             return Ok(PipelineStream::new(Box::new(socket), None, self.pipelining));
         }
         self.has_begun.store(true, Ordering::Relaxed);
-        let mut config = self.verification.client().map_err(io::Error::other)?;
+        let mut config = self.tls.client().map_err(io::Error::other)?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         let host = ServerName::try_from(self.host).map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::new(config))

@@ -199,16 +199,20 @@ impl DatabaseLocation {
                 login(path.file_stem().and_then(|stem| stem.to_str()), None, None)
             }
             DatabaseLocation::Postgres(url) => {
-                let server = postgres::Config::parse(url)?.driver;
+                let server = postgres::Config::parse(url)?;
                 let password = server
-                    .get_password()
-                    .and_then(|bytes| str::from_utf8(bytes).ok());
-                login(server.get_dbname(), server.get_user(), password)
+                    .password()
+                    .and_then(|bytes| String::from_utf8(bytes).ok());
+                login(
+                    server.driver.get_dbname(),
+                    server.driver.get_user(),
+                    password.as_deref(),
+                )
             }
             DatabaseLocation::Mysql(url) => {
                 let server = mysql::Config::parse(url)?;
                 let (user, password) = server.login();
-                login(Some(server.database()), user, password)
+                login(Some(server.database()), user, password.as_deref())
             }
         })
     }

@@ -1,8 +1,8 @@
 //! How a client checks the certificate of a server, by the rules of libpq.
 //!
-//! The trusted certificates are read for each handshake, so a renewed file needs no restart.
+//! All certificates and keys are read for each handshake, so a renewed file needs no restart.
 //!
-//! Not handled: client certificates and revocation lists.
+//! Not handled: revocation lists.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use x509_certificate::{CapturedX509Certificate, X509Certificate};
 
-use super::{TlsError, read_certificates};
+use super::{Identity, TlsError, read_certificates};
 
 /// The certificates that a client trusts.
 #[derive(Clone, Debug, PartialEq)]
@@ -67,13 +68,33 @@ impl Verification {
 
     /// Builds a configuration of rustls that verifies servers in this way.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?;
-        Ok(builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(self.clone()))
-            .with_no_client_auth())
+        self.client_with(None)
     }
+
+    /// Like [`Verification::client`], for a client that shows its own certificate to servers that ask.
+    pub fn client_with(&self, own: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(self.clone()));
+        let Some(own) = own else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let Identity { chain, key } = Identity::from_files(&own.certificate, &own.key)?;
+        // `with_client_auth_cert` refuses the certificates of version 1 that PostgreSQL's manual makes.
+        let key = ring::sign::any_supported_type(&key)?;
+        let certified = SingleCertAndKey::from(CertifiedKey::new(chain, key));
+        Ok(builder.with_client_cert_resolver(Arc::new(certified)))
+    }
+}
+
+/// The PEM files with which a client proves who it is.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClientCertificate {
+    /// The certificate, followed by those of intermediate authorities.
+    pub certificate: PathBuf,
+    /// The private key, which other users must not be able to read.
+    pub key: PathBuf,
 }
 
 impl ServerCertVerifier for Verification {

@@ -102,7 +102,7 @@ impl Replication {
             )));
         }
         let user = driver.get_user().unwrap_or_default();
-        let password = driver.get_password().unwrap_or_default();
+        let password = &config.password().unwrap_or_default()[..];
         let parameters = [
             ("user", user),
             ("database", driver.get_dbname().unwrap_or(user)),
@@ -348,7 +348,7 @@ async fn open(config: &Config, is_encrypted: bool) -> io::Result<Box<dyn Socket>
     if socket.read_u8().await? != b'S' {
         return Err(io::Error::other("the server has no TLS"));
     }
-    let tls = config.tls.verification.client().map_err(io::Error::other)?;
+    let tls = config.tls.client().map_err(io::Error::other)?;
     let name = ServerName::try_from(name).map_err(io::Error::other)?;
     Ok(Box::new(
         TlsConnector::from(Arc::new(tls))
