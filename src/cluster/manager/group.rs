@@ -64,6 +64,8 @@ pub struct NodeParts {
     pub scaling: ScalingConfig,
     /// The time without use after which a data cluster that this node leads hibernates.
     pub close_after: Duration,
+    /// Who may connect to this node from where; `None` if everybody may.
+    pub host_rules: Option<Arc<super::host_rules::HostRulesFile>>,
     /// Whether the node runs in `pyql proxy`.
     pub is_proxy: bool,
     /// Whether the node runs in a proxy whose database does not have the source's tables yet.

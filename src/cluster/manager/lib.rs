@@ -33,6 +33,7 @@ mod drain;
 mod endpoints;
 mod group;
 mod hibernation;
+pub mod host_rules;
 pub mod indirect_route;
 mod jobs;
 pub mod joining;

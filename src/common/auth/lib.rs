@@ -6,6 +6,7 @@
 pub mod account;
 pub mod audit;
 pub mod header;
+pub mod host_rules;
 pub mod password;
 mod signature;
 pub mod ticket;

@@ -188,7 +188,8 @@ impl Network {
         })
     }
 
-    fn contains(self, address: IpAddr) -> bool {
+    /// Whether the network has an address of its own family.
+    pub fn contains(self, address: IpAddr) -> bool {
         let (own, width) = bits(self.address);
         let (other, other_width) = bits(address);
         width == other_width && (own ^ other).checked_shr(width - self.prefix).unwrap_or(0) == 0

@@ -2,11 +2,13 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_http::AllowedOrigins;
+use pyql_manager::host_rules::HostRulesFile;
 use pyql_manager::retention::{LogRetention, RETAINED_BYTES};
 use pyql_node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
 use pyql_pgwire::RESERVED_SESSIONS;
@@ -38,6 +40,15 @@ pub(super) struct Listen {
     http: String,
     #[command(flatten)]
     tls: ServerFlags,
+    /// A file in the format of pg_hba.conf that limits who connects from where, also over REST. It is
+    /// read again on SIGHUP
+    #[arg(
+        long,
+        env = "PYQL_HBA_FILE",
+        value_name = "FILE",
+        help_heading = "Network"
+    )]
+    hba_file: Option<PathBuf>,
     /// Allows browsers to call the REST API from an origin such as https://app.example, or * for
     /// any origin. Repeat the flag for more origins
     #[arg(
@@ -103,6 +114,7 @@ impl Listen {
             let message = format!("--max-connections must be more than {RESERVED_SESSIONS}");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
+        let host_rules = self.hba_file.map(HostRulesFile::open).transpose()?;
         Ok(NodeConfig {
             data,
             pg: address(&self.pg)?,
@@ -117,6 +129,7 @@ impl Listen {
             is_proxy: false,
             timeout_scale: 1,
             tls: self.tls.config(),
+            host_rules: host_rules.map(Arc::new),
             origins: AllowedOrigins::new(&self.cors_origins)?,
             transaction_bytes: self.transaction_memory,
             log_retention: LogRetention {

@@ -2,8 +2,10 @@
 
 use std::io::Write;
 
+use pyql_auth::audit;
 use pyql_base::error::{Error, Result};
 use pyql_base::terminal::printable;
+use pyql_base::tls::TlsError;
 use pyql_node::Node;
 
 use super::tls::Hangups;
@@ -39,10 +41,28 @@ pub(super) async fn until_stopped(
         stopped = wait_for_signal() => stopped,
         error = node.failed() => Err(error),
         error = failing => Err(error),
-        never = hangups.serve(|| node.reload_certificate()) => match never {},
+        never = hangups.serve(|| reload(node)) => match never {},
     };
     node.stop().await;
     stopped
+}
+
+/// Reads the host rules again, and then the certificate.
+fn reload(node: &Node) -> Result<bool, TlsError> {
+    match node
+        .groups
+        .parts()
+        .host_rules
+        .as_ref()
+        .map(|file| file.reload())
+    {
+        Some(Ok(())) => tracing::info!(target: audit::TARGET, "the host rules were reloaded"),
+        Some(Err(error)) => {
+            tracing::warn!(%error, "the host rules were not reloaded; the old rules stay")
+        }
+        None => {}
+    }
+    node.reload_certificate()
 }
 
 /// Waits for SIGINT or SIGTERM.

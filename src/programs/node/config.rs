@@ -62,6 +62,8 @@ pub struct NodeConfig {
     pub log_statement: String,
     /// How connections of clients are encrypted.
     pub tls: TlsConfig,
+    /// Who may connect from where; `None` if everybody may.
+    pub host_rules: Option<std::sync::Arc<pyql_manager::host_rules::HostRulesFile>>,
     /// The origins whose pages may call the REST API.
     pub origins: AllowedOrigins,
 }

@@ -464,6 +464,7 @@ fn parts(
         replace_after: config.replace_after,
         scaling: config.scaling,
         close_after: config.close_after,
+        host_rules: config.host_rules.clone(),
         is_proxy: config.is_proxy,
         is_taking_over: config.is_proxy.into(),
         proxied: Default::default(),

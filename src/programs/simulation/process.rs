@@ -128,6 +128,7 @@ impl Process {
             refused_copies: Default::default(),
             archive: Default::default(),
             measuring: Default::default(),
+            host_rules: None,
             is_proxy: false,
             is_taking_over: false.into(),
             proxied: Default::default(),

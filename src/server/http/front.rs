@@ -35,7 +35,7 @@ use super::request::authenticate;
 use super::router::router;
 use super::server::{RequestHandler, route};
 use super::state::NodeState;
-use super::{Http, history, metrics, replica_urls, request_id, system, target};
+use super::{Http, history, host_rules, metrics, replica_urls, request_id, system, target};
 
 /// A body of this length is received before its sender is known.
 const SHORT_BODY_BYTES: u64 = 16 << 10;
@@ -212,12 +212,18 @@ impl Front {
     async fn answer_client(&self, request: Request<Incoming>) -> Result<Response> {
         let (parts, body) = request.into_parts();
         let node = &self.parts().logs.node;
-        if system::is_about_node(parts.uri.path()) {
+        let is_about_node = system::is_about_node(parts.uri.path());
+        if !is_about_node {
+            node.lease.confirm().await?;
+        }
+        if let Err(failure) = host_rules::check(self.parts(), &parts, None) {
+            return Ok(failure.into_response());
+        }
+        if is_about_node {
             return Ok(self
                 .answer_as_node(Request::from_parts(parts, Body::new(body)))
                 .await);
         }
-        node.lease.confirm().await?;
         if let Some(job) = job_of(parts.uri.path()) {
             let host = if self.node.backups.has(job) {
                 Some(node.id())
@@ -253,6 +259,11 @@ impl Front {
         let node = &self.parts().logs.node;
         let catalog = node.catalog();
         let bytes = body.buffered().map(|bytes| &bytes[..]);
+        if target::needs_body(&parts)
+            && let Err(failure) = host_rules::check(self.parts(), &parts, bytes)
+        {
+            return Ok(failure.into_response());
+        }
         let cluster = target::cluster(&catalog, &parts, bytes);
         let mut keepers = target::keepers(&catalog, &parts, bytes).into_iter();
         if let (None, Some(keeper)) = (

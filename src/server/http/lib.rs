@@ -34,6 +34,7 @@ pub mod error;
 mod front;
 mod guarded_body;
 mod history;
+mod host_rules;
 mod job_nodes;
 mod join;
 mod json_size;

@@ -11,8 +11,8 @@ use pgwire::messages::startup::{
     Authentication, BackendKeyData, GssEncRequest, NegotiateProtocolVersion, SecretKey, SslRequest,
     Startup,
 };
-use pyql_auth::account;
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
+use pyql_auth::{account, host_rules};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::{PoolPermit, QuotaUser, watchdog};
 use pyql_base::tls::ServerTls;
@@ -175,7 +175,8 @@ async fn start_in_time(
     }
 }
 
-/// Refuses a client of this node that lacks TLS, or that would wake a data cluster without a valid password.
+/// Refuses a client of this node that lacks TLS, that the host rules exclude, or that would wake a data
+/// cluster without a valid password.
 async fn screen(
     server: &Server,
     protection: &Protection,
@@ -190,6 +191,22 @@ async fn screen(
     }
     let named = named_cluster(server, packet).await.map_err(Stop::Fatal)?;
     let catalog = server.parts().logs.node.catalog();
+    if let Some(rules) = &server.parts().host_rules {
+        let parameters = StartupParameters::decode(packet)?;
+        let ClientInfo {
+            address,
+            is_encrypted,
+            ..
+        } = introduction.client;
+        let unknown = || Stop::Fatal(Error::unavailable("the client's address is unknown"));
+        let client = host_rules::Client {
+            address: address.ok_or_else(unknown)?.ip(),
+            is_encrypted,
+            user: &parameters.user,
+        };
+        let checked = rules.check(&catalog, client, &parameters.database, named);
+        checked.map_err(Stop::Fatal)?;
+    }
     let cluster = named.and_then(|id| catalog.cluster(id));
     if cluster.is_none_or(|cluster| cluster.group.report.closure.is_none()) {
         return Ok(());

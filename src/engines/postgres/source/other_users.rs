@@ -156,7 +156,7 @@ async fn ask_for_jobs(
 }
 
 async fn name_host_rules(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
-    let general = "pg_hba.conf does not apply to the clients of pyql, which log in with a password from any host that reaches its port";
+    let general = "pg_hba.conf does not apply to the clients of pyql, which log in with a password from any host that reaches its port, unless pyql has --hba-file";
     let may_read = "SELECT has_table_privilege('pg_catalog.pg_hba_file_rules', 'SELECT') \
         AND has_function_privilege('pg_catalog.pg_hba_file_rules()', 'EXECUTE')";
     let mut rules = Vec::new();
@@ -168,9 +168,7 @@ async fn name_host_rules(connection: &mut SourceConnection, report: &mut Report)
             let text = format!("{general}. So these rules no longer protect the tables: {rules}");
             report.ask_consent("host-rules", "", text);
         }
-        None => report
-            .notes
-            .push(format!("{general}: restrict that port with a firewall")),
+        None => report.notes.push(general.to_owned()),
     }
     Ok(())
 }

@@ -40,6 +40,7 @@ pub(super) async fn begin(http: Http, parts: Parts, body: Body) -> Result<Respon
             "expected user, password and seconds",
         )
     })?;
+    crate::host_rules::check_user(&http.services.group.parts, &parts, None, &asked.user)?;
     let user = check_password(&http, &parts, &asked.user, asked.password).await?;
     audit::note_user(&user.name);
     let key = token_key(&http.services.catalog(), &user).ok_or_else(|| {
