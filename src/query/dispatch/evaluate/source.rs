@@ -8,6 +8,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
+use pyql_catalog::actor::memberships;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
@@ -24,6 +25,7 @@ use pyql_types::{Array, Row, Type, Value};
 
 use super::executor::{Interrupted, WriteExecutor};
 use super::queries::all_rows;
+use super::server_code::check_runs_no_code;
 use crate::read;
 
 /// The time for which a schema change waits until a source that does not answer has left the
@@ -196,7 +198,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with
-    /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
+    /// 57P03 if it cannot be asked, and with 42501 if the source would run the code of an ordinary role.
     async fn check_source_follows(
         &mut self,
         changes: &[SchemaChange],
@@ -209,11 +211,17 @@ impl WriteExecutor<'_> {
         let entry = transaction.cluster.entry()?;
         let user = transaction.user().and_then(|id| catalog.users.get(&id));
         // A refresh defines nothing.
-        if !is_refresh && !user.is_some_and(|user| entry.is_administered_by(user)) {
+        let is_trusted = user.is_some_and(|user| {
+            entry.is_administered_by(user)
+                || memberships(&catalog.users, user.id, false).contains(&entry.owner)
+        });
+        if !is_refresh && !is_trusted {
             self.schema.check_open()?;
-            let message =
-                "only the owner of the database can change its schema while it has a source";
-            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+            check_runs_no_code(
+                changes,
+                source.endpoint.engine(),
+                &self.context.over(&self.schema),
+            )?;
         }
         let cluster = &transaction.cluster;
         // A PostgreSQL source replays the changes that it has missed, or gets them in a repair.
