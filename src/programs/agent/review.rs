@@ -11,7 +11,7 @@ use pyql_catalog::routine::{Routine, TRIGGER, stored_name};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::trigger::Trigger;
 use pyql_expression::context::Context;
-use pyql_expression::function::type_names;
+use pyql_expression::function::{resolve, type_names};
 use pyql_introspection::definitions::{Definitions, Importance, Report};
 use pyql_source::import::{Examination, SourceNames};
 use pyql_system_views::System;
@@ -212,10 +212,7 @@ impl Bodies<'_> {
                 .push(Error::unsupported(format!("the function {ONLY_PLANNED}()")));
         }
         // A function that serves several tables has branches for the columns of the other tables.
-        let body = routine.body.to_ascii_lowercase();
-        let is_shared = ["tg_table", "tg_rel", "tg_argv", "tg_name"]
-            .iter()
-            .any(|variable| body.contains(variable));
+        let is_shared = self.has_branches_for_tables(routine);
         checked.errors.retain(|error| {
             !is_shared || !error.is_caused_by(ErrorCause::NoField) || lacks_system_column(error)
         });
@@ -224,6 +221,7 @@ impl Bodies<'_> {
             SqlState::FEATURE_NOT_SUPPORTED | SqlState::UNDEFINED_OBJECT => true,
             SqlState::UNDEFINED_FUNCTION if error.is_caused_by(ErrorCause::NoOperator) => has_types,
             SqlState::UNDEFINED_FUNCTION if checked.is_polymorphic => false,
+            SqlState::UNDEFINED_FUNCTION if is_shared && self.has_other_overload(error) => false,
             SqlState::UNDEFINED_COLUMN if error.is_caused_by(ErrorCause::NoField) => {
                 lacks_system_column(error)
             }
@@ -245,6 +243,28 @@ impl Bodies<'_> {
             doubt: doubt.map(within),
             calls: self.callees(&checked.uses.calls),
         }
+    }
+
+    /// Whether the body of a trigger function may have statements that only other tables reach.
+    fn has_branches_for_tables(&self, routine: &Routine) -> bool {
+        let body = routine.body.to_ascii_lowercase();
+        let mut words = body.split(|own: char| !own.is_alphanumeric() && own != '_');
+        let triggers = self.schema.all_triggers();
+        let own = triggers.filter(|(_, trigger)| trigger.routine == routine.id);
+        let roots: BTreeSet<_> = own
+            .map(|(table, _)| self.schema.lineage(table.id).last())
+            .collect();
+        ["tg_table", "tg_rel", "tg_argv", "tg_name"]
+            .iter()
+            .any(|variable| body.contains(variable))
+            || roots.len() > 1 && words.any(|word| word == "if" || word == "case")
+    }
+
+    /// Whether pyql has the function that an error misses, only for other types.
+    fn has_other_overload(&self, error: &Error) -> bool {
+        error.report().missing.as_ref().is_some_and(|name| {
+            resolve::is_built_in(name) || self.schema.routines.values().any(|own| own.name == *name)
+        })
     }
 
     fn callees(&self, names: &BTreeSet<String>) -> Vec<Vec<ObjectId>> {
