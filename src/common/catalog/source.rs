@@ -73,6 +73,12 @@ pub struct Carried {
     /// cluster's owner, and of the roles that an admin has mapped. Only their privileges reach it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub role_names: BTreeMap<UserId, String>,
+    /// The passwords that an authentication query has found, by role.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub passwords: BTreeMap<UserId, u64>,
+    /// The `server_version_num` of a PostgreSQL source at its import.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server_version: Option<u32>,
     /// The generated columns that pyql cannot compute, by table.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub omitted_columns: BTreeMap<TableId, Vec<OmittedColumn>>,

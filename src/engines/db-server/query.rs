@@ -84,6 +84,12 @@ pub trait Pushdown: Send {
         query: &'a PushdownQuery,
     ) -> Result<RowBatches<'a>, QueryFailure>;
 
+    /// Returns the query for the server's plan of a translated query, with a line in each row. `None` if
+    /// the plan is not shown for this engine.
+    fn explanation(&self, _query: &PushdownQuery) -> Option<PushdownQuery> {
+        None
+    }
+
     /// Returns the means to end the queries of this connection.
     fn cancellation(&self) -> Box<dyn Cancellation>;
 

@@ -7,6 +7,9 @@ use pyql_catalog::role::Attributes;
 use pyql_macros::Msgpack;
 use serde::{Deserialize, Serialize};
 
+/// The beginning of the notes that do not apply to a proxy with an authentication query.
+pub const WITHOUT_AUTH_QUERY: &str = "without pyql proxy --auth-query, ";
+
 /// Who may do what in a PostgreSQL source.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Access {
@@ -18,7 +21,7 @@ pub struct Access {
     pub objects: Vec<ObjectAccess>,
 }
 
-/// A role of the source. Its password is never read.
+/// A role of the source.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct SourceRole {
     /// The name, without quotes.
@@ -39,6 +42,29 @@ pub struct SourceRole {
     pub on_database: Privileges,
     /// The roles of which this role is a direct member, each with whether it has ADMIN OPTION.
     pub member_of: BTreeMap<String, bool>,
+    /// The predefined roles and superusers of which it is a direct member. Only a proxy carries these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub privileged_member_of: Vec<String>,
+    /// `BYPASSRLS`. Only a proxy carries it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bypasses_row_security: bool,
+}
+
+/// The roles of a source with their passwords, for an agent that has an authentication query.
+#[derive(Clone, Serialize, Deserialize, Msgpack)]
+pub struct Logins {
+    /// The roles, which include all that can log in. There are no objects.
+    pub access: Access,
+    /// What the query has returned for each role that has a password: a SCRAM verifier or an MD5 hash.
+    pub passwords: BTreeMap<String, String>,
+}
+
+impl std::fmt::Debug for Logins {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Logins")
+            .field("access", &self.access)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The owner and the grants of one object.

@@ -57,6 +57,9 @@ pub struct Definitions {
     /// Whether the agent expects a request to copy the large objects to their tables.
     #[serde(default)]
     pub stages_large_objects: bool,
+    /// The `server_version_num` of a PostgreSQL source.
+    #[serde(default)]
+    pub server_version: Option<u32>,
 }
 
 /// One object, or one property of an object.
@@ -229,6 +232,9 @@ pub struct Report {
     pub stream_obstacles: Vec<String>,
     /// What keeps it from being a replica in place.
     pub cutover_obstacles: Vec<String>,
+    /// The refusals and obstacles above that only say which privileges the URL's user lacks.
+    #[serde(default)]
+    pub missing_privileges: Vec<String>,
     /// The triggers that a cutover must set aside, and the [rules](Importance::Rule) that are not
     /// carried.
     pub set_aside: Vec<String>,

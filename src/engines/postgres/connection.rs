@@ -4,13 +4,19 @@
 //! that accepts bytes and passes none on. So while an answer is late, another connection
 //! asks the server whether it is working on one.
 
+use std::future::poll_fn;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::{Runtime, Task};
 use pyql_db_server::query::Cancellation;
 use pyql_engine::StorageError;
+use pyql_engine::source::maintenance::ServerMessage;
 use pyql_macros::boxed_async;
+use tokio_postgres::AsyncMessage;
+use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::{CancelToken, Client};
 
 use super::config::Config;
@@ -35,6 +41,9 @@ const TRANSIT_MAX: Duration = Duration::from_secs(4);
 /// The timeout for sending or receiving one part of a table.
 const TRANSFER_MAX: Duration = Duration::from_secs(120);
 
+/// The maximum number of messages that are kept of one connection.
+const NOTICES_MAX: usize = 5000;
+
 /// Identifies a process of the server in `pg_stat_activity`.
 const PROCESS: &str = "pid || ' ' || extract(epoch FROM backend_start)";
 
@@ -42,7 +51,34 @@ pub(super) struct Connection {
     pub(super) client: Client,
     /// Transfers the messages; ends with the connection.
     messages: Task<()>,
+    notices: Notices,
     connector: Connector,
+}
+
+/// The messages of the server, such as warnings. They are dropped unless somebody has asked for them.
+#[derive(Clone, Default)]
+pub(super) struct Notices(Arc<Mutex<Option<Vec<ServerMessage>>>>);
+
+impl Notices {
+    fn add(&self, notice: &DbError) {
+        if let Some(kept) = self
+            .0
+            .lock()
+            .as_mut()
+            .filter(|kept| kept.len() < NOTICES_MAX)
+        {
+            let detail = notice.detail().map(|detail| format!("\n{detail}"));
+            kept.push(ServerMessage {
+                is_warning: notice.parsed_severity() == Some(Severity::Warning),
+                text: format!("{}{}", notice.message(), detail.unwrap_or_default()),
+            });
+        }
+    }
+
+    /// Returns the messages so far, and drops later messages.
+    pub(super) fn take(&self) -> Vec<ServerMessage> {
+        self.0.lock().take().unwrap_or_default()
+    }
 }
 
 impl Connection {
@@ -51,18 +87,29 @@ impl Connection {
         runtime: &Runtime,
     ) -> Result<Connection, tokio_postgres::Error> {
         let mut driver = config.driver.clone();
+        if let Some(password) = config.password() {
+            driver.password(password);
+        }
         driver.keepalives_idle(SILENCE_MAX / 2);
         driver.keepalives_interval(SILENCE_MAX / 4);
         driver.keepalives_retries(2);
         driver.tcp_user_timeout(SILENCE_MAX);
-        let (client, connection, connector) = Box::pin(tls::connect(driver, &config.tls)).await?;
+        let (client, mut connection, connector) =
+            Box::pin(tls::connect(driver, &config.tls)).await?;
+        let notices = Notices::default();
+        let kept = notices.clone();
         let messages = runtime.spawn("postgres-connection", async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "connection to PostgreSQL");
+            while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+                match message {
+                    Ok(AsyncMessage::Notice(notice)) => kept.add(&notice),
+                    Ok(_) => {}
+                    Err(error) => return tracing::debug!(%error, "connection to PostgreSQL"),
+                }
             }
         });
         Ok(Connection {
             client,
+            notices,
             messages,
             connector,
         })
@@ -123,6 +170,13 @@ impl WatchedConnection {
             runtime: runtime.clone(),
             process,
         })
+    }
+
+    /// Keeps the server's messages from now on.
+    pub(super) fn keep_messages(&self) -> Notices {
+        let notices = self.connection.notices.clone();
+        *notices.0.lock() = Some(Vec::new());
+        notices
     }
 
     pub(super) fn client(&self) -> &Client {

@@ -216,6 +216,14 @@ impl Pushdown for Session {
         running::in_snapshot(self, query).await
     }
 
+    fn explanation(&self, query: &PushdownQuery) -> Option<PushdownQuery> {
+        Some(PushdownQuery {
+            text: format!("EXPLAIN {}", query.text),
+            parameters: query.parameters.clone(),
+            columns: vec![Type::Text],
+        })
+    }
+
     fn cancellation(&self) -> Box<dyn Cancellation> {
         self.connection.cancellation()
     }

@@ -11,15 +11,18 @@ use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::{assigning_routine, is_generated};
 use pyql_catalog::original::Original;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::{LockWait, PendingCommit, Result, Schemas};
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_db_server::pages::AnswerRoom;
 use pyql_db_server::query::Pushdown;
 use pyql_engine::ownership::{Inventory, ObjectName};
+use pyql_engine::source::maintenance::{Maintenance, ServerMessage};
 use pyql_engine::source::message::{
     Change, Counter, Following, LargeObjectOwners, Position, Scope, SourceError,
 };
+use pyql_introspection::access::Logins;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Row;
@@ -292,6 +295,37 @@ pub trait Catalog: Send {
     /// empty if the database has neither publications nor other consumers of its changes.
     async fn published(&mut self) -> Result<BTreeMap<String, bool>> {
         Ok(BTreeMap::new())
+    }
+
+    /// Reads the roles that can log in, with the passwords that the operator's query finds for them.
+    /// `None` if the engine has no roles like pyql's.
+    async fn logins(&mut self, _query: &str) -> Result<Option<Logins>> {
+        Ok(None)
+    }
+
+    /// Lists the statements that clients have run most often, each with its number of calls. `None` if
+    /// the database does not record them.
+    async fn recorded_statements(
+        &mut self,
+        _count_max: usize,
+    ) -> Result<Option<Vec<(String, u64)>>> {
+        Ok(None)
+    }
+
+    /// Whether the database finds an error in a statement in PostgreSQL's dialect, without running it.
+    async fn rejects(&mut self, _statement: &str) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Reads the sizes and the counters of the database; `None` if the engine has none like PostgreSQL's.
+    async fn statistics(&mut self) -> Result<Option<ServerStatistics>> {
+        Ok(None)
+    }
+
+    /// Runs VACUUM, ANALYZE or REINDEX, and returns the server's messages. The connection must not be
+    /// used again, and the server stops if it is dropped. `None` if the engine has no such statements.
+    async fn maintain(&mut self, _work: &Maintenance) -> Result<Option<Vec<ServerMessage>>> {
+        Ok(None)
     }
 
     /// Returns each partition or inheriting table, with its parent.

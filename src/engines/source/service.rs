@@ -11,6 +11,7 @@ use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::position::LogPosition;
+use pyql_engine::source::maintenance::Maintenance;
 use pyql_engine::source::message::{
     Scope, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
@@ -49,6 +50,7 @@ pub struct SourceService {
     engine: Arc<dyn Engine>,
     planner: Planner,
     review: Option<fn(&mut Examination)>,
+    auth_query: Option<Arc<str>>,
     runtime: Runtime,
     database: uuid::Uuid,
     retained_bytes_max: u64,
@@ -79,6 +81,7 @@ impl SourceService {
             engine,
             planner,
             review: None,
+            auth_query: None,
             runtime: runtime.clone(),
             database,
             retained_bytes_max,
@@ -97,6 +100,12 @@ impl SourceService {
     /// Lets `review` complete each examination before it is sent.
     pub fn with_review(mut self, review: fn(&mut Examination)) -> SourceService {
         self.review = Some(review);
+        self
+    }
+
+    /// Lets the leader have the passwords that this query finds; see [`SourceRequest::Logins`].
+    pub fn with_auth_query(mut self, query: Option<Arc<str>>) -> SourceService {
+        self.auth_query = query;
         self
     }
 
@@ -178,6 +187,8 @@ impl SourceService {
                 let stream = current.as_mut().ok_or_else(|| gone("change stream"))?;
                 stream.page(request).await.map(SourceAnswer::Changes)
             }
+            SourceRequest::Logins if self.auth_query.is_none() => Ok(SourceAnswer::Done),
+            SourceRequest::Maintain(work) => self.maintain(&work).await,
             SourceRequest::LeaveNoTrace => {
                 self.leaves_no_trace.store(true, Ordering::Relaxed);
                 Ok(SourceAnswer::Done)
@@ -211,6 +222,34 @@ impl SourceService {
                 Ok(answer)
             }
         }
+    }
+
+    async fn maintain(&self, work: &Maintenance) -> Result<SourceAnswer, SourceError> {
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        match connection.maintain(work).await {
+            Ok(None) => Ok(SourceAnswer::Done),
+            Ok(Some(messages)) => Ok(SourceAnswer::Maintained(Ok(messages))),
+            Err(StorageError::Locked { reason, .. }) => Err(SourceError::Busy(reason.message)),
+            Err(error) => match error.failure() {
+                Some(failure) => Ok(SourceAnswer::Maintained(Err(Box::new(failure.clone())))),
+                None => Err(error.into()),
+            },
+        }
+    }
+
+    async fn logins(
+        &self,
+        connection: &mut dyn Connection,
+        cluster: ClusterId,
+    ) -> Result<SourceAnswer, SourceError> {
+        expect_claim(connection, cluster).await?;
+        let logins = match &self.auth_query {
+            Some(query) => connection.logins(query).await?,
+            None => None,
+        };
+        Ok(logins.map_or(SourceAnswer::Done, |own| {
+            SourceAnswer::Logins(Box::new(own))
+        }))
     }
 
     async fn open_view_snapshot(
@@ -312,6 +351,8 @@ impl SourceService {
             SourceRequest::Creation(schema) => creation(connection, &schema).await?,
             SourceRequest::RestoreLosses(schemas) => restore_losses(connection, &schemas).await?,
             SourceRequest::ProbeLock(probe) => locks::probe(connection, &probe).await?,
+            SourceRequest::Logins => self.logins(connection, cluster).await?,
+            SourceRequest::Statistics => statistics(connection).await?,
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {
                 SourceAnswer::Counters(connection.counters(&counters).await?)
@@ -480,6 +521,11 @@ impl SourceService {
             pool.push((connection, self.runtime.now()));
         }
     }
+}
+
+async fn statistics(connection: &mut dyn Connection) -> Result<SourceAnswer, StorageError> {
+    let statistics = connection.statistics().await?;
+    Ok(statistics.map_or(SourceAnswer::Done, SourceAnswer::Statistics))
 }
 
 /// Fails unless the source has this version of the schema. After a restart, it may still lack it.

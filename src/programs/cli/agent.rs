@@ -392,6 +392,7 @@ impl Agent {
             login: self.local.login(user, !joins.is_empty())?,
             consent: Consent::new(self.cluster.accept.clone(), self.cluster.set_aside),
             options: AgentOptions {
+                auth_query: None,
                 allows_unguarded: self.allow_unguarded,
                 refills: self.refill,
                 trusts_functions: self.trust_functions,

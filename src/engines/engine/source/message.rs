@@ -8,14 +8,18 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::original::{Original, SourceDefinitions};
 use pyql_catalog::schema::{Schema, Sequence, Table};
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::source::{Phase, Source};
+use pyql_introspection::access::Logins;
 use pyql_introspection::definitions::Definitions;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, SchemaVersion, TableId};
+use pyql_types::write::Failure;
 use pyql_types::{Row, row_bytes};
 use serde::{Deserialize, Serialize};
 
+use super::maintenance::{Maintenance, ServerMessage};
 use crate::StorageError;
 use crate::ownership::{Inventory, ObjectName};
 use crate::release::Losses;
@@ -102,6 +106,15 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Creation`] for the schema, which the source must have. Only the agent
     /// of one of several proxies is asked.
     Creation(Arc<Schema>),
+    /// Answered by [`SourceAnswer::Logins`], or by [`SourceAnswer::Done`] if the agent has no
+    /// authentication query. An agent of version 0.5.0 knows neither this request nor the following.
+    Logins,
+    /// Answered by [`SourceAnswer::Statistics`], also for a mirror, or by [`SourceAnswer::Done`] if its
+    /// engine has none.
+    Statistics,
+    /// Answered by [`SourceAnswer::Maintained`], also for a mirror, or by [`SourceAnswer::Done`] if its
+    /// engine has no such statement.
+    Maintain(Maintenance),
 }
 
 /// Asks whether another program's lock is in the way of a read or a write. It changes nothing.
@@ -316,6 +329,12 @@ pub enum SourceAnswer {
     Findings(Vec<Finding>),
     /// Whether another program's lock is in the way.
     IsLocked(bool),
+    /// The roles of the source, with their passwords.
+    Logins(Box<Logins>),
+    /// The sizes and the counters of the database.
+    Statistics(ServerStatistics),
+    /// The messages of a maintenance statement, or the error with which the server has ended it.
+    Maintained(Result<Vec<ServerMessage>, Box<Failure>>),
 }
 
 /// Why a request was not carried out.
@@ -530,6 +549,7 @@ impl SourceRequest {
         matches!(
             self,
             SourceRequest::Examine(_)
+                | SourceRequest::Maintain(_)
                 | SourceRequest::RehearseRelease
                 | SourceRequest::Refill(_)
                 | SourceRequest::Enlist { .. }

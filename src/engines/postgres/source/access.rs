@@ -1,16 +1,25 @@
-//! Reads the roles, owners and grants of a source. No password is read.
+//! Reads the roles, owners and grants of a source. Only an authentication query reads passwords.
+
+use std::collections::BTreeMap;
 
 use pyql_catalog::privilege::{Kind, Privileges};
+use pyql_catalog::role::predefined_named;
 use pyql_db_server::connection::Result;
-use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, SourceRole, Target};
+use pyql_introspection::access::{
+    Access, Logins, ObjectAccess, SourceGrant, SourceRole, Target, WITHOUT_AUTH_QUERY,
+};
 use pyql_introspection::definitions::{Importance, Report};
+use pyql_source::engine::Queries;
 
 use super::connection::SourceConnection;
 use super::queries::COMMON;
+use crate::errors::RowFields;
+use crate::values::Parameter;
 
-/// All roles. The second value says whether the database mentions the role, or a role of which it
-/// is a member.
-const ROLES: &str = "
+/// The query for all roles. The second value says whether the database mentions the role, or a role of
+/// which it is a member. `with_logins`, it also counts each role that can log in to the database.
+fn roles_query(with_logins: bool) -> String {
+    format!("
     WITH RECURSIVE here AS (SELECT oid FROM pg_database WHERE datname = current_database()),
     used (id) AS (
         SELECT refobjid FROM pg_shdepend, here WHERE refclassid = 'pg_authid'::regclass
@@ -19,13 +28,17 @@ const ROLES: &str = "
         UNION SELECT relowner FROM pg_class WHERE oid >= 16384
         UNION SELECT oid FROM pg_roles WHERE rolname = session_user
         UNION SELECT roleid FROM pg_auth_members WHERE pg_get_userbyid(member) = session_user AND roleid >= 16384
+        UNION SELECT r.oid FROM pg_roles r, here WHERE has_database_privilege(r.oid, here.oid, 'CONNECT')
+            AND ({with_logins} AND rolcanlogin OR r.oid >= 16384 AND r.oid IN (SELECT member FROM pg_auth_members
+                WHERE pg_get_userbyid(roleid) IN ('pg_read_all_data', 'pg_write_all_data', 'pg_monitor', 'pg_maintain')))
         UNION SELECT member FROM pg_auth_members JOIN used ON id = roleid)
     SELECT rolname, oid IN (TABLE used), rolsuper, pg_has_role(session_user, oid, 'MEMBER'), rolcanlogin, rolinherit, rolconnlimit,
         CASE WHEN rolvaliduntil < '9999-01-01' THEN ((extract(epoch FROM greatest(rolvaliduntil, 'epoch')) - 946684800) * 1000000)::int8 END,
-        concat_ws(' ', CASE WHEN rolbypassrls THEN 'BYPASSRLS' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+        rolbypassrls, concat_ws(' ', CASE WHEN rolcreatedb THEN 'CREATEDB' END,
             CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolreplication AND rolname <> session_user THEN 'REPLICATION' END),
         (SELECT string_agg(word, ' ') FROM unnest(ARRAY['CONNECT', 'CREATE']) AS word WHERE has_database_privilege(oid, current_database(), word))
-    FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname <> session_user, rolname";
+    FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname <> session_user, rolname")
+}
 
 /// The last value is false for the options of version 16, which pyql's memberships do not have.
 const MEMBERSHIPS: &str = "
@@ -72,40 +85,81 @@ const LISTED_MAX: usize = 50;
 pub(super) fn fingerprint() -> String {
     format!(
         "SELECT coalesce(sum(hashtextextended(concat(r, m), 0)::numeric), 0)::text \
-         FROM ({ROLES}) AS r (name, is_used) LEFT JOIN ({MEMBERSHIPS}) AS m (name) USING (name) WHERE is_used"
+         FROM ({}) AS r (name, is_used) LEFT JOIN ({MEMBERSHIPS}) AS m (name) USING (name) WHERE is_used",
+        roles_query(false)
     )
 }
 
 pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report) -> Result<Access> {
-    let mut access = Access {
-        login: connection.list("SELECT session_user").await?.concat(),
-        roles: roles(connection.texts(ROLES).await?, report),
-        objects: Vec::new(),
-    };
-    for [member, name, option, is_plain] in connection.texts(MEMBERSHIPS).await? {
-        let is_carried = access
-            .roles
-            .iter()
-            .any(|role| role.name == name && !role.is_superuser);
-        let mut roles = access.roles.iter_mut();
-        let Some(role) = roles.find(|role| role.name == member && !role.is_superuser) else {
-            continue;
-        };
-        let reason = if !is_carried {
-            "that role is predefined, a superuser, or not used in this database"
-        } else if is_plain != "t" {
-            "pyql has no INHERIT or SET option for a membership"
-        } else {
-            role.member_of.insert(name, option == "t");
-            continue;
-        };
-        let object = format!("the membership of role {member} in role {name}");
-        report.leave_out(&object, Importance::Usable, reason, "");
-    }
+    let mut access = read_roles(connection, false, report).await?;
     for row in connection.texts(&format!("{COMMON}{GRANTS}")).await? {
         add_grant(row, &mut access, report);
     }
     report.notes.dedup();
+    Ok(access)
+}
+
+/// Reads all roles that can log in, and runs the operator's query for each. As for PgBouncer, the query
+/// takes the role's name as `$1`, and returns at most one row: the name and the password's hash.
+pub(super) async fn logins(connection: &mut SourceConnection, query: &str) -> Result<Logins> {
+    // Whoever can create functions must not replace those of the catalog queries.
+    connection
+        .run("BEGIN READ ONLY; SET LOCAL search_path = pg_catalog")
+        .await?;
+    let access = read_roles(connection, true, &mut Report::default()).await?;
+    let session = connection.idle_session();
+    let names: Vec<_> = access.roles.iter().map(|role| &role.name).collect();
+    for name in &names {
+        session.queue(query, vec![Parameter::bytes(name.as_bytes().to_vec())]);
+    }
+    let mut passwords = BTreeMap::new();
+    for (name, rows) in names.into_iter().zip(session.send().await?) {
+        let found = rows.first().map(|row| row.field::<Option<String>>(1));
+        passwords.extend(
+            found
+                .transpose()?
+                .flatten()
+                .map(|hash| (name.clone(), hash)),
+        );
+    }
+    connection.run("COMMIT").await?;
+    Ok(Logins { access, passwords })
+}
+
+async fn read_roles(
+    connection: &mut SourceConnection,
+    with_logins: bool,
+    report: &mut Report,
+) -> Result<Access> {
+    let mut access = Access {
+        login: connection.list("SELECT session_user").await?.concat(),
+        roles: roles(connection.texts(&roles_query(with_logins)).await?, report),
+        objects: Vec::new(),
+    };
+    for [member, name, option, is_plain] in connection.texts(MEMBERSHIPS).await? {
+        let group = access.roles.iter().find(|role| role.name == name);
+        let is_superuser = group.map(|role| role.is_superuser);
+        let mut roles = access.roles.iter_mut();
+        let Some(role) = roles.find(|role| role.name == member && !role.is_superuser) else {
+            continue;
+        };
+        let reason = match is_superuser {
+            None if predefined_named(&name).is_none() => {
+                "pyql lacks that role, or this database does not use it"
+            }
+            _ if is_plain != "t" => "pyql has no INHERIT or SET option for a membership",
+            Some(false) => {
+                role.member_of.insert(name, option == "t");
+                continue;
+            }
+            Some(true) | None => {
+                role.privileged_member_of.push(name);
+                continue;
+            }
+        };
+        let object = format!("the membership of role {member} in role {name}");
+        report.leave_out(&object, Importance::Usable, reason, "");
+    }
     Ok(access)
 }
 
@@ -114,7 +168,7 @@ fn privileges(words: &str) -> Privileges {
     known.fold(Privileges::NONE, |all, privilege| all | privilege)
 }
 
-fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
+fn roles(rows: Vec<[String; 11]>, report: &mut Report) -> Vec<SourceRole> {
     let mut roles = Vec::new();
     let mut logins = Vec::new();
     let mut unused = Vec::new();
@@ -127,6 +181,7 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
         inherits,
         limit,
         until,
+        bypasses,
         withheld,
         words,
     ] in rows
@@ -158,9 +213,16 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
             connection_limit: limit.parse().unwrap_or(-1),
             valid_until: until.parse().ok(),
             on_database: privileges(&words),
+            bypasses_row_security: bypasses == "t",
             ..SourceRole::default()
         });
     }
+    note_logins(logins, unused, report);
+    roles
+}
+
+/// Names the roles that can log in to the source, but not to pyql.
+fn note_logins(logins: Vec<String>, unused: Vec<String>, report: &mut Report) {
     let notes = [
         (
             logins.clone(),
@@ -182,9 +244,10 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
             ""
         };
         let names = names[..names.len().min(LISTED_MAX)].join(", ");
-        report.notes.push(format!("{note}: {names}{more}"));
+        report
+            .notes
+            .push(format!("{WITHOUT_AUTH_QUERY}{note}: {names}{more}"));
     }
-    roles
 }
 
 fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {

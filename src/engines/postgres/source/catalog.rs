@@ -6,9 +6,12 @@ use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
+use pyql_engine::source::maintenance::{Maintenance, ServerMessage};
 use pyql_engine::source::message::{Counter, Scope};
+use pyql_introspection::access::Logins;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{
@@ -61,6 +64,29 @@ impl SourceConnection {
 
 #[boxed_async]
 impl Catalog for SourceConnection {
+    async fn logins(&mut self, query: &str) -> Result<Option<Logins>> {
+        super::access::logins(self, query).await.map(Some)
+    }
+
+    async fn recorded_statements(
+        &mut self,
+        count_max: usize,
+    ) -> Result<Option<Vec<(String, u64)>>> {
+        super::workload::recorded(self, count_max).await
+    }
+
+    async fn rejects(&mut self, statement: &str) -> Result<bool> {
+        super::workload::rejects(self, statement).await
+    }
+
+    async fn statistics(&mut self) -> Result<Option<ServerStatistics>> {
+        super::maintenance::statistics(self).await.map(Some)
+    }
+
+    async fn maintain(&mut self, work: &Maintenance) -> Result<Option<Vec<ServerMessage>>> {
+        super::maintenance::run(self, work).await.map(Some)
+    }
+
     async fn examine(&mut self, scope: &Scope, planner: Planner) -> Result<Examination> {
         // A change after this is noticed, whether the queries below have seen it or not.
         let fingerprint = self.fingerprint().await?;
@@ -70,6 +96,10 @@ impl Catalog for SourceConnection {
         let mut draft = definitions::read(self, scope, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
         intervals::check(self, &scope.known, &mut draft).await?;
+        let version = self
+            .list("SELECT pg_catalog.current_setting('server_version_num')")
+            .await?;
+        draft.found.server_version = version.concat().parse().ok();
         let search_path = settings::read(self, &mut draft.found).await?;
         requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
         other_users::name(self, chosen, draft.report()).await?;

@@ -15,6 +15,7 @@ pub(crate) mod fence;
 mod intervals;
 mod large_objects;
 pub(crate) mod layouts;
+mod maintenance;
 mod opaque;
 mod other_users;
 mod outlines;
@@ -29,6 +30,7 @@ mod restore;
 mod settings;
 mod snapshot;
 mod stream;
+mod workload;
 
 use std::sync::Arc;
 

@@ -325,8 +325,9 @@ pub(super) const NAMES: &str = "
 
 /// Sentences for the report. Each row has the table that it is about, a letter and the sentence: `r`
 /// is a refusal, `c` an obstacle to the cutover, `a` something to set aside, and `n` a note.
+/// A capital letter says that the user only lacks a privilege.
 pub(super) const FINDINGS: &str = "
-    SELECT root, 'r', format('table %s: it belongs to %s, and only its owner can publish and guard it. Join as that user, or run: GRANT %2$s TO %I;',
+    SELECT root, 'R', format('table %s: it belongs to %s, and only its owner can publish and guard it. Join as that user, or run: GRANT %2$s TO %I;',
         flat, relowner::regrole, current_user)
     FROM relations WHERE relkind IN ('r', 'p') AND NOT pg_has_role(relowner, 'USAGE')
     UNION ALL
@@ -339,7 +340,7 @@ pub(super) const FINDINGS: &str = "
     SELECT t.root, 'r', format('table %s: its partition %s is a foreign table. Detach that.', t.flat, c.flat)
     FROM pg_inherits JOIN relations c ON c.oid = inhrelid AND c.relkind = 'f' JOIN relations t ON t.oid = inhparent
     UNION ALL
-    SELECT NULL, 'c', format('sequence %s: the user may not read and set it. Run: GRANT SELECT, UPDATE ON %s TO %I;', flat, qualified, current_user)
+    SELECT NULL, 'C', format('sequence %s: the user may not read and set it. Run: GRANT SELECT, UPDATE ON %s TO %I;', flat, qualified, current_user)
     FROM relations WHERE CASE relkind WHEN 'S' THEN NOT (has_sequence_privilege(oid, 'SELECT') AND has_sequence_privilege(oid, 'UPDATE')) END
     UNION ALL
     SELECT root, 'a', format('table %s forces row security, which role %I bypasses here but not in pyql. To see all rows, let an admin of pyql run ALTER ROLE with BYPASSRLS',

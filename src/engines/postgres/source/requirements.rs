@@ -24,9 +24,12 @@ pub(super) async fn check(
         .texts(&format!("{COMMON}{}", queries::FINDINGS))
         .await?
     {
+        if matches!(letter.as_str(), "R" | "C") && chosen.has(&table) {
+            report.missing_privileges.push(text.clone());
+        }
         let list = match letter.as_str() {
-            "r" => &mut report.refusals,
-            "c" => &mut report.cutover_obstacles,
+            "r" | "R" => &mut report.refusals,
+            "c" | "C" => &mut report.cutover_obstacles,
             "a" => &mut report.set_aside,
             _ => &mut report.notes,
         };
@@ -53,10 +56,12 @@ pub(super) async fn check(
             .list("SELECT quote_ident(current_user)")
             .await?
             .concat();
-        report.cutover_obstacles.push(format!(
+        let obstacle = format!(
             "the user may not switch off foreign keys and triggers, which would repeat their effects in a replica. \
              From PostgreSQL 15 on, run: GRANT SET ON PARAMETER session_replication_role TO {user};"
-        ));
+        );
+        report.missing_privileges.push(obstacle.clone());
+        report.cutover_obstacles.push(obstacle);
     }
     check_stream(connection, report).await
 }

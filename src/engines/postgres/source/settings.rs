@@ -30,6 +30,7 @@ const SETTINGS: &str = r"
         WHERE context = 'user' AND name !~ '^(transaction_(isolation|read_only|deferrable)|client_encoding)$' AND lower(name) NOT IN (TABLE tuning)
             AND CASE WHEN name = 'TimeZone' THEN reset_val !~ '^(Etc/)?(UTC|GMT)$'
                 WHEN name = 'default_text_search_config' THEN reset_val <> 'pg_catalog.english'
+                WHEN name = 'idle_in_transaction_session_timeout' THEN true
                 WHEN name = 'timezone_abbreviations' THEN reset_val <> 'Default'
                 WHEN name ~ '^lc_' THEN reset_val !~ '^(C|POSIX)([.]|$)'
                 ELSE reset_val <> boot_val END

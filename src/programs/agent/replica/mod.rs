@@ -90,8 +90,10 @@ pub struct AgentReplica {
 }
 
 /// What the owner of a database permits.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct AgentOptions {
+    /// The query that finds the password of a source's role, if the data cluster may have the passwords.
+    pub auth_query: Option<Arc<str>>,
     /// Whether the database may join although it cannot refuse the writes of other programs.
     pub allows_unguarded: bool,
     /// Whether a source that has lost all its rows gets them back without a command.
@@ -105,6 +107,7 @@ pub struct AgentOptions {
 impl Default for AgentOptions {
     fn default() -> AgentOptions {
         AgentOptions {
+            auth_query: None,
             allows_unguarded: false,
             refills: false,
             trusts_functions: false,
@@ -149,7 +152,7 @@ impl AgentReplica {
             database,
             self.uuid,
             directory,
-            self.options,
+            self.options.clone(),
             memory,
         )?;
         restarted.process = self.process;
@@ -181,6 +184,7 @@ impl AgentReplica {
             options.retained_bytes_max,
             runtime,
         )
+        .with_auth_query(options.auth_query.clone())
         .with_review(crate::review);
         Ok(AgentReplica {
             runtime: runtime.clone(),
