@@ -239,7 +239,10 @@ impl PushdownClient {
         };
         let mut query = PushedQuery::new(&self.calls, request, &read.query);
         match read.cancel.run_until_cancelled(query.next()).await {
-            Some(Ok(QueryAnswer::Text(text))) => {
+            Some(Ok(QueryAnswer::Text(mut text))) => {
+                if read.delegation.is_guarded {
+                    text = without_estimates(&text);
+                }
                 Ok(text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace('\0', " "))
             }
             Some(Ok(QueryAnswer::Refused(reason))) => Err(shortened(&reason)),
@@ -314,6 +317,14 @@ impl PushdownClient {
             },
         })
     }
+}
+
+/// Removes the estimates from a server's plan. They come from statistics, which know the hidden rows.
+fn without_estimates(text: &str) -> String {
+    let lines = text
+        .lines()
+        .map(|line| line.rsplit_once("  (cost=").map_or(line, |parts| parts.0));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Counts the refusals of a query, until it has rows.

@@ -18,6 +18,7 @@ pub mod builds;
 pub mod cluster;
 mod group_commit;
 pub mod logged_locks;
+pub mod maintenance;
 pub mod originals;
 mod pipeline;
 mod prepared;

@@ -119,6 +119,7 @@ pub struct Binder<'a> {
     partitions: BTreeMap<TableId, Vec<TableId>>,
     system: bool,
     concerns_followers: bool,
+    shows_server_figures: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
     /// Whether the statement changes or deletes rows, so that `ctid` serves only to find them.
@@ -188,6 +189,7 @@ impl<'a> Binder<'a> {
             partitions: BTreeMap::new(),
             system: false,
             concerns_followers: false,
+            shows_server_figures: false,
             locking: false,
             identifies_rows: false,
             uses_cursor: false,
@@ -301,6 +303,7 @@ impl<'a> Binder<'a> {
             partitions: self.partitions,
             system: self.system,
             concerns_followers: self.concerns_followers,
+            shows_server_figures: self.shows_server_figures,
             locking: self.locking,
             is_guarded: self.checked.is_guarded.get(),
             has_system_rows: false,

@@ -1,8 +1,12 @@
 //! What functions can find out about other sessions, locks and storage.
 
+use std::sync::Arc;
+
 use pyql_base::error::Result;
 use pyql_catalog::authors::Authors;
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_macros::Msgpack;
+use pyql_types::Type;
 use pyql_types::id::{ObjectId, TableId};
 
 /// The state of the node, as far as the user of a session may see it.
@@ -15,6 +19,8 @@ pub trait Monitor: Send + Sync {
     /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a
     /// data cluster that the user may not see.
     fn size(&self, of: Stored, authors: &Authors) -> Result<Option<u64>>;
+    /// The statistics of the data cluster's server; `None` if it has no external replica.
+    fn server_statistics(&self) -> Option<Arc<ServerStatistics>>;
     /// Resets statistics. Fails with 42501 unless the user administers the data cluster.
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()>;
 }
@@ -75,4 +81,19 @@ pub fn concerns_followers(name: &str) -> bool {
             | "source_notes"
             | "transactions"
     )
+}
+
+/// Whether a function shows the [statistics of a server](Monitor::server_statistics), which must be asked first.
+pub fn shows_server_figures(name: &str, result: &Type) -> bool {
+    match name {
+        "age" => *result == Type::Int4,
+        "mxid_age"
+        | "pg_database_size"
+        | "pg_indexes_size"
+        | "pg_relation_size"
+        | "pg_table_size"
+        | "pg_tablespace_size"
+        | "pg_total_relation_size" => true,
+        _ => false,
+    }
 }

@@ -86,6 +86,7 @@ impl Plan {
             partitions: BTreeMap::new(),
             system: false,
             concerns_followers: false,
+            shows_server_figures: false,
             locking: false,
             is_guarded: false,
             has_system_rows: false,

@@ -127,7 +127,7 @@ impl ReadCollector {
             | Statement::Admin(_)
             | Statement::Call(_)
             | Statement::Procedure(_)
-            | Statement::Maintenance { .. }
+            | Statement::Maintenance(_)
             | Statement::Nothing { .. }
             | Statement::Empty => {}
         }

@@ -19,7 +19,7 @@ use pyql_plan::statement::{CopyDirection, InsertSource, Statement};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
-use super::{CatalogView, System, registry, row_estimates};
+use super::{CatalogView, System, registry, server_figures};
 
 /// The maximum number of values from system relations in one statement.
 const MAX_VALUES: usize = 200_000;
@@ -72,9 +72,8 @@ impl Inlining<'_> {
             return Ok(());
         }
         let mut rows = self.rows(table)?;
-        let mut estimated = row_estimates::positions(table).into_iter().flatten();
-        if estimated.any(|at| used.contains(&(*relation, at))) {
-            row_estimates::add(self.view, table, Arc::make_mut(&mut rows).as_mut_slice());
+        if server_figures::positions(table).any(|(_, at)| used.contains(&(*relation, at))) {
+            server_figures::add(self.view, table, Arc::make_mut(&mut rows).as_mut_slice());
         }
         let named = (0..table.columns.len()).filter(|at| used.contains(&(*relation, *at)));
         self.values += rows.len() * named.count().max(1);

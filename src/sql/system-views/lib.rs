@@ -28,6 +28,7 @@ mod read;
 mod registry;
 mod relation;
 mod row_estimates;
+mod server_figures;
 pub mod source;
 pub mod statistics;
 mod subjects;
@@ -41,6 +42,7 @@ use pyql_catalog::budget::Limit;
 use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_catalog::role::READ_STATISTICS;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::{Catalog, Cluster, SequenceValues, User, UserKind};
 use pyql_executor::sizes::SizeEstimate;
@@ -200,6 +202,8 @@ pub trait LiveState: Send + Sync {
     fn rows(&self, table: TableId) -> Option<u64>;
     /// A quick estimate of the size of a table; `None` if this node has no replica.
     fn estimate(&self, table: TableId) -> Option<SizeEstimate>;
+    /// The statistics of the data cluster's server; `None` if it has no external replica.
+    fn server_statistics(&self) -> Option<Arc<ServerStatistics>>;
 }
 
 impl CatalogView {

@@ -17,7 +17,7 @@ use pyql_types::{Row, Value};
 use super::connection_cache::{self, CachedConnection, ConnectionCache};
 use super::relation::Relation;
 use super::subjects::subjects;
-use super::{CatalogView, SystemTable, registry, row_estimates};
+use super::{CatalogView, SystemTable, registry, server_figures};
 
 /// SQLite instructions between two checks of the statement's limits.
 const STEPS_PER_TICK: i32 = 1_000;
@@ -79,6 +79,14 @@ impl System {
         })
     }
 
+    /// Whether a query may show [figures](pyql_catalog::server_statistics) in system relations.
+    pub fn shows_server_figures(query: &Query) -> bool {
+        let mut relations = dialect::tables(query)
+            .into_iter()
+            .filter_map(registry::find);
+        relations.any(|relation| server_figures::are_used(query, &relation.table))
+    }
+
     /// Runs a query over system relations.
     pub fn read(
         &self,
@@ -102,7 +110,7 @@ impl System {
             let Some(relation) = registry::find(id) else {
                 continue;
             };
-            let has_estimates = row_estimates::are_used(query, &relation.table);
+            let has_estimates = server_figures::are_used(query, &relation.table);
             if has_estimates && cached.relations.remove(&id) {
                 discard(&cached.connection, relation)?;
             }
@@ -116,7 +124,7 @@ impl System {
             let view = narrowed.as_ref().unwrap_or(view);
             let mut rows = relation.rows(view);
             if has_estimates {
-                row_estimates::add(view, &relation.table, &mut rows);
+                server_figures::add(view, &relation.table, &mut rows);
             }
             // Once the work must end, texts no longer parse, and the rows from them are missing.
             is_complete = limits::scope::check();

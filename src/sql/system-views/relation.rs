@@ -2,6 +2,7 @@
 //! rows.
 
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Table};
+use pyql_expression::function::older_version;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Row, Type, Value};
 
@@ -73,7 +74,20 @@ impl Relation {
         };
         let mut rows: Vec<Row> = rows.into_iter().map(widen).collect();
         partitioned::amend(&view.schema, &self.table, &mut rows);
+        if older_version(&view.schema).is_some() {
+            self.use_older_values(&mut rows);
+        }
         rows
+    }
+
+    /// Before PostgreSQL 17, the default statistics target was -1. An older pg_dump takes NULL for 0.
+    fn use_older_values(&self, rows: &mut [Row]) {
+        let targets = ["attstattarget", "stxstattarget"].map(|name| self.table.column_named(name));
+        for (position, _) in targets.into_iter().flatten() {
+            for row in rows.iter_mut().filter(|row| row[position].is_null()) {
+                row[position] = Value::Int(-1);
+            }
+        }
     }
 }
 

@@ -6,9 +6,6 @@
 use std::collections::HashMap;
 
 use pyql_catalog::schema::{Namespace, Table};
-use pyql_expression::expression::ExpressionKind;
-use pyql_expression::query::Query;
-use pyql_expression::visit;
 use pyql_types::{Row, Value};
 
 use super::{CatalogView, object};
@@ -17,7 +14,7 @@ use super::{CatalogView, object};
 const PAGE_BYTES: u64 = 8192;
 
 /// The positions of `relpages` and `reltuples`, if the relation is `pg_class`.
-pub(crate) fn positions(relation: &Table) -> Option<[usize; 2]> {
+fn positions(relation: &Table) -> Option<[usize; 2]> {
     if relation.namespace != Namespace::PgCatalog || relation.name != "pg_class" {
         return None;
     }
@@ -25,19 +22,6 @@ pub(crate) fn positions(relation: &Table) -> Option<[usize; 2]> {
         relation.column_named("relpages")?.0,
         relation.column_named("reltuples")?.0,
     ])
-}
-
-/// Whether a query may use the estimates in a relation. A column of another relation with the same
-/// position and type counts too, which only costs time.
-pub(crate) fn are_used(query: &Query, relation: &Table) -> bool {
-    positions(relation).is_some_and(|positions| {
-        visit::any_within(query, &mut |part| match part.kind {
-            ExpressionKind::Column { column, .. } => {
-                positions.contains(&column) && part.ty == relation.columns[column].ty
-            }
-            _ => false,
-        })
-    })
 }
 
 /// Puts the estimates into the rows of `pg_class`. An empty table stays "never analyzed".

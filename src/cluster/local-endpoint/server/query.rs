@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::TryStreamExt;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::pool::connections_max;
 use pyql_db_server::query::{
@@ -16,11 +17,13 @@ use pyql_db_server::query::{
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_endpoint::apply_batch::failed;
 use pyql_endpoint::pushdown::message::QueryAnswer;
+use pyql_endpoint::pushdown::message::SERVER_PLAN;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::dialect;
 use pyql_executor::read::Admit;
 use pyql_macros::boxed_async;
 use pyql_types::Row;
+use pyql_types::Value;
 use pyql_types::id::{Index, TableId};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -188,7 +191,10 @@ impl Run<'_, '_> {
             context: &context,
         };
         match connection.translate(call).await {
-            Ok(query) if request.explains => Ok(Err(QueryAnswer::Text(query.text))),
+            Ok(query) if request.explains => {
+                self.cancellation = Some(connection.cancellation());
+                explain(connection, query).await.map(Err)
+            }
             Ok(query) => {
                 self.cancellation = Some(connection.cancellation());
                 self.job.begin_work();
@@ -265,4 +271,26 @@ fn unfinished(failure: QueryFailure) -> QueryAnswer {
         QueryFailure::Untranslatable(reason) => QueryAnswer::Unfinished(reason.0),
         QueryFailure::Database(error) => QueryAnswer::Failed(error.to_string()),
     }
+}
+
+/// Returns a translated query with the server's plan. The error is the query alone: the server has refused
+/// to plan it, and the connection must not be used again.
+async fn explain(
+    connection: &mut dyn Pushdown,
+    query: PushdownQuery,
+) -> Result<QueryAnswer, QueryAnswer> {
+    let Some(explanation) = connection.explanation(&query) else {
+        return Ok(QueryAnswer::Text(query.text));
+    };
+    let lines = async { connection.run(&explanation).await?.try_concat().await };
+    let Ok(lines) = lines.await else {
+        return Err(QueryAnswer::Text(query.text));
+    };
+    let mut text = format!("{}\n{SERVER_PLAN}", query.text);
+    for line in lines.iter().flatten() {
+        if let Value::Text(line) = line {
+            text += &format!("\n  {}", &**line);
+        }
+    }
+    Ok(QueryAnswer::Text(text))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::budget::Limit;
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_catalog::{Cluster, User};
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
@@ -185,6 +186,10 @@ impl LiveState for NodeLiveState {
     fn estimate(&self, table: TableId) -> Option<SizeEstimate> {
         let measure = || self.own.replicas.measure(Stored::SampledTable(table));
         self.context.limits.run(measure).ok()?
+    }
+
+    fn server_statistics(&self) -> Option<Arc<ServerStatistics>> {
+        self.own.statistics.servers.statistics(&self.own.replicas)
     }
 
     fn rows(&self, table: TableId) -> Option<u64> {

@@ -34,6 +34,8 @@ pub struct Statistics {
     tables: Mutex<HashMap<TableId, RowCounts>>,
     /// The rows of `pg_stat_statements`.
     pub statements: Statements,
+    /// The maintenance and the statistics of the external replicas' servers.
+    pub servers: crate::maintenance::Servers,
     /// The cached results of slow measurements, each with its expiry time.
     sizes: Mutex<HashMap<Stored, (SizeEstimate, Instant)>>,
     /// When the counters were last reset, in microseconds since 2000-01-01 UTC.
@@ -64,6 +66,7 @@ impl Statistics {
             shards: Default::default(),
             tables: Mutex::default(),
             statements: Statements::default(),
+            servers: Default::default(),
             sizes: Mutex::default(),
             reset_at: now.into(),
         }

@@ -154,7 +154,7 @@ fn level_of(
         | S::Transaction(_)
         | S::Session(_)
         | S::Call(..)
-        | S::Maintenance { .. } => LoggedStatements::All,
+        | S::Maintenance(_) => LoggedStatements::All,
         _ => LoggedStatements::Ddl,
     }
 }

@@ -121,6 +121,17 @@ impl Administration<'_> {
             Some(password) => Some(self.verifier(password).await?),
             None => None,
         };
+        let schema = self.env.schema()?;
+        if verifier.is_some()
+            && schema
+                .sources()
+                .any(|source| source.carried.passwords.contains_key(&id))
+        {
+            let message = format!(
+                "the password of role \"{name}\" changes only in pyql, until it changes on the server: change it directly on the server instead"
+            );
+            self.env.warning(SqlState::WARNING, &message);
+        }
         let kind = given.admin.map(kind);
         let command = CatalogCommand::AlterUser {
             id,

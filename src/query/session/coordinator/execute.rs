@@ -5,18 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::watchdog;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
-use pyql_parser::syntax::MaintenanceCommand;
 use pyql_plan::Plan;
 use pyql_plan::statement::Statement;
 use pyql_types::Value;
 
 use super::Session;
-use super::running::not_in_block;
+use super::maintenance::maintain;
 use super::transactions::unless_partly_committed;
 use crate::activity::audit;
 use crate::admin::Administration;
@@ -227,16 +225,7 @@ impl Session {
                 self.request.end_part();
                 called.map(|()| done("CALL"))
             }
-            Statement::Maintenance {
-                command,
-                needs_own_transaction,
-                analyzes,
-                skipped,
-            } => {
-                let env = &mut self.env;
-                let is_alone = *needs_own_transaction;
-                Box::pin(maintain(env, *command, is_alone, *analyzes, skipped)).await
-            }
+            Statement::Maintenance(statement) => Box::pin(maintain(&mut self.env, statement)).await,
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
@@ -285,31 +274,4 @@ async fn log_sequences(env: &mut Environment) -> Result<()> {
         }
         None => pyql_dispatch::log_sequence_values(env.database.cluster()).await,
     }
-}
-
-/// Answers VACUUM and similar statements.
-async fn maintain(
-    env: &mut Environment,
-    command: MaintenanceCommand,
-    needs_own_transaction: bool,
-    analyzes: bool,
-    skipped: &[String],
-) -> Result<Reply> {
-    // PostgreSQL allows some of the others in a pipeline, which is an implicit block here.
-    let in_block =
-        env.block.is_explicit() || command == MaintenanceCommand::Vacuum && env.block.is_open();
-    if needs_own_transaction && in_block {
-        return Err(not_in_block(command.tag()));
-    }
-    for table in skipped {
-        let verb = command.tag().to_lowercase();
-        let message = format!("permission denied to {verb} \"{table}\", skipping it");
-        env.warning(SqlState::WARNING, &message);
-    }
-    if analyzes {
-        let cluster = env.database.cluster();
-        let forgotten = cluster.replicas.forget_samples().map(Ok);
-        env.wait_limits().wait(cluster, forgotten).await?;
-    }
-    Ok(done(command.tag()))
 }

@@ -10,6 +10,7 @@ mod follower_reads;
 mod forwarding;
 mod large_object_store;
 mod large_objects;
+mod maintenance;
 mod node;
 mod read_now;
 mod resume;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use pyql_base::error::Result;
 use pyql_catalog::{SYSTEM_CLUSTER, User};
 use pyql_dispatch::CopyState;
+use pyql_expression::function::older_version;
 use pyql_manager::GroupServices;
 use pyql_plan::Plan;
 use pyql_transaction::notifications::Inbox;
@@ -85,6 +87,10 @@ impl Session {
         variables.start_limits(services.limits());
         variables.know_user(&user);
         variables.know_locale(found.locale.as_deref());
+        if let Some((text, number)) = older_version(&cluster.definition()?.schema) {
+            variables.fix("server_version", &text);
+            variables.fix("server_version_num", &number.to_string());
+        }
         let catalog = services.catalog();
         variables.start_defaults(catalog.defaults_for(cluster.id, user.id));
         for (name, value) in startup {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
@@ -12,7 +13,9 @@ use pyql_plan::Plan;
 use pyql_plan::statement::{SchemaStatement, Statement};
 use pyql_replication::schema_turn::SchemaTurn;
 use pyql_replication::transaction::OpenTransaction;
+use pyql_replication::transaction::WaitLimits;
 use pyql_system_views::SessionObjects;
+use pyql_system_views::System;
 use pyql_transaction::error::StatementError;
 use pyql_types::Value;
 use pyql_types::id::TableId;
@@ -222,9 +225,8 @@ impl Session {
         parameters: Arc<[Value]>,
         schema: Arc<Schema>,
     ) -> Result<Reply, StatementError> {
-        // The statement shows or resets statistics that the followers keep.
-        if plan.concerns_followers {
-            Box::pin(self.env.services.gather()).await;
+        if plan.concerns_followers || shows_server_figures(plan) {
+            Box::pin(collect_statistics(&mut self.env, plan)).await?;
         }
 
         enter_block(&mut self.env, plan)?;
@@ -393,4 +395,30 @@ pub(super) fn borrow_transaction(env: &mut Environment) -> Result<Box<OpenTransa
 pub(super) fn not_in_block(statement: &str) -> Error {
     let message = format!("{statement} cannot run inside a transaction block");
     Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
+}
+
+/// Asks the followers and the servers for the statistics that a statement shows or resets.
+async fn collect_statistics(env: &mut Environment, plan: &Plan) -> Result<()> {
+    if plan.concerns_followers {
+        env.services.gather().await;
+    }
+    if !shows_server_figures(plan) {
+        return Ok(());
+    }
+    let cluster = env.database.cluster().clone();
+    let read = cluster
+        .statistics
+        .servers
+        .read_statistics(&cluster.replicas);
+    let limits = WaitLimits {
+        lock_timeout: None,
+        ..env.wait_limits()
+    };
+    limits.wait(&cluster, read.map(Ok)).await
+}
+
+fn shows_server_figures(plan: &Plan) -> bool {
+    plan.shows_server_figures
+        || plan.system
+            && matches!(&plan.statement, Statement::Query(query) if System::shows_server_figures(query))
 }

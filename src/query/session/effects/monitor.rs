@@ -7,6 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::authors::Authors;
 use pyql_catalog::role::SIGNAL_BACKEND;
+use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_expression::monitor::{Counters, Monitor, Stored};
 use pyql_manager::GroupServices;
 use pyql_manager::monitoring::SessionEntry;
@@ -98,6 +99,10 @@ impl Monitor for SessionMonitor {
             return Err(denied("permission denied for the database"));
         }
         let cluster = if entry.id == self.cluster.id {
+            let of_server = self.server_statistics().and_then(|own| own.bytes);
+            if let (Stored::Database(_), Some(bytes)) = (stored, of_server) {
+                return Ok(u64::try_from(bytes).ok());
+            }
             self.cluster.clone()
         } else {
             catalog.check_authors(authors, |author| entry.is_visible_to(author))?;
@@ -108,6 +113,13 @@ impl Monitor for SessionMonitor {
         };
         let size = cluster.statistics.size(&cluster.replicas, stored)?;
         Ok(size.map(|size| size.bytes))
+    }
+
+    fn server_statistics(&self) -> Option<Arc<ServerStatistics>> {
+        self.cluster
+            .statistics
+            .servers
+            .statistics(&self.cluster.replicas)
     }
 
     fn reset(&self, counters: Counters, authors: &Authors) -> Result<()> {

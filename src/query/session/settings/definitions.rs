@@ -413,7 +413,7 @@ static OF_MONITORING: &[SettingDefinition] = &[
         "autovacuum",
         "off",
         SettingKind::ReadOnly,
-        "Nothing needs a vacuum.",
+        "pyql itself needs no vacuum. The servers of external replicas have their own setting.",
     ),
     definition(
         "block_size",

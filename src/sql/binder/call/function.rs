@@ -64,6 +64,13 @@ impl Binder<'_> {
     /// Binds a call of a built-in function that is no aggregate.
     fn scalar_call(&mut self, name: String, call: &Call, location: Location) -> Result<Expression> {
         let arguments = self.expressions(&call.arguments)?;
+        // PostgreSQL takes `text($1)` for a cast, which gives the parameter its type.
+        if let ("text", [only]) = (name.as_str(), &arguments[..])
+            && only.ty == Type::Unknown
+        {
+            self.only_plain(call, &name, location)?;
+            return self.coerce(only.clone(), &Type::Text, Strength::Explicit, location);
+        }
         if call.variadic
             && let Some(function) = resolve::variadic_function(&name, arguments.len())
         {
@@ -71,6 +78,8 @@ impl Binder<'_> {
         }
         let resolved = self.resolve(&name, call, &arguments, location)?;
         self.concerns_followers |= pyql_expression::monitor::concerns_followers(&name);
+        self.shows_server_figures |=
+            pyql_expression::monitor::shows_server_figures(&name, &resolved.result);
         if resolved.function.is_window() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,

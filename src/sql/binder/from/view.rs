@@ -8,6 +8,7 @@ use pyql_catalog::privilege::Privileges;
 use pyql_catalog::schema::{Table, View};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
+use pyql_expression::function::older_version;
 use pyql_expression::query::{From, Query, RelationId};
 use pyql_expression::{stored, visit};
 use pyql_parser::parse;
@@ -57,6 +58,9 @@ impl<'a> Binder<'a> {
             },
         };
         let mut item = Item::table(&table, relation, alias);
+        if table.namespace.is_system() && older_version(self.binding.schema).is_some() {
+            use_older_names(&mut item);
+        }
         let alias = item.alias.clone();
         let is_read = self.notes.is_none();
         if is_read {
@@ -302,4 +306,16 @@ fn composites(from: &From) -> Vec<(usize, Arc<Defined>)> {
         start = end;
     }
     found
+}
+
+/// Gives the columns of a system relation the names that they had before PostgreSQL 17. Clients choose
+/// their queries by the reported version.
+fn use_older_names(item: &mut Item) {
+    for column in &mut item.columns {
+        match column.name.as_str() {
+            "colllocale" => column.name = "colliculocale".to_owned(),
+            "datlocale" => column.name = "daticulocale".to_owned(),
+            _ => {}
+        }
+    }
 }

@@ -1,5 +1,5 @@
-//! VACUUM, ANALYZE, REINDEX and CLUSTER. They check the objects that they name. VACUUM and ANALYZE
-//! renew the statistics, CLUSTER records its index, and REINDEX rebuilds outdated indexes.
+//! VACUUM, ANALYZE, REINDEX and CLUSTER. They check the objects that they name, and list those that the
+//! role may maintain. CLUSTER records its index, and REINDEX rebuilds outdated indexes.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use pyql_parser::syntax::{
     AlterAction, AlterTable, Maintained, Maintenance, MaintenanceCommand, Name, Path, Statement,
     StorageAction,
 };
-use pyql_plan::statement::Statement as Planned;
-use pyql_types::id::ObjectId;
+use pyql_plan::statement::{MaintainedObject, Statement as Planned};
+use pyql_types::id::{ObjectId, TableId};
 
 use crate::{Binder, dotted};
 
@@ -26,6 +26,7 @@ impl Binder<'_> {
             command,
             target,
             concurrently,
+            options,
         } = statement;
         let schema = self.binding.schema;
         let mut analyzes = false;
@@ -56,8 +57,9 @@ impl Binder<'_> {
                 self.expect_maintainer(namespace.oid(), "schema", &name.text)?;
                 true
             }
-            Maintained::Database => true,
+            Maintained::Database | Maintained::Catalogs => true,
         };
+        let objects = self.maintained_objects(target)?;
         self.tables.clear();
         self.system = false;
         if *command == MaintenanceCommand::Reindex
@@ -71,13 +73,70 @@ impl Binder<'_> {
             rebuild.is_concurrent = *concurrently;
             return Ok((Planned::Schema(rebuild), columns));
         }
-        let planned = Planned::Maintenance {
+        let planned = pyql_plan::statement::Maintenance {
             command: *command,
+            options: options.clone(),
             needs_own_transaction: has_several || *concurrently,
             analyzes,
             skipped,
+            objects,
+            is_of_database: *target == Maintained::Tables(Vec::new())
+                && self.checked.actor.is_database_owner(),
         };
-        Ok((planned, Vec::new()))
+        Ok((Planned::Maintenance(Box::new(planned)), Vec::new()))
+    }
+
+    /// Lists the stored objects of a checked statement, without those that the role may not maintain.
+    fn maintained_objects(&mut self, target: &Maintained) -> Result<Vec<MaintainedObject>> {
+        let schema = self.binding.schema;
+        let whole = |table: TableId| MaintainedObject {
+            table,
+            index: None,
+            columns: Vec::new(),
+        };
+        let is_owner = self.checked.actor.is_database_owner();
+        let mut objects = Vec::new();
+        match target {
+            Maintained::Tables(tables) if !tables.is_empty() => {
+                for (path, columns) in tables {
+                    let id = self.maintained(path)?.id;
+                    objects.extend(
+                        (is_owner || self.maintains(id.0)).then(|| MaintainedObject {
+                            columns: columns.iter().map(|name| name.text.clone()).collect(),
+                            ..whole(id)
+                        }),
+                    );
+                }
+            }
+            Maintained::Tables(_) | Maintained::Database | Maintained::Schema(_) => {
+                let is_included = |table: &Table| match target {
+                    Maintained::Schema(name) => table.namespace.is_named(&name.text),
+                    _ => is_owner || self.maintains(table.id.0),
+                };
+                let has_parent = |table: &Table| {
+                    let parent = schema
+                        .partition_parent(table.id)
+                        .and_then(|own| schema.table(own.0));
+                    parent.is_some_and(|parent| is_included(parent))
+                };
+                let tables = schema
+                    .tables
+                    .values()
+                    .filter(|own| is_included(own) && !has_parent(own));
+                objects.extend(tables.map(|table| whole(table.id)));
+            }
+            Maintained::Table(path) => objects.push(whole(self.maintained(path)?.id)),
+            Maintained::Index(path) => {
+                objects.extend(self.locate(path)?.and_then(|(namespace, name)| {
+                    Some(MaintainedObject {
+                        index: Some(name.to_owned()),
+                        ..whole(schema.index_named(namespace, name)?.0)
+                    })
+                }))
+            }
+            Maintained::Clustered(..) | Maintained::Catalogs => {}
+        }
+        Ok(objects)
     }
 
     /// Returns whether ANALYZE has work to do, and the named tables for which it lacks the privilege.

@@ -185,7 +185,9 @@ impl DdlPlanner<'_> {
                     Maintained::Index(_) => lineage.any(|ancestor| Some(ancestor) == named_index),
                     Maintained::Schema(name) => table.namespace.is_named(&name.text),
                     Maintained::Database => true,
-                    Maintained::Tables(_) | Maintained::Clustered(..) => false,
+                    Maintained::Tables(_) | Maintained::Clustered(..) | Maintained::Catalogs => {
+                        false
+                    }
                 };
                 if is_named && self.actor().owns(&schema, table.id.0) {
                     self.rebuild(table.id, index)?;

@@ -130,7 +130,7 @@ use crate::effects::Effects;
 use crate::replay::Repetition;
 
 pub use intrinsic::{CollationCall, Intrinsic, RoutineCall};
-pub use system::SERVER_VERSION;
+pub use system::{SERVER_VERSION, older_version};
 
 /// A function, operator or aggregate.
 pub struct Function {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Namespace, PrimaryKey, Schema, Table};
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::packed::Kind;
 use pyql_types::packed::network::Network;
@@ -77,7 +77,9 @@ pub(super) const STATEMENTS: &[Definition] =
 
 #[rustfmt::skip]
 const SIZES: &[Definition] = &[
-    scalar!("pg_relation_size", fn(Call, raw<regclass>) -> int8, own_size).volatile(),
+    scalar!("pg_relation_size", fn(Call, raw<regclass>) -> int8, |call, oid| {
+        fork_size(call, oid, "main")
+    }).volatile(),
     scalar!("pg_relation_size", fn(Call, raw<regclass>, text) -> int8, fork_size).volatile(),
     scalar!("pg_table_size", fn(Call, raw<regclass>) -> int8, own_size).volatile(),
     scalar!("pg_indexes_size", fn(Call, raw<regclass>) -> int8, |call, oid| {
@@ -112,10 +114,21 @@ const LOG: &[Definition] = &[
         let difference = position(left)?.wrapping_sub(position(right)?);
         Ok(Numeric::from_i64(difference as i64))
     }),
-    // Nothing wraps around, so nothing ages.
-    scalar!("age", fn(int8) -> int4, |_| Ok(0)).stable(),
-    scalar!("mxid_age", fn(int8) -> int4, |_| Ok(0)).stable(),
+    scalar!("age", fn(Call, int8) -> int4, |call, id| age(call, id, 0)).volatile(),
+    scalar!("mxid_age", fn(Call, int8) -> int4, |call, id| age(call, id, 1)).volatile(),
 ];
+
+/// The age of a transaction id (`kind` 0) or a multixact id (1) of the server. pyql's own relations have
+/// the id 0, and never age.
+fn age(call: &Call<'_>, id: i64, kind: usize) -> Result<Option<i64>> {
+    let Some(statistics) = monitor(call)?
+        .server_statistics()
+        .filter(|own| id != 0 && own.bytes.is_some())
+    else {
+        return Ok((id == 0).then_some(0));
+    };
+    Ok(statistics.next_ids[kind].map(|next| (next.wrapping_sub(id) as i32).into()))
+}
 
 /// Reads a position such as `16/B374D848`.
 fn position(value: &Value) -> Result<u64> {
@@ -141,8 +154,10 @@ fn column_size(call: &Call<'_>, value: &Value) -> Result<i64> {
 }
 
 #[derive(Clone, Copy)]
-enum Part {
+enum Part<'a> {
+    /// The table or index, with all its forks.
     Own,
+    Fork(&'a str),
     Indexes,
 }
 
@@ -179,8 +194,7 @@ fn own_size(call: &Call<'_>, oid: &Value) -> Result<Option<i64>> {
 
 fn fork_size(call: &Call<'_>, oid: &Value, fork: &str) -> Result<Option<i64>> {
     match fork {
-        "main" => relation_size(call, oid, &[Part::Own]),
-        "fsm" | "vm" | "init" => relation_size(call, oid, &[]),
+        "main" | "fsm" | "vm" | "init" => relation_size(call, oid, &[Part::Fork(fork)]),
         _ => Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,
             "invalid fork name",
@@ -189,26 +203,61 @@ fn fork_size(call: &Call<'_>, oid: &Value, fork: &str) -> Result<Option<i64>> {
 }
 
 /// NULL if there is no such relation. Those that are not stored, such as views, have the size 0.
-fn relation_size(call: &Call<'_>, oid: &Value, parts: &[Part]) -> Result<Option<i64>> {
+fn relation_size(call: &Call<'_>, oid: &Value, parts: &[Part<'_>]) -> Result<Option<i64>> {
     let number = int(oid)?;
     if super::names::relation_is_visible(number, call.context).is_none() {
         return Ok(None);
     }
     let oid = number as u32;
+    if let Some(statistics) = monitor(call)?.server_statistics()
+        && let Some((namespace, name)) = stored_name(&call.context.schema, oid)
+    {
+        if let Some(figures) = statistics.of(namespace.name(), name) {
+            let sizes = parts.iter().map(|part| match part {
+                Part::Own => figures.get("table"),
+                Part::Fork(fork) => figures.get(fork),
+                Part::Indexes => figures.get("indexes"),
+            });
+            return Ok(sizes.sum::<Option<i64>>());
+        }
+        // An empty sum would be 0, although no replica here could have been measured.
+        if sum(call, [Stored::FreePages])?.is_none() {
+            return Ok(None);
+        }
+    }
     let table: Option<&Table> = call
         .context
         .schema
         .table(TableId(oid))
         .map(|table| &**table);
     let stored = parts.iter().flat_map(|part| match (part, table) {
-        (Part::Own, Some(table)) => vec![Stored::Table(table.id)],
-        (Part::Own, None) => vec![Stored::Index(ObjectId(oid))],
+        (Part::Own | Part::Fork("main"), Some(table)) => vec![Stored::Table(table.id)],
+        (Part::Own | Part::Fork("main"), None) => vec![Stored::Index(ObjectId(oid))],
+        (Part::Fork(_), _) => Vec::new(),
         (Part::Indexes, table) => {
             let indexes = table.iter().flat_map(|table| &table.indexes);
             indexes.map(|index| Stored::Index(index.id)).collect()
         }
     });
     sum(call, stored)
+}
+
+/// The name of a table, index or sequence that replicas store.
+fn stored_name(schema: &Schema, oid: u32) -> Option<(Namespace, &str)> {
+    let id = ObjectId(oid);
+    if let Some(table) = schema.table(TableId(oid)) {
+        return Some((table.namespace, &table.name));
+    }
+    if let Some(sequence) = schema.sequences.get(&id) {
+        return Some((sequence.namespace, &sequence.name));
+    }
+    schema.tables.values().find_map(|table| {
+        let name = match &table.key {
+            PrimaryKey::Declared { id: own, name, .. } if *own == id => name,
+            _ => &table.indexes.iter().find(|index| index.id == id)?.name,
+        };
+        Some((table.namespace, name.as_str()))
+    })
 }
 
 fn database_size(call: &Call<'_>, name: &str) -> Result<Option<i64>> {

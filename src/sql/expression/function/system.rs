@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::OperatorClass;
 use pyql_catalog::schema::Namespace;
+use pyql_catalog::schema::Schema;
 use pyql_types::{Numeric, Type, Value};
 
 use super::arguments::{array, boolean, int};
@@ -15,14 +16,24 @@ use crate::evaluate::cast::read_reg;
 
 pub(super) const TABLES: &[&[Definition]] = &[SESSION, TYPES, VISIBLE, UNKNOWN, SIZES];
 
-/// The version of PostgreSQL that is reported to clients.
+/// The version of PostgreSQL that is reported to clients, unless there is an [`older_version`].
 pub const SERVER_VERSION: &str = "17.10";
+
+/// The version of a PostgreSQL source that is older than [`SERVER_VERSION`], as a text and as a number.
+/// Clients get that version, since pg_dump refuses a server that is newer than itself.
+pub fn older_version(schema: &Schema) -> Option<(String, u32)> {
+    let number = schema.source.as_ref()?.carried.server_version?;
+    (130_000..170_000)
+        .contains(&number)
+        .then(|| (format!("{}.{}", number / 10_000, number % 10_000), number))
+}
 
 #[rustfmt::skip]
 const SESSION: &[Definition] = &[
-    scalar!("version", fn() -> text, || {
-        let own = env!("CARGO_PKG_VERSION");
-        Ok(format!("PostgreSQL {SERVER_VERSION} (pyql {own})"))
+    scalar!("version", fn(Call) -> text, |call| {
+        let older = older_version(&call.context.schema);
+        let version = older.as_ref().map_or(SERVER_VERSION, |older| &older.0);
+        Ok(format!("PostgreSQL {version} (pyql {})", env!("CARGO_PKG_VERSION")))
     }).stable(),
     scalar!("current_user", fn(Call) -> name, user).stable().keyword(),
     scalar!("session_user", fn(Call) -> name, |call| Ok(super::roles::session_user(call.context)))

@@ -1,4 +1,4 @@
-//! VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER. Their options are checked, but have no effect.
+//! VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER.
 
 use std::collections::BTreeMap;
 
@@ -23,25 +23,30 @@ const VACUUM_OPTIONS: &[&str] = &[
 /// The maximum number of workers in VACUUM (PARALLEL n), as in PostgreSQL.
 const WORKERS_MAX: i64 = 1024;
 
-/// The specified options, each with whether it is on.
-type MaintenanceOptions = BTreeMap<&'static str, bool>;
+type MaintenanceOptions = BTreeMap<&'static str, String>;
+
+const ON: &str = "true";
 
 impl Parser<'_> {
     pub(super) fn maintenance(&mut self, word: &str) -> Result<Statement> {
         self.advance();
-        let (command, target) = match word {
+        let (command, (target, options)) = match word {
             "checkpoint" => (
                 MaintenanceCommand::Checkpoint,
-                Maintained::Tables(Vec::new()),
+                (Maintained::Tables(Vec::new()), MaintenanceOptions::new()),
             ),
             "vacuum" => (MaintenanceCommand::Vacuum, self.vacuum()?),
-            "cluster" => (MaintenanceCommand::Cluster, self.cluster()?),
+            "cluster" => (
+                MaintenanceCommand::Cluster,
+                (self.cluster()?, MaintenanceOptions::new()),
+            ),
             "reindex" => return self.reindex(),
             _ => {
-                self.maintenance_options("ANALYZE", &["skip_locked", "verbose"], &["verbose"])?;
+                let options =
+                    self.maintenance_options("ANALYZE", &["skip_locked", "verbose"], &["verbose"])?;
                 (
                     MaintenanceCommand::Analyze,
-                    Maintained::Tables(self.analyzed_tables()?),
+                    (Maintained::Tables(self.analyzed_tables()?), options),
                 )
             }
         };
@@ -49,25 +54,34 @@ impl Parser<'_> {
             command,
             target,
             concurrently: false,
+            options,
         })))
     }
 
-    fn vacuum(&mut self) -> Result<Maintained> {
+    fn vacuum(&mut self) -> Result<(Maintained, MaintenanceOptions)> {
         let bare = ["full", "freeze", "verbose", "analyze", "analyse"];
-        let options = self.maintenance_options("VACUUM", VACUUM_OPTIONS, &bare)?;
+        let mut options = self.maintenance_options("VACUUM", VACUUM_OPTIONS, &bare)?;
+        if let Some(value) = options.remove("analyse") {
+            options.insert("analyze", value);
+        }
         let tables = self.analyzed_tables()?;
-        let is_on = |name: &str| options.get(name) == Some(&true);
-        let analyzes = is_on("analyze") || is_on("analyse");
+        let is_on = |name: &str| {
+            options
+                .get(name)
+                .is_some_and(|value| value != "false" && value != "0")
+        };
+        let analyzes = is_on("analyze");
         let message = if is_on("full") && is_on("parallel") {
             "VACUUM FULL cannot be performed in parallel"
         } else if !analyzes && tables.iter().any(|table| !table.1.is_empty()) {
             "ANALYZE option must be specified when a column list is provided"
         } else if is_on("full") && is_on("disable_page_skipping") {
             "VACUUM option DISABLE_PAGE_SKIPPING cannot be used with FULL"
-        } else if is_on("full") && options.get("process_toast") == Some(&false) {
+        } else if is_on("full") && options.contains_key("process_toast") && !is_on("process_toast")
+        {
             "PROCESS_TOAST required with VACUUM FULL"
         } else {
-            return Ok(Maintained::Tables(tables));
+            return Ok((Maintained::Tables(tables), options));
         };
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
@@ -102,26 +116,37 @@ impl Parser<'_> {
     }
 
     fn reindex(&mut self) -> Result<Statement> {
-        let options =
+        let mut options =
             self.maintenance_options("REINDEX", &["concurrently", "tablespace", "verbose"], &[])?;
         let Some(kind) = self.take_one_of(&["index", "table", "schema", "database", "system"])
         else {
             return self.unexpected();
         };
-        let concurrently =
-            self.take_keyword("concurrently") || options.get("concurrently") == Some(&true);
+        if self.take_keyword("concurrently") {
+            options.insert("concurrently", ON.to_owned());
+        }
+        let concurrently = options.get("concurrently").is_some_and(|value| value == ON);
         let target = match kind {
             "index" => Maintained::Index(self.path()?),
             "table" => Maintained::Table(self.path()?),
             "schema" => Maintained::Schema(self.name()?),
             "system" if concurrently => return self.unsupported("REINDEX SYSTEM CONCURRENTLY"),
-            _ if self.at_end() => Maintained::Database,
-            _ => self.name().map(|_| Maintained::Database)?,
+            _ => {
+                if !self.at_end() {
+                    self.name()?;
+                }
+                if kind == "system" {
+                    Maintained::Catalogs
+                } else {
+                    Maintained::Database
+                }
+            }
         };
         Ok(Statement::Maintenance(Box::new(Maintenance {
             command: MaintenanceCommand::Reindex,
             target,
             concurrently,
+            options,
         })))
     }
 
@@ -134,7 +159,7 @@ impl Parser<'_> {
     ) -> Result<MaintenanceOptions> {
         if !self.is_mark("(") {
             let taken = bare.iter().filter(|keyword| self.take_keyword(keyword));
-            return Ok(taken.map(|keyword| (*keyword, true)).collect());
+            return Ok(taken.map(|keyword| (*keyword, ON.to_owned())).collect());
         }
         let options = self.parenthesized(|parser| {
             let written = parser.label()?;
@@ -143,13 +168,13 @@ impl Parser<'_> {
                 let message = format!("unrecognized {tag} option \"{text}\"");
                 return Err(parser.failure(written.location, message));
             };
-            let is_on = match *name {
-                "parallel" => parser.workers()? > 0,
-                "tablespace" => parser.word_or_string().map(|_| true)?,
-                "index_cleanup" if parser.take_keyword("auto") => true,
-                _ => parser.boolean_option()?,
+            let value = match *name {
+                "parallel" => parser.workers()?.to_string(),
+                "tablespace" => parser.word_or_string().map(|_| ON.to_owned())?,
+                "index_cleanup" if parser.take_keyword("auto") => "auto".to_owned(),
+                _ => parser.boolean_option()?.to_string(),
             };
-            Ok((*name, is_on))
+            Ok((*name, value))
         })?;
         Ok(options.into_iter().collect())
     }

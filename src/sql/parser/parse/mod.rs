@@ -106,6 +106,15 @@ pub fn parse(sql: &str) -> Result<Vec<Parsed>> {
     Ok(parsed)
 }
 
+/// Returns the text of each statement, whether or not it can be parsed. Fails if a quote or a comment has
+/// no end.
+pub fn statement_texts(sql: &str) -> Result<Vec<&str>> {
+    let text = |(base, tokens, _): StatementTokens| {
+        &sql[base..tokens.last().map_or(base, |token| token.end)]
+    };
+    Ok(split(sql)?.into_iter().map(text).collect())
+}
+
 /// Parses a single expression, such as a stored default, check or index key.
 pub fn parse_expression(text: &str) -> Result<Expr> {
     alone(text, |parser| parser.expression())

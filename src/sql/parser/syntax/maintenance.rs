@@ -1,5 +1,7 @@
 //! The syntax of VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER.
 
+use std::collections::BTreeMap;
+
 use super::{Name, Path};
 
 /// `VACUUM`, `ANALYZE`, `CHECKPOINT`, `REINDEX` or `CLUSTER`.
@@ -11,6 +13,8 @@ pub struct Maintenance {
     pub target: Maintained,
     /// Whether `CONCURRENTLY` was written.
     pub concurrently: bool,
+    /// The options that were written, each with `true`, `false`, `auto` or a number.
+    pub options: BTreeMap<&'static str, String>,
 }
 
 /// The first word of a maintenance statement.
@@ -56,4 +60,6 @@ pub enum Maintained {
     Schema(Name),
     /// The whole database, for REINDEX or CLUSTER.
     Database,
+    /// `REINDEX SYSTEM`.
+    Catalogs,
 }

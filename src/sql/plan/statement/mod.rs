@@ -1,5 +1,6 @@
 //! Plans and their statements. Some statements contain other plans.
 
+mod maintenance;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,6 @@ use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader, ExplainFormat};
 use pyql_parser::script;
-use pyql_parser::syntax::MaintenanceCommand;
 use pyql_types::Type;
 use pyql_types::collation::Collator;
 use pyql_types::encoding::Encoding;
@@ -29,6 +29,7 @@ use crate::evaluation::{Evaluation, LockingQuery};
 use crate::key_access::KeyAccess;
 use crate::scan::Scan;
 
+pub use maintenance::{MaintainedObject, Maintenance};
 pub use write::{
     CheckedRow, ConflictUpdate, Delete, Insert, InsertColumn, InsertSource, MemoryQuery,
     OnConflict, Returning, Update, ViewCheck,
@@ -56,6 +57,8 @@ pub struct Plan {
     pub system: bool,
     /// Whether the statement shows or resets the read statistics of followers.
     pub concerns_followers: bool,
+    /// Whether the statement calls a function that shows the statistics of an external replica's server.
+    pub shows_server_figures: bool,
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
@@ -144,18 +147,8 @@ pub enum Statement {
     Call(ProcedureCall),
     /// CALL of a user's procedure.
     Procedure(Box<RoutineCall>),
-    /// VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER, which are accepted and
-    /// change no result.
-    Maintenance {
-        /// Decides the command tag, and whether a pipeline counts as a transaction block.
-        command: MaintenanceCommand,
-        /// Whether PostgreSQL refuses it in a transaction block.
-        needs_own_transaction: bool,
-        /// Whether the optimizer's statistics are to be taken again.
-        analyzes: bool,
-        /// The named tables that the role may not maintain.
-        skipped: Vec<String>,
-    },
+    /// VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER, which change no result.
+    Maintenance(Box<Maintenance>),
     /// A statement with nothing to do, for example because of IF NOT EXISTS or
     /// IF EXISTS.
     Nothing {
