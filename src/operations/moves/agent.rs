@@ -12,6 +12,7 @@ use pyql_engine::source::message::{
     ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
     SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension, SwitchStep, ViewSummary,
 };
+use pyql_introspection::access::Logins;
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, TableId};
@@ -90,6 +91,14 @@ impl Agent {
 
     pub(crate) async fn published(&self) -> Result<BTreeMap<String, bool>> {
         ask!(self, SourceRequest::Published, SourceAnswer::Published(tables) => tables)
+    }
+
+    /// Returns `None` if the agent has no authentication query.
+    pub(crate) async fn logins(&self) -> Result<Option<Box<Logins>>> {
+        Ok(match self.0.ask_source(SourceRequest::Logins).await? {
+            SourceAnswer::Logins(logins) => Some(logins),
+            _ => None,
+        })
     }
 
     pub(crate) async fn rehearse_release(&self) -> Result<Losses> {

@@ -6,6 +6,7 @@
 
 mod grants;
 mod large_objects;
+mod logins;
 mod roles;
 mod settings;
 mod views;
@@ -30,6 +31,7 @@ use crate::failure::{Failure, Result};
 use crate::work::{ImportTransaction, MoveContext};
 
 pub(crate) use self::large_objects::stage_large_objects;
+pub(crate) use self::logins::follow_logins;
 use self::views::recompute_views;
 
 /// The maximum number of memberships and settings that a source adds to the cluster's catalog, and the
@@ -64,6 +66,9 @@ pub(crate) async fn complete(
     let mut carried = work.source.carried.clone();
     note_old_versions(&carried, report);
     let importer = Importer::new(site, carried.admin)?;
+    if site.is_upgraded(agent) {
+        carried.server_version = definitions.server_version;
+    }
     let mut roles = roles::RoleIds::new();
     if let Some(access) = &definitions.access {
         let source = work.source.database;
@@ -158,6 +163,8 @@ struct Importer<'a> {
     user: Arc<User>,
     owner: Arc<User>,
     cluster: Arc<Cluster>,
+    /// Whether the source is the own server of a proxy's operator, whose roles keep their privileges.
+    trusts_source: bool,
 }
 
 impl Importer<'_> {
@@ -182,6 +189,13 @@ impl Importer<'_> {
             user: user.clone(),
             owner: owner.clone(),
             cluster: cluster.clone(),
+            trusts_source: user.kind == UserKind::Admin
+                && site
+                    .group
+                    .parts
+                    .proxied
+                    .get()
+                    .is_some_and(|own| own.0 == id),
         })
     }
 

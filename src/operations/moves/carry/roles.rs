@@ -5,13 +5,18 @@
 //!   merge with a user who exists.
 //! - It has no password, and none of SUPERUSER, BYPASSRLS, CREATEDB and CREATEROLE.
 //! - Only such roles get members. A role is left alone once an admin has given it more.
+//!
+//! A proxy's source is its operator's own server. So its roles also keep BYPASSRLS, and their memberships
+//! in the database's owner and in predefined roles. None becomes an admin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_base::error::{Error, Result as ErrorResult, SqlState};
 use pyql_catalog::actor::memberships;
 use pyql_catalog::privilege::Privileges;
-use pyql_catalog::role::{Granted, RoleChange, RoleOptions};
+use pyql_catalog::role::{
+    Granted, PREDEFINED, RoleChange, RoleOptions, is_predefined, predefined_named,
+};
 use pyql_catalog::source::Carried;
 use pyql_catalog::{SYSTEM_CLUSTER, UserKind};
 use pyql_expression::function::roles::USUAL_OWNER;
@@ -68,17 +73,7 @@ impl Importer<'_> {
             .iter()
             .filter_map(|role| Some((own(&role.name)?, role)))
         {
-            let mut member_of = Memberships::new();
-            for (name, option) in &role.member_of {
-                if let Some(id) = own(name) {
-                    member_of.insert(id, *option);
-                } else {
-                    let object = format!("the membership of role {} in role {name}", role.name);
-                    let reason = "an import only gives members to roles that it has created";
-                    report.leave_out(&object, Importance::Usable, reason, "");
-                }
-            }
-            wanted.insert(id, (role, member_of));
+            wanted.insert(id, (role, self.memberships_of(role, &ids, report)));
             // The owner can use what the agent's role could use.
             let is_needed = [&role.name, &self.owner.name].contains(&&access.login);
             if role.is_held && (is_needed || owners.contains(&role.name)) {
@@ -91,6 +86,7 @@ impl Importer<'_> {
                 role.inherits,
                 role.valid_until,
                 role.connection_limit,
+                role.bypasses_row_security,
             );
             let version = version(&(attributes, role.on_database, member_of))?;
             if is_carried(carried.roles.get(id), version) {
@@ -113,6 +109,39 @@ impl Importer<'_> {
             );
         }
         Ok(ids)
+    }
+
+    /// The memberships that a role keeps. It also names what the role loses.
+    fn memberships_of(&self, role: &SourceRole, ids: &RoleIds, report: &mut Report) -> Memberships {
+        let ordinary = role.member_of.iter().map(|(name, option)| (name, *option));
+        let privileged = role.privileged_member_of.iter().map(|name| (name, false));
+        let mut kept = Memberships::new();
+        for (name, option) in ordinary.chain(privileged) {
+            match predefined_named(name).or(ids.get(name).copied()) {
+                Some(id) if self.trusts_source || id != self.owner.id && !is_predefined(id) => {
+                    kept.insert(id, option);
+                }
+                _ => {
+                    let object = format!("the membership of role {} in role {name}", role.name);
+                    let reason = "an import only gives members to roles that it has created";
+                    report.leave_out(&object, Importance::Usable, reason, "");
+                }
+            }
+        }
+        if role.bypasses_row_security && !self.trusts_source {
+            let note = format!(
+                "role {} is limited: an import does not give it BYPASSRLS",
+                role.name
+            );
+            report.notes.push(note);
+        }
+        kept
+    }
+
+    /// Whether the source decides who is a member of a role.
+    fn has_members_from_source(&self, role: UserId, carried: &Carried) -> bool {
+        carried.roles.contains_key(&role)
+            || self.trusts_source && (role == self.owner.id || is_predefined(role))
     }
 
     /// Records the names that the roles have in the source. The owner of the data cluster stands for
@@ -222,7 +251,8 @@ impl Importer<'_> {
         let catalog = self.catalog();
         let is_taken = |other: &str| {
             catalog.user_named(other).is_some()
-                || [USUAL_OWNER, SYSTEM_CLUSTER].contains(&other)
+                || other == SYSTEM_CLUSTER
+                || other == USUAL_OWNER && !self.trusts_source
                 || other != name && access.roles.iter().any(|role| role.name == other)
         };
         let stem = format!("{name}_{}", self.cluster.name);
@@ -259,13 +289,15 @@ impl Importer<'_> {
             }
         }
         for (other, option) in &options.member_of {
-            if carried.roles.contains_key(other) && member_of.get(other) != Some(option) {
+            if self.has_members_from_source(*other, carried) && member_of.get(other) != Some(option)
+            {
                 self.check_managed(*other, carried)?;
                 self.change(Granted::Roles(vec![*other], false), id, true)
                     .await?;
             }
         }
         let mut attributes = role.attributes();
+        attributes.bypass_row_security = self.trusts_source.then_some(role.bypasses_row_security);
         attributes.valid_until = role.valid_until.or(options.valid_until.and(Some(i64::MAX)));
         if options.clone().with(attributes) != *options {
             self.check_managed(id, carried)?;
@@ -290,6 +322,9 @@ impl Importer<'_> {
         carried: &Carried,
     ) -> ErrorResult<()> {
         for (role, option) in roles {
+            if let Some((name, id)) = PREDEFINED.into_iter().find(|own| own.1 == *role) {
+                self.admin.ensure_predefined(name, id).await?;
+            }
             self.check_managed(*role, carried)?;
             self.change(Granted::Roles(vec![*role], *option), member, false)
                 .await?;
@@ -307,10 +342,17 @@ impl Importer<'_> {
         self.admin.change(CatalogCommand::Roles(change)).await
     }
 
-    /// Fails unless the user manages a role, and the role has no privilege outside the data cluster.
+    /// Fails unless the user manages a role, and the role has no privilege outside the data cluster. For a
+    /// trusted source, it only must not be an admin or a member of one.
     pub(super) fn check_managed(&self, id: UserId, carried: &Carried) -> ErrorResult<()> {
         let catalog = self.catalog();
         let is_confined = |id: &UserId| {
+            if self.trusts_source {
+                return catalog
+                    .users
+                    .get(id)
+                    .is_none_or(|user| user.kind != UserKind::Admin);
+            }
             let mut others = catalog
                 .clusters
                 .values()

@@ -71,6 +71,8 @@ pub(crate) fn start(services: &GroupServices) {
             acceptance: None,
             was_stalled: false,
             examined: None,
+            logins_asked: None,
+            logins_failure: None,
             originals_saved: None,
         };
         services
@@ -98,6 +100,10 @@ struct Driver {
     was_stalled: bool,
     /// When the replicas were last examined for native mode, and how many there were.
     examined: Option<(Instant, usize)>,
+    /// When the source was last asked for its logins.
+    logins_asked: Option<Instant>,
+    /// Why the last attempt to follow them has failed.
+    logins_failure: Option<Failure>,
     /// The schema for which the source was last asked for the definitions of its tables.
     originals_saved: Option<SchemaVersion>,
 }
@@ -254,11 +260,12 @@ impl Driver {
 
     async fn serve(&mut self, source: &Source) -> Result<()> {
         self.migration.settle().await?;
+        self.follow_logins().await;
         self.save_originals().await?;
         source_definitions::save(&self.migration.site.cluster).await;
         let changed = self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
-        self.show_error(refusal.or(changed).as_ref());
+        self.show_error(refusal.or(changed).or(self.logins_failure.clone()).as_ref());
         Ok(())
     }
 

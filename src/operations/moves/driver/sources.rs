@@ -13,12 +13,16 @@ use pyql_types::id::SchemaVersion;
 use uuid::Uuid;
 
 use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
+use crate::carry::follow_logins;
 use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::verify::Comparison;
 
 /// The interval at which an arrival looks whether its source is in sync.
 const ARRIVAL_POLL: Duration = Duration::from_millis(100);
+
+/// The interval at which a source is asked for its logins.
+const LOGINS_PAUSE: Duration = Duration::from_secs(5);
 
 /// The factor by which the pause after a search for direct changes is longer than the search.
 const DRIFT_PAUSE_FACTOR: u32 = 50;
@@ -38,10 +42,15 @@ impl Driver {
     /// The step of a data cluster whose objects do not all come from one source.
     pub(super) async fn step_shared(&mut self) -> Result<Duration> {
         Box::pin(self.accept_direct_changes()).await?;
+        self.follow_logins().await;
         let sources = self.sources()?;
         self.told_counters
             .retain(|id, _| sources.iter().any(|source| source.database == *id));
-        let mut changed = self.acceptance.clone().and_then(Result::err);
+        let mut changed = self
+            .acceptance
+            .clone()
+            .and_then(Result::err)
+            .or(self.logins_failure.clone());
         for source in &sources {
             if self.migration.replica_state(source)?.is_none() {
                 if source.share.arrival.is_some() {
@@ -131,6 +140,36 @@ impl Driver {
         };
         self.drift.insert(source.database, drift);
         Ok(found)
+    }
+
+    /// Follows the passwords of the first source, if that is due. While it is out of sync, the roles stay
+    /// as they are, since its server may have gone back in time.
+    pub(super) async fn follow_logins(&mut self) {
+        let migration = &self.migration;
+        let now = migration.now();
+        if self
+            .logins_asked
+            .is_some_and(|asked| now.since(asked) < LOGINS_PAUSE)
+        {
+            return;
+        }
+        let (Ok(source), Ok(agent)) = (migration.site.source(), migration.agent()) else {
+            return;
+        };
+        if !matches!(
+            migration.replica_state(&source),
+            Ok(Some(ReplicaState::InSync))
+        ) {
+            return;
+        }
+        self.logins_asked = Some(now);
+        let followed = Box::pin(follow_logins(&migration.site, &agent, &source)).await;
+        self.logins_failure = followed.err().map(|failure| {
+            let reason = failure.reason();
+            Failure::refused(format!(
+                "the roles and passwords of the source are not followed: {reason}"
+            ))
+        });
     }
 
     /// Gives a source back; with `None`, the only source.
