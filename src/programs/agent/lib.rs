@@ -27,6 +27,7 @@ mod served;
 mod tables;
 mod terms;
 mod transactions;
+pub mod trial;
 mod two_phase;
 mod user_database;
 
@@ -334,7 +335,8 @@ async fn open_all(
             _ => config.data.join(format!("replica-{position}")),
         };
         let shard = wanted.location.shard(identity.shard)?;
-        let replica = AgentReplica::start(runtime, shard, uuid, directory, config.options).await?;
+        let replica =
+            AgentReplica::start(runtime, shard, uuid, directory, config.options.clone()).await?;
         if let Some(cluster) = wanted.logged.and_then(|logged| logged.source_of) {
             replica.assume_source(cluster).await;
         }

@@ -108,12 +108,14 @@ pub(crate) async fn forecast(
         .refusals
         .extend(refuse_large_rows(&mut *connection, &examined.schema).await?);
     if let Err(unmet) = database.describe(runtime).await {
-        report.refusals.extend(
-            unmet
-                .to_string()
-                .lines()
-                .map(|line| format!("the database: {line}")),
-        );
+        // The examination has just read the database, so what its user lacks is the right to write.
+        let unmet = unmet.to_string();
+        let lines: Vec<_> = unmet
+            .lines()
+            .map(|line| format!("the database: {line}"))
+            .collect();
+        report.missing_privileges.extend(lines.clone());
+        report.refusals.extend(lines);
     }
     Ok((examined, report))
 }
@@ -130,7 +132,7 @@ fn check_room(needed: u64, free: Option<u64>, report: &mut Report) {
     }
 }
 
-fn section(title: &str, lines: &[String]) -> String {
+pub(crate) fn section(title: &str, lines: &[String]) -> String {
     match lines {
         [] => String::new(),
         _ => format!("{title}:\n  {}\n\n", lines.join("\n  ")),

@@ -8,7 +8,7 @@ use clap::Args;
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
 
-pub(crate) use database::{findings, forecast};
+pub(crate) use database::{findings, forecast, section};
 pub(crate) use group::urgent_findings;
 
 use super::ask::{Nodes, URL};

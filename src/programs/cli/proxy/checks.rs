@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_auth::password::{PasswordForm, password_form};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_lines;
 use pyql_catalog::EngineKind;
@@ -10,7 +11,10 @@ use pyql_catalog::consent::Finding;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::directory;
 use pyql_engine::source::message::Scope;
+use pyql_introspection::access::WITHOUT_AUTH_QUERY;
+use pyql_introspection::definitions::Report;
 use pyql_node::recover::stopped_state;
+use pyql_source::import::Examination;
 
 use super::database::{Database, Role};
 use super::refused;
@@ -89,6 +93,7 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     } else {
         source.role(runtime).await?
     };
+    check_auth_query(setup).await?;
     if progress.has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
         let message = format!("the release of {} was interrupted", source.name);
         return Err(
@@ -99,8 +104,7 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
         Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
         Some(_) => Err(of_another_cluster(source)),
         None if !progress.has_served => {
-            let of_mirrors = mirror_findings(setup).await?;
-            let (schema, findings) = report(setup, of_mirrors).await?;
+            let (schema, findings) = report(setup).await?;
             for mirror in setup.mirrors {
                 check_mirror(setup, mirror, &schema).await?;
             }
@@ -124,6 +128,33 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
             )))
         }
     }
+}
+
+/// Fails if the source refuses the authentication query, and names the roles whose passwords pyql cannot use.
+async fn check_auth_query(setup: &Setup<'_>) -> Result<()> {
+    let Some(query) = setup.auth_query else {
+        return Ok(());
+    };
+    let name = &setup.source.name;
+    let mut connection = setup.source.connect(setup.runtime).await?;
+    let logins = connection.logins(query).await.map_err(|error| {
+        refused(format!("the query of --auth-query fails in {name}: {error}")).hint(
+            "Unless the user of --db is a superuser, give a query that calls a SECURITY DEFINER function, as the guide \"Keep your logins\" shows.",
+        )
+    })?;
+    let Some(logins) = logins else {
+        return Err(Error::unsupported(format!("--auth-query for {name}"))
+            .hint("Only the roles of PostgreSQL can log in to pyql."));
+    };
+    for (role, hash) in &logins.passwords {
+        if !matches!(password_form(hash), PasswordForm::Verifier(_)) {
+            tracing::warn!(
+                role,
+                "this role cannot log in, because its password is not stored for SCRAM-SHA-256: set the password again with password_encryption = 'scram-sha-256'"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Fails if one of several proxies starts without `--proxies`. It would become the only proxy that can
@@ -186,9 +217,10 @@ async fn mirror_findings(setup: &Setup<'_>) -> Result<Vec<Finding>> {
     Ok(all)
 }
 
-/// Prints the doctor's report, and returns the schema that the import will have, and what needs consent.
-async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, Vec<Finding>)> {
+/// Examines the source as the doctor does, and reports what the proxy's start would do.
+pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> {
     let source = setup.source;
+    let of_mirrors = mirror_findings(setup).await?;
     let scope = Scope {
         lacks_embedded: true,
         keeps_collations: true,
@@ -200,6 +232,11 @@ async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, 
     report.needs_consent.extend(of_mirrors);
     // The proxy copies no rows, so it needs no change stream.
     report.stream_obstacles.clear();
+    if setup.auth_query.is_some() {
+        report
+            .notes
+            .retain(|note| !note.starts_with(WITHOUT_AUTH_QUERY));
+    }
     // Its start is the cutover.
     report.refusals.append(&mut report.cutover_obstacles);
     if let Some(user) = source.location.login()?.user {
@@ -216,6 +253,13 @@ async fn report(setup: &Setup<'_>, of_mirrors: Vec<Finding>) -> Result<(Schema, 
             mirror.name
         ));
     }
+    Ok((examined, report))
+}
+
+/// Prints the report, and returns the schema that the import will have, and what needs consent.
+async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
+    let source = setup.source;
+    let (examined, report) = examine(setup).await?;
     let text = findings(source.engine.engine(), &examined.schema, &report);
     print(&printable_lines(&text));
     let count = report.refusals.len();
@@ -259,7 +303,11 @@ pub(super) async fn native_obstacle(setup: &Setup<'_>) -> Result<Option<String>>
     Ok(None)
 }
 
-async fn check_mirror(setup: &Setup<'_>, mirror: &Database, schema: &Schema) -> Result<()> {
+pub(super) async fn check_mirror(
+    setup: &Setup<'_>,
+    mirror: &Database,
+    schema: &Schema,
+) -> Result<()> {
     let runtime = setup.runtime;
     if mirror.is_missing() {
         return Ok(());

@@ -168,6 +168,7 @@ impl Database {
                 // The source runs the same functions, with credentials of the same operator.
                 options: AgentOptions {
                     trusts_functions: true,
+                    auth_query: setup.auth_query.map(Arc::from),
                     ..AgentOptions::default()
                 },
                 consent: setup.accepted.clone(),

@@ -9,6 +9,7 @@ mod origin;
 mod peers;
 mod release;
 mod setup;
+mod trial;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -39,8 +40,13 @@ use setup::{OTHER_DIRECTORY, Progress, Setup, admin_name};
 /// out of sync.
 const AGENTS_WAIT: Duration = Duration::from_secs(5);
 
+const AUTH_QUERY: &str = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname = $1";
+
 const EXAMPLES: &str = "\
 Examples:
+  # See how the proxy would serve a database and its statements, without changing anything
+  pyql proxy --check --db postgres://ann:password@db1/shop
+
   # Serve a database on port 5433, and keep a copy on a second server
   pyql proxy --db postgres://ann:password@db1/shop \\
     --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
@@ -72,12 +78,20 @@ pub(super) struct Proxy {
         long,
         env = "PYQL_DATA",
         value_name = "DIR",
-        required_unless_present = "release"
+        required_unless_present_any = ["release", "check"]
     )]
     data: Option<PathBuf>,
+    /// Lets the roles of a PostgreSQL server log in with their own passwords, and follows their changes.
+    /// As for PgBouncer, the query returns the name and the password's hash for the role $1 [default:
+    /// a query of pg_authid, which needs a superuser]
+    #[arg(long, env = "PYQL_AUTH_QUERY", value_name = "SQL", num_args = 0..=1,
+        default_missing_value = AUTH_QUERY)]
+    auth_query: Option<String>,
     /// Does the same as "pyql release" with these --db, --mirror and --data, and exits
     #[arg(long)]
     release: bool,
+    #[command(flatten)]
+    trial: TrialFlags,
     #[command(flatten)]
     consent: Consent,
     /// Lets a mirror that you have removed join again, or a copy replace its original. Give the code
@@ -143,6 +157,20 @@ pub(super) struct Proxy {
     pool: PoolFlags,
 }
 
+#[derive(Args)]
+struct TrialFlags {
+    /// Reports how the proxy would serve the database and its statements, and exits. It changes nothing,
+    /// and fails if something is refused or a statement would fail
+    #[arg(long, conflicts_with = "release", help_heading = "Trial")]
+    check: bool,
+    /// With --check: a file of SQL statements to plan [default: those in pg_stat_statements]
+    #[arg(long, value_name = "FILE", requires = "check", help_heading = "Trial")]
+    statements: Option<PathBuf>,
+    /// With --check: prints the report as JSON
+    #[arg(long, requires = "check", help_heading = "Trial")]
+    json: bool,
+}
+
 /// What the owner of the databases permits.
 #[derive(Args, Clone, Copy)]
 struct Consent {
@@ -174,7 +202,11 @@ impl Proxy {
             is_proxy: true,
             ..self.listen.config(self.data.clone().unwrap_or_default())?
         };
-        let list = if self.release { &[] } else { &self.proxies[..] };
+        let list = if self.release || self.trial.check {
+            &[]
+        } else {
+            &self.proxies[..]
+        };
         let peers = Peers::find(list, [config.http, peer], self.advertise.as_deref(), &all)?;
         config.group = Some(GroupConfig {
             listen: peer,
@@ -198,7 +230,7 @@ impl Proxy {
             };
             return release.run().await;
         }
-        if self.data.is_none() {
+        if self.data.is_none() && !self.trial.check {
             return Err(refused("the data directory is missing: set --data"));
         }
         let admin_password = secret(self.admin_password, self.admin_password_file.as_deref())?;
@@ -207,21 +239,30 @@ impl Proxy {
             mirrors: &mirrors,
             config: &config,
             consent: self.consent,
+            auth_query: self.auth_query.as_deref(),
             rejoin: &self.rejoin,
             accepted: self.accepted.consent(),
             peers: peers.as_ref(),
             node: Default::default(),
             runtime: &runtime,
         };
-        let served = start(&mut setup, peer.ip(), hangups, admin_password).await;
-        let hint = served
-            .as_ref()
-            .err()
-            .and_then(|error| error.report().hint.as_ref());
-        if hint.is_some_and(|hint| hint.starts_with(OTHER_DIRECTORY)) {
-            release::print_abandoned(&config.data, &runtime).await;
+        if self.trial.check {
+            return trial::run(&setup, self.trial.statements.as_deref(), self.trial.json).await;
         }
+        let served = start(&mut setup, peer.ip(), hangups, admin_password).await;
+        name_abandoned(&setup, &served).await;
         served
+    }
+}
+
+/// Lists the databases in the directory, if the advice for an error is to use another directory.
+async fn name_abandoned(setup: &Setup<'_>, served: &Result<()>) {
+    let hint = served
+        .as_ref()
+        .err()
+        .and_then(|error| error.report().hint.as_ref());
+    if hint.is_some_and(|hint| hint.starts_with(OTHER_DIRECTORY)) {
+        release::print_abandoned(&setup.config.data, setup.runtime).await;
     }
 }
 

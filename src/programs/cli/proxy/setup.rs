@@ -113,6 +113,7 @@ pub(super) struct Setup<'a> {
     pub(super) mirrors: &'a [Database],
     pub(super) config: &'a NodeConfig,
     pub(super) consent: Consent,
+    pub(super) auth_query: Option<&'a str>,
     pub(super) rejoin: &'a [String],
     /// The findings that the owner has accepted, by flags or on the terminal.
     pub(super) accepted: consent::Consent,
@@ -201,7 +202,10 @@ impl Setup<'_> {
             self.store_progress(id, true)?;
             is_taking_over.store(false, Ordering::Relaxed);
         }
-        if let Err(error) = self.update_password(node, id).await {
+        // An authentication query follows the server's password, which may be newer than the URL's.
+        if self.auth_query.is_none()
+            && let Err(error) = self.update_password(node, id).await
+        {
             tracing::warn!(%error, "the user and password of --db may not work on pyql's port");
         }
         self.greet(node, id)?;
