@@ -220,7 +220,7 @@ impl DdlPlanner<'_> {
             Some(_) => names::full_name(namespace, name),
             // The parser would expect `double precision`.
             None if name == "double" => names::full_name(namespace, name),
-            None => names::stored_name(namespace, name),
+            None => names::stored_type_name(namespace, name),
         };
         Ok(())
     }

@@ -23,7 +23,7 @@ use pyql_types::{Type, Value, text};
 
 use super::expression::{Aggregate, Expression, ExpressionKind, Frame, FrameBound, Window};
 use super::function::FunctionRef;
-use super::function::names::stored_name;
+use super::function::names::{stored_name, stored_type_name};
 use super::query::{CommonTableId, Query, RelationId};
 use crate::collated;
 use crate::function::Intrinsic;
@@ -662,7 +662,7 @@ fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
         }
         Type::Regtype => {
             let found = schema.types.get(&ObjectId(oid))?;
-            Some(stored_name(found.namespace, &found.defined.name))
+            Some(stored_type_name(found.namespace, &found.defined.name))
         }
         Type::Regnamespace => {
             let found = schema

@@ -183,8 +183,36 @@ pub fn full_name(namespace: Namespace, name: &str) -> String {
 /// Returns the name by which stored expressions refer to an object.
 pub fn stored_name(namespace: Namespace, name: &str) -> String {
     match namespace {
-        Namespace::Public => quote_identifier(name),
+        // A server that gets the expression would find its own catalog of that name first.
+        Namespace::Public if !name.starts_with("pg_") => quote_identifier(name),
         other => full_name(other, name),
+    }
+}
+
+/// The types in a server's `pg_catalog` whose names begin neither with `pg_` nor with an underscore, as far
+/// as pyql may lack them.
+const SERVER_TYPES: &str = "aclitem any anyarray anycompatible anycompatiblearray anycompatiblemultirange \
+    anycompatiblenonarray anycompatiblerange anyelement anyenum anymultirange anynonarray anyrange box cid circle \
+    cstring event_trigger fdw_handler gtsvector index_am_handler internal language_handler line lseg oid8 path \
+    polygon refcursor regcollation regdatabase regoper regoperator table_am_handler tid trigger tsm_handler \
+    txid_snapshot unknown void xid xid8";
+
+/// Whether a server may take the unqualified name of a user's type for one of its own types.
+pub(super) fn is_hidden_in_server(namespace: Namespace, name: &str) -> bool {
+    let of_array = name.strip_prefix('_');
+    let element = of_array.unwrap_or(name);
+    namespace != Namespace::PgCatalog
+        && (element.starts_with("pg_")
+            || SERVER_TYPES.split(' ').any(|own| own == element)
+            || of_array.and_then(Type::named).is_some())
+}
+
+/// Like [`stored_name`] for a type.
+pub fn stored_type_name(namespace: Namespace, name: &str) -> String {
+    if is_hidden_in_server(namespace, name) {
+        full_name(namespace, name)
+    } else {
+        stored_name(namespace, name)
     }
 }
 

@@ -65,7 +65,12 @@ pub fn display(ty: &Type, context: &Context) -> String {
             let modifier = ty.opaque_modifier().unwrap_or_default();
             format!("{}({modifier})", display(&user.ty(), context))
         }
-        (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
+        (_, Some(user))
+            if is_visible(ty, context)
+                && !names::is_hidden_in_server(user.namespace, &user.defined.name) =>
+        {
+            quote_identifier(&user.defined.name)
+        }
         (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),
         (_, None) => match context.schema.table_of_type(ty.oid()) {
             Some(table) => names::display_name(table.namespace, &table.name, context),
