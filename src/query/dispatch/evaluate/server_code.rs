@@ -58,9 +58,13 @@ pub(super) fn check_runs_no_code(
             before = Arc::new(context.schema.apply(&changes[..position])?);
         }
         if let Some(what) = review.reserved(change, &before)? {
+            let roles = &context.actor.roles;
+            let owner = roles.users.get(&roles.owner).map_or("", |own| &own.name);
             return Err(denied(&what)
                 .detail("The source would run that code with the privileges of pyql's own user.")
-                .hint("Run the statement as the owner, or as a member of the owner's role."));
+                .hint(format!(
+                    "Run the statement as \"{owner}\", or as a member of that role."
+                )));
         }
     }
     Ok(())
@@ -118,6 +122,9 @@ impl Review<'_> {
                 return Ok(forbidden_call(&bound, &[]));
             }
             C::PutView(view) if view.is_materialized() => "define a materialized view",
+            C::PutView(view) if self.feeds_materialized_view(view.id) => {
+                "change a view that a materialized view reads"
+            }
             C::PutTypes(types)
                 if types
                     .iter()
@@ -140,6 +147,29 @@ impl Review<'_> {
             _ => "make this change",
         };
         Ok(Some(what.to_owned()))
+    }
+
+    /// Whether a refresh, which runs with the privileges of another role, would run the query of a view.
+    fn feeds_materialized_view(&self, view: TableId) -> bool {
+        let mut readers = vec![view];
+        let mut at = 0;
+        while let Some(read) = readers.get(at).copied() {
+            for reader in self
+                .after
+                .views
+                .values()
+                .filter(|own| own.uses.contains_key(&read.0))
+            {
+                if reader.is_materialized() {
+                    return true;
+                }
+                if !readers.contains(&reader.id) {
+                    readers.push(reader.id);
+                }
+            }
+            at += 1;
+        }
+        false
     }
 
     fn has_trigger(&self, table: TableId, trigger: &Trigger) -> bool {
@@ -230,6 +260,11 @@ fn forbidden_call(expression: &Expression, allowed: &[&str]) -> Option<String> {
     let is_time = |ty: &Type| matches!(ty, Type::Date | Type::Timestamp(_) | Type::Timestamptz(_));
     let mut found = None;
     visit::any(expression, &mut |part| {
+        // A server that takes a row for another type reads the name of a field as a function's name.
+        if part.ty.is_composite() {
+            found = Some("use a composite value in the definition of a table".to_owned());
+            return true;
+        }
         let ExpressionKind::Call {
             function,
             arguments,
