@@ -87,7 +87,12 @@ impl Session {
         variables.start_limits(services.limits());
         variables.know_user(&user);
         variables.know_locale(found.locale.as_deref());
-        if let Some((text, number)) = older_version(&cluster.definition()?.schema) {
+        let definition = cluster.definition()?;
+        if definition.schema.source.is_some() {
+            // The applications of an existing database do not expect pyql's limit.
+            variables.fix("idle_in_transaction_session_timeout", "0");
+        }
+        if let Some((text, number)) = older_version(&definition.schema) {
             variables.fix("server_version", &text);
             variables.fix("server_version_num", &number.to_string());
         }
