@@ -105,11 +105,14 @@ impl HostRules {
                 Name::SameRole => roles.contains(&name),
             })
         };
+        // The role may exist only in a source. Nobody can tell that the client is not a member of it.
+        let is_unknown = |name: &Name| matches!(name, Name::MemberOf(role) if catalog.user_named(role).is_none());
         let first = self.0.iter().find(|rule| {
             rule.is_encrypted
                 .is_none_or(|own| own == client.is_encrypted)
                 && rule.network.is_none_or(|own| own.contains(address))
-                && has(&rule.users, client.user)
+                && (has(&rule.users, client.user)
+                    || !rule.admits && rule.users.iter().any(is_unknown))
                 && database.iter().any(|name| has(&rule.databases, name))
         });
         // Drivers and monitoring look for PostgreSQL's words.
@@ -124,10 +127,15 @@ impl HostRules {
             database.first().unwrap_or(&""),
             if client.is_encrypted { "SSL" } else { "no" }
         );
-        Err(Error::new(
-            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-            message,
-        ))
+        let error = Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message);
+        Err(
+            if first.is_some_and(|rule| rule.users.iter().any(is_unknown)) {
+                error
+                    .detail("A rule that rejects the members of an unknown role rejects everybody.")
+            } else {
+                error
+            },
+        )
     }
 }
 
@@ -291,6 +299,7 @@ mod tests {
         local all postgres peer
         host replication all 127.0.0.1/32 trust  # No client of pyql replicates.
         host all mallory all reject
+        host locked +unknown all reject
         hostssl shop, "a ""b""" ann,bob 10.0.0.0 255.0.0.0 md5
         hostnossl sameuser all \
             192.168.1.7/24 scram-sha-256
@@ -309,6 +318,13 @@ mod tests {
             (
                 "mallory",
                 "mallory",
+                "192.168.1.200",
+                false,
+                "pg_hba.conf rejects connection",
+            ),
+            (
+                "locked",
+                "locked",
                 "192.168.1.200",
                 false,
                 "pg_hba.conf rejects connection",

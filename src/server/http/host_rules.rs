@@ -57,7 +57,8 @@ pub(super) fn check_user(
         user,
     };
     let catalog = node.logs.node.catalog();
-    let named = target::cluster(&catalog, parts, body).and_then(|id| catalog.cluster(id));
+    let named = target::cluster(&catalog, parts, body).or_else(|| target::in_path(&catalog, parts));
+    let named = named.and_then(|id| catalog.cluster(id));
     let checked = match named {
         Some(database) => rules.check(&catalog, client, &database.name, None),
         None => check_without_database(rules, &catalog, client),

@@ -57,11 +57,23 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
             }
         };
     }
-    let (name, rest) = path.strip_prefix("/cluster/")?.split_once('/')?;
+    let (_, rest) = path.strip_prefix("/cluster/")?.split_once('/')?;
     if rest == "create" || rest.starts_with("placement") || rest.starts_with("access") {
         return None;
     }
-    let name = decoded(name);
+    in_path(catalog, parts)
+}
+
+/// The data cluster in a request's path, whichever group answers the request.
+pub(super) fn in_path(catalog: &Catalog, parts: &Parts) -> Option<ClusterId> {
+    let name = decoded(
+        parts
+            .uri
+            .path()
+            .strip_prefix("/cluster/")?
+            .split('/')
+            .next()?,
+    );
     let by_name = claimed_user(catalog, parts).and_then(|user| named(catalog, &name, user));
     // The routes for administrators take the id.
     by_name.or_else(|| Some(catalog.cluster(ClusterId(Uuid::parse_str(&name).ok()?))?.id))
