@@ -143,6 +143,9 @@ async fn own_tables() {
         "CREATE INDEX ON notes (lower(note)) WHERE note <> ''",
         "CREATE TABLE tags (id serial PRIMARY KEY, code uuid DEFAULT gen_random_uuid(), note int REFERENCES notes)",
         "ALTER TABLE notes ALTER note TYPE varchar(9) USING left(note, 9)",
+        // The server has types of these names too, and would alter or use them.
+        "CREATE TYPE gtsvector AS (a int); ALTER TYPE gtsvector RENAME TO mine; CREATE TYPE gtsvector AS ENUM ('big')",
+        "CREATE TYPE pg_seclabel AS (a int, label mine); ALTER TABLE tags ADD size public.gtsvector DEFAULT 'big', ADD label public.pg_seclabel",
         "CREATE VIEW few AS SELECT id FROM notes; GRANT SELECT ON few TO idle",
         "INSERT INTO notes VALUES (1, 'a'); INSERT INTO tags (note) VALUES (1)",
     ] {
@@ -150,6 +153,14 @@ async fn own_tables() {
     }
     let owner = "SELECT tableowner FROM pg_tables WHERE tablename = 'tags'";
     assert_eq!(directly(&shop.admin, owner).await, "clerk");
+    let types = "SELECT to_regtype('pg_catalog.gtsvector'), count(*) FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+        WHERE attrelid = 'tags'::regclass AND typnamespace = 'public'::regnamespace";
+    assert_eq!(directly(&shop.admin, types).await, "gtsvector 2");
+    run(
+        &shop.client("app").await,
+        "CREATE MATERIALIZED VIEW report AS TABLE few",
+    )
+    .await;
     for sql in [
         "ALTER TABLE items ADD other int",
         "CREATE FUNCTION mine() RETURNS int LANGUAGE sql AS 'SELECT 1'",
@@ -159,6 +170,8 @@ async fn own_tables() {
         "CREATE TABLE bad (id int DEFAULT setval('items_id_seq', 1))",
         "CREATE TABLE bad (id int DEFAULT one())",
         "CREATE TABLE bad (id int, twice int GENERATED ALWAYS AS (id + one()) STORED)",
+        "ALTER TABLE tags ADD CHECK (((label).label).a > 0)",
+        "CREATE OR REPLACE VIEW few AS SELECT id + one() AS id FROM notes",
         "CREATE DOMAIN bad AS int CHECK (VALUE > one())",
         "CREATE MATERIALIZED VIEW bad AS SELECT 1",
         "CREATE TRIGGER bad BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION passes()",
@@ -181,9 +194,14 @@ async fn changes_arrive() {
     let reader = shop.client("reader").await;
     let changes = "ALTER ROLE clerk PASSWORD 'new'; ALTER ROLE migrator NOLOGIN; DROP ROLE idle;
         ALTER ROLE test VALID UNTIL '2001-01-01'; REVOKE pg_read_all_data FROM reader;
-        CREATE ROLE late LOGIN PASSWORD 'of late' IN ROLE clerk";
+        CREATE ROLE staff; CREATE ROLE late LOGIN PASSWORD 'of late' IN ROLE clerk, staff;
+        ALTER ROLE late SET default_transaction_read_only = on";
     directly(&shop.admin, changes).await;
     assert_eq!(answer(&shop.client("late").await, "TABLE notes").await, "");
+    run(&shop.client("app").await, "GRANT SELECT ON items TO staff").await;
+    let late = shop.client("late").await;
+    assert_eq!(answer(&late, NAMES).await, "a");
+    assert_eq!(answer(&late, "DELETE FROM notes").await, "25006");
     shop.refuses("clerk", "of clerk", "28P01").await;
     shop.refuses("migrator", "of migrator", "28000").await;
     shop.refuses("idle", "of idle", "28000").await;
@@ -201,6 +219,34 @@ async fn changes_arrive() {
         shop.client(user).await;
     }
     assert!(!shop.proxy.log.text().contains("SCRAM-SHA-256$"));
+}
+
+/// The owner of the database is then a member of all roles, and a superuser becomes a member of the owner.
+async fn superuser_for_a_while() {
+    let mut server = Server::start(Kind::Postgres).await;
+    server.shop().await;
+    let admin = superuser(server.postgres()).replace("/postgres", "/shop");
+    directly(&admin, ROLES).await;
+    let proxy = Proxied::try_launch(crate::program(), &admin, &[], &["--auth-query"]).await;
+    let shop = Shop {
+        proxy: proxy.expect("it starts"),
+        admin,
+        server,
+    };
+    let reader = shop.client("reader").await;
+    let write = "UPDATE items SET name = 'b'";
+    for _ in 0..2 {
+        for (attribute, expected) in [("SUPERUSER", ""), ("NOSUPERUSER", "42501")] {
+            directly(&shop.admin, &format!("ALTER ROLE reader {attribute}")).await;
+            becomes(&reader, write, expected).await;
+        }
+    }
+    becomes(
+        &reader,
+        "SELECT rolbypassrls FROM pg_roles WHERE rolname = 'reader'",
+        "f",
+    )
+    .await;
 }
 
 fn write(path: &Path, text: &str) {
@@ -311,6 +357,7 @@ tests! {
     #![ignore = "run by ./test"]
     server_roles_log_in_with_their_privileges: privileges_stay().await,
     role_alters_its_own_tables_but_runs_no_code_in_the_server: own_tables().await,
+    demoted_superuser_loses_its_privileges: superuser_for_a_while().await,
     changed_roles_and_passwords_arrive: changes_arrive().await,
     host_rules_apply_to_sql_and_rest_and_are_reloaded: host_rules().await,
     postgresql_password_file_rotates: password_file(Kind::Postgres).await,

@@ -26,7 +26,8 @@ pub(super) async fn roles() -> Vec<String> {
     let node = &moved.bed.node;
     let named = [
         "is named eve_shop",
-        "BYPASSRLS CREATEDB CREATEROLE",
+        "clerk is limited: an import does not give it BYPASSRLS",
+        "clerk is limited: an import does not give it CREATEDB CREATEROLE",
         "in role pg_read_all_data",
         "policy narrow",
         "run it both in pyql and in the source",

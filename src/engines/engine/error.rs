@@ -82,6 +82,8 @@ pub enum ErrorCode {
     Mysql(u16),
     /// Another endpoint holds the lock that makes it the only writer of the database.
     OtherWriter,
+    /// The user lacks a privilege that a replica needs.
+    MissingPrivilege,
     /// The rows of an answer have exceeded the caller's limit, and were dropped.
     LargeAnswer,
 }

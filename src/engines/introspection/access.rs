@@ -55,6 +55,8 @@ pub struct SourceRole {
 pub struct Logins {
     /// The roles, which include all that can log in. There are no objects.
     pub access: Access,
+    /// The settings that roles have in this database, apart from those that only tune the server.
+    pub settings: Vec<Setting>,
     /// What the query has returned for each role that has a password: a SCRAM verifier or an MD5 hash.
     pub passwords: BTreeMap<String, String>,
 }

@@ -4,7 +4,7 @@
 //! that does not exist. The server checks them before it looks for the table.
 
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
+use pyql_engine::{ErrorCode, Reason, StorageError};
 use pyql_introspection::advice_with_statement;
 
 use super::errors::{DENIED, is_among};
@@ -68,9 +68,10 @@ pub(super) async fn check(session: &mut Session) -> Result<()> {
         return Ok(());
     }
     let grant = grant(session, &missing.join(", ")).await?;
-    Err(StorageError::failed(advice_with_statement(
-        "its user lacks privileges.",
-        &grant,
+    let message = advice_with_statement("its user lacks privileges.", &grant);
+    Err(StorageError::failed(Reason::new(
+        message,
+        ErrorCode::MissingPrivilege,
     )))
 }
 

@@ -65,11 +65,17 @@ impl Config {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        // As in libpq, a certificate that only the environment names need not exist.
+        let file = |name| variable(name).filter(|path| std::fs::File::open(path).is_ok());
+        let (certificate, key) = match (given.certificate, given.key) {
+            (None, None) => file("PGSSLCERT").zip(file("PGSSLKEY")).unzip(),
+            given => given,
+        };
         let parameters = TlsParameters {
             mode: given.mode.or_else(|| variable("PGSSLMODE")),
             roots: given.roots.or_else(|| variable("PGSSLROOTCERT")),
-            certificate: given.certificate.or_else(|| variable("PGSSLCERT")),
-            key: given.key.or_else(|| variable("PGSSLKEY")),
+            certificate,
+            key,
             password_file: None,
         };
         let open = |path: String| PasswordFile::open(path.into(), login_of(&driver));

@@ -2,7 +2,7 @@
 //! data cluster, by a repair, or to change the type of a column.
 
 use pyql_catalog::schema::Namespace;
-use pyql_engine::StorageError;
+use pyql_engine::{ErrorCode, Reason, StorageError};
 use pyql_expression::function::string::quote_literal;
 
 use super::session::Session;
@@ -89,8 +89,10 @@ pub(super) async fn check(session: &mut Session) -> Result<(), StorageError> {
         None => Ok(()),
         Some(row) => {
             let grant: &str = row.field(0)?;
-            Err(StorageError::failed(format!(
-                "its user lacks a privilege: {grant}"
+            let message = format!("its user lacks a privilege: {grant}");
+            Err(StorageError::failed(Reason::new(
+                message,
+                ErrorCode::MissingPrivilege,
             )))
         }
     }

@@ -17,10 +17,14 @@ use crate::errors::RowFields;
 use crate::values::Parameter;
 
 /// The query for all roles. The second value says whether the database mentions the role, or a role of
-/// which it is a member. `with_logins`, it also counts each role that can log in to the database.
+/// which it is a member. `with_logins`, it also counts each role that can log in to the database, and
+/// its groups.
 fn roles_query(with_logins: bool) -> String {
     format!("
     WITH RECURSIVE here AS (SELECT oid FROM pg_database WHERE datname = current_database()),
+    logins (id) AS (
+        SELECT r.oid FROM pg_roles r, here WHERE {with_logins} AND rolcanlogin AND has_database_privilege(r.oid, here.oid, 'CONNECT')
+        UNION SELECT roleid FROM pg_auth_members JOIN logins ON id = member AND roleid >= 16384),
     used (id) AS (
         SELECT refobjid FROM pg_shdepend, here WHERE refclassid = 'pg_authid'::regclass
             AND (dbid = here.oid OR classid = 'pg_database'::regclass AND objid = here.oid)
@@ -28,9 +32,9 @@ fn roles_query(with_logins: bool) -> String {
         UNION SELECT relowner FROM pg_class WHERE oid >= 16384
         UNION SELECT oid FROM pg_roles WHERE rolname = session_user
         UNION SELECT roleid FROM pg_auth_members WHERE pg_get_userbyid(member) = session_user AND roleid >= 16384
-        UNION SELECT r.oid FROM pg_roles r, here WHERE has_database_privilege(r.oid, here.oid, 'CONNECT')
-            AND ({with_logins} AND rolcanlogin OR r.oid >= 16384 AND r.oid IN (SELECT member FROM pg_auth_members
-                WHERE pg_get_userbyid(roleid) IN ('pg_read_all_data', 'pg_write_all_data', 'pg_monitor', 'pg_maintain')))
+        UNION TABLE logins
+        UNION SELECT member FROM pg_auth_members, here WHERE member >= 16384 AND has_database_privilege(member, here.oid, 'CONNECT')
+            AND pg_get_userbyid(roleid) IN ('pg_read_all_data', 'pg_write_all_data', 'pg_monitor', 'pg_maintain')
         UNION SELECT member FROM pg_auth_members JOIN used ON id = roleid)
     SELECT rolname, oid IN (TABLE used), rolsuper, pg_has_role(session_user, oid, 'MEMBER'), rolcanlogin, rolinherit, rolconnlimit,
         CASE WHEN rolvaliduntil < '9999-01-01' THEN ((extract(epoch FROM greatest(rolvaliduntil, 'epoch')) - 946684800) * 1000000)::int8 END,
@@ -104,9 +108,10 @@ pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report)
 pub(super) async fn logins(connection: &mut SourceConnection, query: &str) -> Result<Logins> {
     // Whoever can create functions must not replace those of the catalog queries.
     connection
-        .run("BEGIN READ ONLY; SET LOCAL search_path = pg_catalog")
+        .run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET LOCAL search_path = pg_catalog")
         .await?;
     let access = read_roles(connection, true, &mut Report::default()).await?;
+    let settings = super::settings::of_roles(connection).await?;
     let session = connection.idle_session();
     let names: Vec<_> = access.roles.iter().map(|role| &role.name).collect();
     for name in &names {
@@ -123,7 +128,11 @@ pub(super) async fn logins(connection: &mut SourceConnection, query: &str) -> Re
         );
     }
     connection.run("COMMIT").await?;
-    Ok(Logins { access, passwords })
+    Ok(Logins {
+        access,
+        settings,
+        passwords,
+    })
 }
 
 async fn read_roles(

@@ -8,10 +8,8 @@ use pyql_introspection::definitions::Definitions;
 
 use super::connection::SourceConnection;
 
-/// The role, the name and the value of each setting, whether it only tunes the server, and whether a
-/// setting of the agent's role hides the value that other roles have. `pg_settings` does not list
-/// an application's own settings, so their names are taken from the code that reads them.
-const SETTINGS: &str = r"
+/// Precedes both queries: the settings of ALTER ROLE and ALTER DATABASE, and those that change no answer.
+const STORED: &str = r"
     WITH stored (role, name, value, rank) AS (
         SELECT coalesce(rolname::text, ''), lower(split_part(item, '=', 1)), substr(item, strpos(item, '=') + 1), 1 + (setdatabase <> 0)::int
         FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) AS item
@@ -19,7 +17,16 @@ const SETTINGS: &str = r"
     tuning (name) AS (
         SELECT lower(name) FROM pg_settings
         WHERE category ~ '^(Query Tuning|Resource Usage|Reporting and Logging|Statistics|Write-Ahead Log|Replication|Connections|Lock Management|Developer)'
-            OR name ~ '^(vacuum_|log_|enable_|jit|track_|gin_pending|max_|tcp_|wal_|lc_messages|default_table|default_toast|temp_|application_name|password_enc)|_(mem|cost|size|libraries|library_path)$'),
+            OR name ~ '^(vacuum_|log_|enable_|jit|track_|gin_pending|max_|tcp_|wal_|lc_messages|default_table|default_toast|temp_|application_name|password_enc)|_(mem|cost|size|libraries|library_path)$')";
+
+const OF_ROLES: &str = "
+    SELECT DISTINCT ON (role, name) role, name, value FROM stored WHERE role <> '' AND name NOT IN (TABLE tuning)
+    ORDER BY role, name, rank DESC";
+
+/// The role, the name and the value of each setting, whether it only tunes the server, and whether a
+/// setting of the agent's role hides the value that other roles have. `pg_settings` does not list
+/// an application's own settings, so their names are taken from the code that reads them.
+const SETTINGS: &str = r",
     code (body) AS (
         SELECT prosrc FROM pg_proc WHERE oid >= 16384
         UNION ALL SELECT concat(qual, with_check) FROM pg_policies
@@ -30,7 +37,6 @@ const SETTINGS: &str = r"
         WHERE context = 'user' AND name !~ '^(transaction_(isolation|read_only|deferrable)|client_encoding)$' AND lower(name) NOT IN (TABLE tuning)
             AND CASE WHEN name = 'TimeZone' THEN reset_val !~ '^(Etc/)?(UTC|GMT)$'
                 WHEN name = 'default_text_search_config' THEN reset_val <> 'pg_catalog.english'
-                WHEN name = 'idle_in_transaction_session_timeout' THEN true
                 WHEN name = 'timezone_abbreviations' THEN reset_val <> 'Default'
                 WHEN name ~ '^lc_' THEN reset_val !~ '^(C|POSIX)([.]|$)'
                 ELSE reset_val <> boot_val END
@@ -40,6 +46,17 @@ const SETTINGS: &str = r"
     SELECT DISTINCT ON (role, name) role, name, value, name IN (TABLE tuning), rank = 0 AND (session_user, name) IN (SELECT role, name FROM stored)
     FROM (TABLE stored UNION ALL SELECT '', name, value, 0 FROM of_server WHERE value IS NOT NULL) AS settings
     ORDER BY role, name, rank DESC";
+
+/// The settings that roles have in this database.
+pub(super) async fn of_roles(connection: &mut SourceConnection) -> Result<Vec<Setting>> {
+    let rows = connection.texts(&format!("{STORED}{OF_ROLES}")).await?;
+    let setting = |[role, name, value]: [String; 3]| Setting {
+        role: Some(role),
+        name,
+        value,
+    };
+    Ok(rows.into_iter().map(setting).collect())
+}
 
 /// Adds the settings to definitions that have their roles. Returns the schemas in the search path.
 pub(super) async fn read(
@@ -54,7 +71,9 @@ pub(super) async fn read(
         .list("SELECT pg_catalog.unnest(pg_catalog.current_schemas(false))")
         .await?;
     fresh.idle_session().run("SET search_path = ''").await?;
-    for [role, name, value, is_tuning, is_hidden] in fresh.texts(SETTINGS).await? {
+    for [role, name, value, is_tuning, is_hidden] in
+        fresh.texts(&format!("{STORED}{SETTINGS}")).await?
+    {
         let mut roles = found.access.iter().flat_map(|access| &access.roles);
         if !role.is_empty() && !roles.any(|listed_role| listed_role.name == role) {
             continue;

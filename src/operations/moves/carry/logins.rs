@@ -11,12 +11,12 @@ use pyql_catalog::role::Attributes;
 use pyql_catalog::source::{Carried, Source};
 use pyql_engine::source::message::SourceError;
 use pyql_introspection::access::{Access, Logins, SourceRole};
-use pyql_introspection::definitions::Report;
+use pyql_introspection::definitions::{Definitions, Report};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::UserId;
 
 use super::roles::RoleIds;
-use super::{Importer, refusal, version};
+use super::{Importer, VERSION_MAX, check_size, refusal, version};
 use crate::agent::Agent;
 use crate::failure::{Failure, Result};
 use crate::work::MoveContext;
@@ -45,9 +45,19 @@ pub(crate) async fn follow_logins(
         .await;
     let silent = |_| SourceError::Failed("it does not list its roles".to_owned());
     let Some(mut logins) = asked.map_err(silent)?? else {
+        if !source.carried.passwords.is_empty() {
+            site.update(|source| source.carried.passwords.clear())
+                .await?;
+        }
         return Ok(());
     };
     let mut carried = source.carried.clone();
+    // A version of 0.5.0 cannot tell whether a role has lost LOGIN since.
+    let of_old_release = carried
+        .roles
+        .values_mut()
+        .filter(|version| **version > VERSION_MAX);
+    of_old_release.for_each(|version| *version = 0);
     prepare(&mut logins.access, &carried, importer.owner.id);
     let mut report = Report::default();
     let access = &logins.access;
@@ -55,6 +65,9 @@ pub(crate) async fn follow_logins(
         .carry_roles(access, source.database, &mut carried, &mut report)
         .await?;
     importer.note_names(access, &ids, &mut carried);
+    importer
+        .carry_role_settings(&logins, &ids, &mut carried)
+        .await?;
     let refused = importer
         .carry_passwords(&logins, &ids, &mut carried)
         .await?;
@@ -62,11 +75,23 @@ pub(crate) async fn follow_logins(
         let store = |source: &mut Source| {
             source.carried.roles = carried.roles;
             source.carried.role_names = carried.role_names;
+            source.carried.settings = carried.settings;
             source.carried.passwords = carried.passwords;
         };
         site.update(store).await?;
     }
-    match refused.or(report.set_aside.pop()) {
+    let uncreated = access
+        .roles
+        .iter()
+        .find(|role| !ids.contains_key(&role.name));
+    let uncreated = uncreated.and_then(|role| {
+        let start = format!("role {} ", role.name);
+        report
+            .notes
+            .into_iter()
+            .find(|note| note.starts_with(&start))
+    });
+    match refused.or(report.set_aside.pop()).or(uncreated) {
         Some(reason) => Err(Failure::refused(reason)),
         None => Ok(()),
     }
@@ -92,6 +117,29 @@ fn prepare(access: &mut Access, carried: &Carried, owner: UserId) {
 }
 
 impl Importer<'_> {
+    /// A value that pyql does not support is left out, as in an import.
+    async fn carry_role_settings(
+        &self,
+        logins: &Logins,
+        ids: &RoleIds,
+        carried: &mut Carried,
+    ) -> Result<()> {
+        let definitions = Definitions {
+            access: Some(logins.access.clone()),
+            settings: logins.settings.clone(),
+            ..Definitions::default()
+        };
+        check_size(&definitions)?;
+        let of_database: Vec<_> = carried
+            .settings
+            .extract_if(.., |own| own.0.is_none())
+            .collect();
+        self.carry_settings(&definitions, ids, carried, &mut Report::default())
+            .await?;
+        carried.settings.splice(..0, of_database);
+        Ok(())
+    }
+
     /// Returns why the catalog has refused a change, if it has.
     async fn carry_passwords(
         &self,

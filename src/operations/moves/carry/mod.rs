@@ -72,9 +72,16 @@ pub(crate) async fn complete(
     let mut roles = roles::RoleIds::new();
     if let Some(access) = &definitions.access {
         let source = work.source.database;
-        roles = importer
-            .carry_roles(access, source, &mut carried, report)
-            .await?;
+        // The import lacks the roles that only log in, and would take their access away.
+        roles = if importer.trusts_source && !carried.passwords.is_empty() {
+            importer
+                .create_roles(access, source, &mut carried, report)
+                .await?
+        } else {
+            importer
+                .carry_roles(access, source, &mut carried, report)
+                .await?
+        };
         if site.is_upgraded(agent) {
             importer.note_names(access, &roles, &mut carried);
         }

@@ -95,11 +95,17 @@ impl Importer<'_> {
             }
             if let Some(reason) = refusal(self.update_role(*id, role, member_of, carried).await)? {
                 report.leave_out("a change of roles", Importance::Rule, &reason, "");
+                // A part may be applied, so the earlier version no longer describes the role.
+                carried.roles.insert(*id, 0);
             } else {
                 carried.roles.insert(*id, version);
             }
         }
-        of_owner.retain(|id, _| !self.owner.options.member_of.contains_key(id));
+        let is_member_of_owner =
+            |id: &UserId| wanted.get(id).is_some_and(|own| own.1.contains_key(&owner));
+        of_owner.retain(|id, _| {
+            !self.owner.options.member_of.contains_key(id) && !is_member_of_owner(id)
+        });
         if let Some(reason) = refusal(self.grant(owner, &of_owner, carried).await)? {
             report.leave_out(
                 "a membership of the database's owner",
@@ -309,6 +315,12 @@ impl Importer<'_> {
                 attributes,
             };
             self.admin.change(command).await?;
+        }
+        // An owner that is a superuser of the source was made a member of all its roles.
+        if member_of.contains_key(&self.owner.id) && self.owner.options.member_of.contains_key(&id)
+        {
+            self.change(Granted::Roles(vec![id], false), self.owner.id, true)
+                .await?;
         }
         let mut missing = member_of.clone();
         missing.retain(|other, option| options.member_of.get(other) != Some(&*option));

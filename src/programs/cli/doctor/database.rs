@@ -108,13 +108,15 @@ pub(crate) async fn forecast(
         .refusals
         .extend(refuse_large_rows(&mut *connection, &examined.schema).await?);
     if let Err(unmet) = database.describe(runtime).await {
-        // The examination has just read the database, so what its user lacks is the right to write.
+        let is_of_user = unmet.code() == Some(pyql_engine::ErrorCode::MissingPrivilege);
         let unmet = unmet.to_string();
         let lines: Vec<_> = unmet
             .lines()
             .map(|line| format!("the database: {line}"))
             .collect();
-        report.missing_privileges.extend(lines.clone());
+        if is_of_user {
+            report.missing_privileges.extend(lines.clone());
+        }
         report.refusals.extend(lines);
     }
     Ok((examined, report))

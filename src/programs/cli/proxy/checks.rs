@@ -93,7 +93,13 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
     } else {
         source.role(runtime).await?
     };
-    check_auth_query(setup).await?;
+    let asked = runtime.timeout(SOURCE_WAIT, check_auth_query(setup)).await;
+    match asked {
+        Ok(Ok(has_own_password)) => setup.follows_own_password = has_own_password,
+        Ok(Err(error)) if !progress.has_served => return Err(error),
+        Ok(Err(error)) => tracing::warn!(%error, "the roles keep their last passwords"),
+        Err(_) => {}
+    }
     if progress.has_served && matches!(&role, Role::Source(standing) if standing.is_leaving) {
         let message = format!("the release of {} was interrupted", source.name);
         return Err(
@@ -131,9 +137,10 @@ pub(super) async fn before_start(setup: &mut Setup<'_>) -> Result<()> {
 }
 
 /// Fails if the source refuses the authentication query, and names the roles whose passwords pyql cannot use.
-async fn check_auth_query(setup: &Setup<'_>) -> Result<()> {
+/// Returns whether the query finds the password of the URL's user.
+pub(super) async fn check_auth_query(setup: &Setup<'_>) -> Result<bool> {
     let Some(query) = setup.auth_query else {
-        return Ok(());
+        return Ok(false);
     };
     let name = &setup.source.name;
     let mut connection = setup.source.connect(setup.runtime).await?;
@@ -146,15 +153,19 @@ async fn check_auth_query(setup: &Setup<'_>) -> Result<()> {
         return Err(Error::unsupported(format!("--auth-query for {name}"))
             .hint("Only the roles of PostgreSQL can log in to pyql."));
     };
+    let is_usable = |hash: &String| matches!(password_form(hash), PasswordForm::Verifier(_));
     for (role, hash) in &logins.passwords {
-        if !matches!(password_form(hash), PasswordForm::Verifier(_)) {
+        if !is_usable(hash) {
             tracing::warn!(
                 role,
                 "this role cannot log in, because its password is not stored for SCRAM-SHA-256: set the password again with password_encryption = 'scram-sha-256'"
             );
         }
     }
-    Ok(())
+    Ok(logins
+        .passwords
+        .get(&logins.access.login)
+        .is_some_and(is_usable))
 }
 
 /// Fails if one of several proxies starts without `--proxies`. It would become the only proxy that can

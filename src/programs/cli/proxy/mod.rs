@@ -240,6 +240,7 @@ impl Proxy {
             config: &config,
             consent: self.consent,
             auth_query: self.auth_query.as_deref(),
+            follows_own_password: self.auth_query.is_some(),
             rejoin: &self.rejoin,
             accepted: self.accepted.consent(),
             peers: peers.as_ref(),

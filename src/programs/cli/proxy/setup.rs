@@ -114,6 +114,8 @@ pub(super) struct Setup<'a> {
     pub(super) config: &'a NodeConfig,
     pub(super) consent: Consent,
     pub(super) auth_query: Option<&'a str>,
+    /// Whether the owner's password follows the server's password, and not the URL's.
+    pub(super) follows_own_password: bool,
     pub(super) rejoin: &'a [String],
     /// The findings that the owner has accepted, by flags or on the terminal.
     pub(super) accepted: consent::Consent,
@@ -202,8 +204,7 @@ impl Setup<'_> {
             self.store_progress(id, true)?;
             is_taking_over.store(false, Ordering::Relaxed);
         }
-        // An authentication query follows the server's password, which may be newer than the URL's.
-        if self.auth_query.is_none()
+        if !self.follows_own_password
             && let Err(error) = self.update_password(node, id).await
         {
             tracing::warn!(%error, "the user and password of --db may not work on pyql's port");

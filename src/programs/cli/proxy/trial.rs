@@ -59,6 +59,10 @@ pub(super) async fn run(setup: &Setup<'_>, file: Option<&Path>, as_json: bool) -
     // A trial needs only read access, so the proxy may later run as another user.
     let lacking = &report.missing_privileges;
     report.refusals.retain(|line| !lacking.contains(line));
+    let refusal = checks::check_auth_query(setup).await.err();
+    report
+        .refusals
+        .extend(refusal.map(|error| error.message().to_owned()));
     for mirror in setup.mirrors {
         let checked = checks::check_mirror(setup, mirror, &examined.schema).await;
         report
