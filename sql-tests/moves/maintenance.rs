@@ -79,6 +79,7 @@ async fn statements_run_on_the_servers() {
         ("VACUUM FULL", file("big"), ""),
         ("REINDEX INDEX big_pkey", file("big_pkey"), "42501"),
         ("REINDEX TABLE CONCURRENTLY big", file("big_n"), "42501"),
+        ("REINDEX DATABASE shop", file("big_n"), "42501"),
         ("REINDEX SCHEMA public", file("items_pkey"), "42501"),
         (
             "BEGIN; CREATE TABLE new (id int); ANALYZE new, big; ROLLBACK",
@@ -135,19 +136,18 @@ async fn figures() {
         "SELECT vacuum_count, extract(epoch FROM last_vacuum) FROM pg_stat_all_tables WHERE relname = 'big'",
         "SELECT datfrozenxid FROM pg_database WHERE datname = current_database()",
     ] {
-        assert_eq!(answer(&client, sql).await, directly(source, sql).await, "{sql}");
+        // A slow reading is reused for a while.
+        eventually(sql, async || answer(&client, sql).await == directly(source, sql).await).await;
     }
     for sql in [
         "SELECT age(datfrozenxid) FROM pg_database WHERE datname = current_database()",
         "SELECT max(age(relfrozenxid)) FROM pg_class WHERE relname = 'items'",
     ] {
-        let number = |text: String| text.parse::<i64>().expect("it is a number");
-        let before = number(directly(source, sql).await);
-        let shown = number(answer(&client, sql).await);
-        assert!(
-            before > 0 && (before..=number(directly(source, sql).await)).contains(&shown),
-            "{sql}"
-        );
+        eventually(sql, async || {
+            let age = directly(source, sql).await;
+            age != "0" && answer(&client, sql).await == age
+        })
+        .await;
     }
     assert_eq!(
         answer(&client, "SELECT pg_database_size('shop') > 5e6").await,
@@ -165,7 +165,12 @@ async fn unknown_figures() {
     let proxy = Proxied::start(&server.shop().await, &[]).await;
     let unknown = "SELECT num_nulls(pg_table_size('items'), pg_indexes_size('items'), n_dead_tup, vacuum_count, age(datfrozenxid))
         FROM pg_stat_user_tables, pg_database WHERE relname = 'items' AND datname = 'shop'";
-    assert_eq!(answer(&proxy.client().await, unknown).await, "5");
+    let client = proxy.client().await;
+    assert_eq!(answer(&client, unknown).await, "5");
+    assert_eq!(
+        answer(&client, "SHOW idle_in_transaction_session_timeout").await,
+        "0"
+    );
     let printed = program("psql", &["-Xc", "VACUUM", &proxy.url()]);
     assert!(
         printed.contains("skipping replica 1, because it is not PostgreSQL"),
@@ -235,10 +240,7 @@ async fn existing_backup_job() {
         direct
     );
     let with_database = program("pg_dump", &["--create", "--schema-only", &proxy.url()]);
-    assert!(
-        with_database.contains("CREATE DATABASE shop"),
-        "{with_database}"
-    );
+    assert!(with_database.contains("LC_CTYPE = 'C."), "{with_database}");
 }
 
 tests! {

@@ -9,8 +9,9 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::EngineKind;
 use pyql_catalog::group::Format;
 use pyql_catalog::server_statistics::ServerStatistics;
-use pyql_engine::source::maintenance::{Maintenance, ServerMessage};
+use pyql_engine::source::maintenance::{Maintenance, MaintenanceKind, ServerMessage};
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
+use pyql_types::id::ReplicaId;
 
 use crate::replica::{ReplicaHandle, Replicas};
 
@@ -25,11 +26,15 @@ const REUSE_FACTOR: u32 = 10;
 /// The age from which statistics are no longer shown, unless they may still be reused.
 const SHOWN_MAX: Duration = Duration::from_secs(60);
 
+/// The time for which a mirror may catch up after its tables were locked, and the interval of the checks.
+const RETURN_MAX: Duration = Duration::from_secs(300);
+const RETURN_POLL: Duration = Duration::from_millis(100);
+
 /// The maintenance of one data cluster's servers.
 #[derive(Default)]
 pub struct Servers {
-    /// Held while a statement runs, so that it never locks a table on two servers at once.
-    maintaining: tokio::sync::Mutex<()>,
+    /// Held by a statement that locks tables, so that no table is locked on two servers at once.
+    locking: tokio::sync::Mutex<()>,
     /// Held while statistics are read.
     reading: tokio::sync::Mutex<()>,
     last: Mutex<Option<Reading>>,
@@ -37,6 +42,7 @@ pub struct Servers {
 
 struct Reading {
     statistics: Arc<ServerStatistics>,
+    began: Instant,
     reused_until: Instant,
 }
 
@@ -56,6 +62,52 @@ fn is_upgraded(handle: &ReplicaHandle) -> bool {
         .is_some_and(|agent| agent.format() >= Format::V0_6)
 }
 
+/// Whether a statement keeps readers or writers from its tables.
+fn locks_tables(work: &Maintenance) -> bool {
+    let is_on = |name: &str| work.options.iter().any(|own| *own == [name, "true"]);
+    is_on("full") || work.kind == MaintenanceKind::Reindex && !is_on("concurrently")
+}
+
+fn is_in_sync(replicas: &Replicas, id: ReplicaId) -> bool {
+    replicas.handles_in_sync().iter().any(|own| own.id == id)
+}
+
+/// Waits for a mirror that has left the in-sync set while its tables were locked.
+async fn await_return(replicas: &Replicas, id: ReplicaId) -> Result<()> {
+    let returned = async {
+        while !is_in_sync(replicas, id) {
+            replicas.runtime.sleep(RETURN_POLL).await;
+        }
+    };
+    replicas.runtime.timeout(RETURN_MAX, returned).await.map_err(|_| {
+        let message = format!("replica {id} has run the statement, but is not back in sync, so the other servers have not run it");
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint("Repeat the statement when pyql.replicas shows that it is in sync.")
+    })
+}
+
+/// Returns the messages of the server; `None` if its engine has no such statement.
+async fn run_on(handle: &ReplicaHandle, work: &Maintenance) -> Result<Option<Vec<ServerMessage>>> {
+    let (state, message) = match handle
+        .endpoint
+        .ask_source(SourceRequest::Maintain(work.clone()))
+        .await
+    {
+        Ok(SourceAnswer::Maintained(Ok(messages))) => return Ok(Some(messages)),
+        // These would tell the client that its own connection is lost.
+        Ok(SourceAnswer::Maintained(Err(failure)))
+            if failure.state.starts_with(b"08") || failure.state.starts_with(b"57P") =>
+        {
+            (SqlState::SYSTEM_ERROR, failure.message)
+        }
+        Ok(SourceAnswer::Maintained(Err(failure))) => (failure.sql_state(), failure.message),
+        Ok(_) => return Ok(None),
+        Err(SourceError::Busy(reason)) => (SqlState::LOCK_NOT_AVAILABLE, reason),
+        Err(other) => (SqlState::SYSTEM_ERROR, other.reason().to_owned()),
+    };
+    let detail = format!("This error comes from the server of replica {}.", handle.id);
+    Err(Error::new(state, message.replace('\0', " ")).detail(detail))
+}
+
 impl Servers {
     /// Runs a statement on one server after the other, and returns their messages. A replica that does
     /// not run it gets a warning. Fails with the first error of a server.
@@ -64,49 +116,32 @@ impl Servers {
         replicas: &Replicas,
         work: &Maintenance,
     ) -> Result<Vec<ServerMessage>> {
-        let _alone = self.maintaining.lock().await;
+        let alone = if locks_tables(work) {
+            Some(self.locking.lock().await)
+        } else {
+            None
+        };
         let mut messages = Vec::new();
         let mut done = Vec::new();
         for handle in in_sync(replicas).into_iter().filter(|own| is_upgraded(own)) {
-            let id = handle.id;
-            let on_server = format!("The statement ran on the server of replica {id}.");
-            match handle
-                .endpoint
-                .ask_source(SourceRequest::Maintain(work.clone()))
-                .await
+            if alone.is_some()
+                && let Some(last) = done.last()
             {
-                Ok(SourceAnswer::Maintained(Ok(own))) => {
-                    done.push(id);
-                    messages.extend(own.into_iter().map(|message| ServerMessage {
-                        text: format!("replica {id}: {}", message.text.replace('\0', " ")),
-                        ..message
-                    }));
-                }
-                Ok(SourceAnswer::Maintained(Err(failure))) => {
-                    // These would tell the client that its own connection is lost.
-                    let is_fatal =
-                        failure.state.starts_with(b"08") || failure.state.starts_with(b"57P");
-                    let state = if is_fatal {
-                        SqlState::SYSTEM_ERROR
-                    } else {
-                        failure.sql_state()
-                    };
-                    return Err(
-                        Error::new(state, failure.message.replace('\0', " ")).detail(on_server)
-                    );
-                }
-                Ok(_) => {}
-                Err(SourceError::Busy(reason)) => {
-                    return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, reason).detail(on_server));
-                }
-                Err(other) => {
-                    return Err(
-                        Error::new(SqlState::SYSTEM_ERROR, other.reason()).detail(on_server)
-                    );
-                }
+                await_return(replicas, *last).await?;
             }
+            let id = handle.id;
+            let Some(own) = run_on(&handle, work).await? else {
+                continue;
+            };
+            done.push(id);
+            messages.extend(own.into_iter().map(|message| ServerMessage {
+                text: format!("replica {id}: {}", message.text.replace('\0', " ")),
+                ..message
+            }));
         }
-        *self.last.lock() = None;
+        if let Some(last) = self.last.lock().as_mut() {
+            last.reused_until = last.began;
+        }
         let definition = replicas.definition();
         let all = definition.iter().flat_map(|own| own.replicas.values());
         for replica in all.filter(|own| own.location.is_remote() && !done.contains(&own.id)) {
@@ -126,44 +161,36 @@ impl Servers {
     }
 
     /// Reads the statistics of the PostgreSQL source, or else of a PostgreSQL mirror. If none answers,
-    /// they are unknown.
+    /// they are unknown. Concurrent callers share one reading.
     pub async fn read_statistics(&self, replicas: &Replicas) {
         let mut servers = in_sync(replicas);
         servers.retain(|own| own.endpoint.engine() == EngineKind::Postgres && is_upgraded(own));
         let runtime = &replicas.runtime;
-        let read = async {
-            let _alone = self.reading.lock().await;
-            let began = runtime.now();
-            if self
-                .last
-                .lock()
-                .as_ref()
-                .is_some_and(|own| began < own.reused_until)
-            {
-                return Some(());
-            }
-            let answer = servers
-                .last()?
-                .endpoint
-                .ask_source(SourceRequest::Statistics)
-                .await;
-            let Ok(SourceAnswer::Statistics(statistics)) = answer else {
-                return None;
-            };
-            let took = runtime.now().since(began);
-            *self.last.lock() = Some(Reading {
-                statistics: Arc::new(statistics),
-                reused_until: if took > QUICK_MAX {
-                    began + took * REUSE_FACTOR
-                } else {
-                    began
-                },
-            });
-            Some(())
-        };
-        if !matches!(runtime.timeout(STATISTICS_MAX, read).await, Ok(Some(()))) {
-            *self.last.lock() = None;
+        let arrived = runtime.now();
+        let _alone = self.reading.lock().await;
+        let began = runtime.now();
+        let is_current = |last: &Reading| last.began > arrived || began < last.reused_until;
+        if self.last.lock().as_ref().is_some_and(is_current) {
+            return;
         }
+        let mut statistics = ServerStatistics::default();
+        if let Some(server) = servers.last()
+            && let asked = server.endpoint.ask_source(SourceRequest::Statistics)
+            && let Ok(Ok(SourceAnswer::Statistics(found))) =
+                runtime.timeout(STATISTICS_MAX, asked).await
+        {
+            statistics = found;
+        }
+        let took = runtime.now().since(began);
+        *self.last.lock() = Some(Reading {
+            statistics: Arc::new(statistics),
+            began,
+            reused_until: if took > QUICK_MAX {
+                began + took * REUSE_FACTOR
+            } else {
+                began
+            },
+        });
     }
 
     /// The statistics that were read last; they are empty if they are unknown. `None` if the data cluster

@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Fault, ReadLevel, SnapshotId};
 
-/// The line of a [`QueryAnswer::Text`] after which the server's own plan follows.
-pub const SERVER_PLAN: &str = "Server plan:";
-
 /// The time after which an agent answers [`QueryAnswer::Pending`].
 pub const PENDING_AFTER: Duration = Duration::from_secs(1);
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::TryStreamExt;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::pool::connections_max;
 use pyql_db_server::query::{
@@ -17,7 +18,6 @@ use pyql_db_server::query::{
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_endpoint::apply_batch::failed;
 use pyql_endpoint::pushdown::message::QueryAnswer;
-use pyql_endpoint::pushdown::message::SERVER_PLAN;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::dialect;
 use pyql_executor::read::Admit;
@@ -191,6 +191,10 @@ impl Run<'_, '_> {
             context: &context,
         };
         match connection.translate(call).await {
+            // A node of 0.5.0 would not remove the estimates from the plan of a query under a policy.
+            Ok(query) if request.explains && request.format < Format::V0_6 => {
+                Ok(Err(QueryAnswer::Text(query.text)))
+            }
             Ok(query) if request.explains => {
                 self.cancellation = Some(connection.cancellation());
                 explain(connection, query).await.map(Err)
@@ -286,7 +290,7 @@ async fn explain(
     let Ok(lines) = lines.await else {
         return Err(QueryAnswer::Text(query.text));
     };
-    let mut text = format!("{}\n{SERVER_PLAN}", query.text);
+    let mut text = format!("{}\nServer plan:", query.text);
     for line in lines.iter().flatten() {
         if let Value::Text(line) = line {
             text += &format!("\n  {}", &**line);

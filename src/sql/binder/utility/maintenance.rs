@@ -57,7 +57,12 @@ impl Binder<'_> {
                 self.expect_maintainer(namespace.oid(), "schema", &name.text)?;
                 true
             }
-            Maintained::Database | Maintained::Catalogs => true,
+            Maintained::Database | Maintained::Catalogs => {
+                if *command == MaintenanceCommand::Reindex {
+                    self.expect_database_owner()?;
+                }
+                true
+            }
         };
         let objects = self.maintained_objects(target)?;
         self.tables.clear();
@@ -84,6 +89,15 @@ impl Binder<'_> {
                 && self.checked.actor.is_database_owner(),
         };
         Ok((Planned::Maintenance(Box::new(planned)), Vec::new()))
+    }
+
+    fn expect_database_owner(&self) -> Result<()> {
+        if self.checked.actor.is_database_owner() {
+            return Ok(());
+        }
+        let database = &self.binding.context.database;
+        let message = format!("must be owner of database {database}");
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
     }
 
     /// Lists the stored objects of a checked statement, without those that the role may not maintain.

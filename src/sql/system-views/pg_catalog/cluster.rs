@@ -51,6 +51,10 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
         let text = |part: fn(&Definition) -> &Option<String>| {
             locale.and_then(|locale| part(locale).as_deref())
         };
+        // pyql has no definition of a source's locale that sorts by bytes, but a restored dump needs its name.
+        let profile = view.schema.native.profile();
+        let profile = profile.filter(|own| cluster.id == view.cluster.id && own.provider == "libc");
+        let [collate, ctype] = profile.map_or(["C"; 2], |own| [&own.locale, &own.ctype]);
         vec![
             oid(cluster.id.oid()),
             Value::text(view.database_name(cluster)),
@@ -64,8 +68,8 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
             Value::Bool(true),
             Value::Int(-1),
             oid(TABLESPACE),
-            Value::text(text(|locale| &locale.collate).unwrap_or("C")),
-            Value::text(text(|locale| &locale.ctype).unwrap_or("C")),
+            Value::text(text(|locale| &locale.collate).unwrap_or(collate)),
+            Value::text(text(|locale| &locale.ctype).unwrap_or(ctype)),
             optional(text(|locale| &locale.icu_locale)),
             optional(text(|locale| &locale.version)),
             if is_system {
