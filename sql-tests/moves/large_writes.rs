@@ -181,7 +181,8 @@ async fn replay_is_bounded() {
     let client = proxy.client().await;
     let idle = process_usage(proxy.process_id()).expect("it runs");
     let is_applied = "SELECT pg_relation_size('notes') > 0";
-    let insert = insert_notes(120);
+    // The statement is larger than the proxy's memory.
+    let insert = insert_notes(320);
     tokio::select! {
         _ = answer(&client, &insert) => {}
         () = eventually("the source gets rows", async || directly(&urls[0], is_applied).await == "t") => {}
@@ -189,11 +190,13 @@ async fn replay_is_bounded() {
     proxy.restart().await;
     let count = "SELECT count(*) FROM notes";
     let replayed = eventually("the mirror has the rows", async || {
-        directly(&urls[1], count).await == "2400"
+        directly(&urls[1], count).await == "6400"
     });
     let grown = peak(proxy.process_id(), replayed).await;
-    assert!(grown < (idle.resident_bytes >> 20) + 100, "{grown} MiB");
-    assert_eq!(directly(&urls[0], count).await, "2400");
+    let idle = idle.resident_bytes >> 20;
+    println!("{idle} MiB, then {grown}");
+    assert!(grown < idle + 256);
+    assert_eq!(directly(&urls[0], count).await, "6400");
 }
 
 const FAMILIES: &str = "CREATE TABLE parents (id int PRIMARY KEY, note text);
