@@ -1,6 +1,7 @@
 """Creates the databases, and compares a released source and its mirror with the database that was used directly."""
 
 import collections
+import datetime
 import contextlib
 import difflib
 import re
@@ -93,10 +94,16 @@ def rows(answer, columns):
     return collections.Counter(tuple(row[position] for position in positions) for row in answer.rows)
 
 
+def has_current_time(answer, column):
+    """Whether a column has a time from the clock, in any zone. Two runs can get the same one if it is rounded."""
+    days = tuple(f"{datetime.date.today() + datetime.timedelta(days)} " for days in (-1, 0, 1))
+    return any(str(value).startswith(days) for value, in rows(answer, [column]))
+
+
 def row_differences(sessions, what, query):
     direct, twin, source, mirror = (session.run(query) for session in sessions)
     assert not direct.state, direct
-    stable = [column for column in direct.columns if rows(direct, [column]) == rows(twin, [column])]
+    stable = [column for column in direct.columns if rows(direct, [column]) == rows(twin, [column]) and not has_current_time(direct, column)]
     # The replicas must also agree on the values that are different in each run.
     is_source_right = rows(source, stable) == rows(direct, stable)
     of_mirror = rows(source, direct.columns) if is_source_right else rows(direct, stable)
