@@ -189,14 +189,13 @@ async fn replay_is_bounded() {
     }
     proxy.restart().await;
     let count = "SELECT count(*) FROM notes";
-    let replayed = eventually("the mirror has the rows", async || {
-        directly(&urls[1], count).await == "6400"
+    let replayed = eventually("both servers have the rows", async || {
+        directly(&urls[0], count).await == "6400" && directly(&urls[1], count).await == "6400"
     });
     let grown = peak(proxy.process_id(), replayed).await;
     let idle = idle.resident_bytes >> 20;
     println!("{idle} MiB, then {grown}");
     assert!(grown < idle + 256);
-    assert_eq!(directly(&urls[0], count).await, "6400");
 }
 
 const FAMILIES: &str = "CREATE TABLE parents (id int PRIMARY KEY, note text);
