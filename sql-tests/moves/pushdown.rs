@@ -175,7 +175,8 @@ async fn indexes_are_used(moved: &Move, source: &Client) -> Vec<String> {
         let lines = rows(source, &format!("EXPLAIN SELECT id FROM {from}"))
             .await
             .concat();
-        let sent = lines.last().expect("the query is shown");
+        let sent = lines.iter().find(|line| line.starts_with("  SELECT "));
+        let sent = sent.expect("the query is shown");
         let explain = format!("DEALLOCATE ALL; PREPARE q AS {sent}; EXPLAIN EXECUTE q {values}");
         let plan = direct.answer(&explain).await;
         if !plan.as_ref().is_ok_and(|plan| plan.contains(expected)) {

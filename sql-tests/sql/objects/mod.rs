@@ -356,6 +356,11 @@ pub(crate) fn same(
     expected: &str,
     found: &str,
 ) -> Result<(), String> {
+    // VACUUM, ANALYZE and REINDEX name each external replica that cannot run them.
+    let is_skipped =
+        |line: &str| line.contains("because it is not PostgreSQL: maintain that database directly");
+    let lines = found.split_inclusive('\n');
+    let found: &str = &lines.filter(|line| !is_skipped(line)).collect::<String>();
     if expected == found {
         return Ok(());
     }
