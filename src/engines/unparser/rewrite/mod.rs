@@ -226,6 +226,9 @@ impl Rewriter {
             };
             Some((by.clone(), key.descending, key.nulls_first))
         });
+        let mut order_by: Vec<_> = order_by.collect::<Option<_>>()?;
+        // The keys order nothing within a group. If no other is left, the order of the input decides.
+        order_by.retain(|(by, ..)| !keys.iter().any(|key| key == by || is_key_of(by, key)));
         let Resolved {
             function, result, ..
         } = resolve::function("row_number", &[]).ok()?;
@@ -234,7 +237,7 @@ impl Rewriter {
             arguments: Vec::new(),
             filter: None,
             partition_by: keys,
-            order_by: order_by.collect::<Option<_>>()?,
+            order_by,
             frame: None,
         };
         let number = Expression {
