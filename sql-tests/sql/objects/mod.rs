@@ -118,7 +118,12 @@ async fn run_on_mysql(name: &str) -> Result<(), String> {
 async fn run_script(script: &Path, joins: bool) -> Result<(), String> {
     let name = script.file_stem().and_then(|stem| stem.to_str());
     let name = name.expect("a plain name");
-    let testbed = Testbed::start().await;
+    // PostgreSQL 15 has no hyphens in the labels of an ltree.
+    let testbed = if name == "ltree" {
+        Testbed::with_reference().await
+    } else {
+        Testbed::start().await
+    };
     if WITH_ICU.contains(&name) {
         testbed.require_icu().await;
     }
