@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::schema::{PrimaryKey, Table};
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, Query, RelationId, RowLock, SortBy};
@@ -25,7 +25,7 @@ pub type CurrentKey<'a> = &'a dyn Fn(&Expression, &Table) -> Result<Row>;
 
 /// Extends the query of a cursor by the keys of the tables that it locks, or else of its only
 /// table. `None` if its rows are not those of tables.
-pub fn with_keys(plan: &Plan) -> Option<(Plan, Vec<LockedKey>)> {
+pub fn with_keys(plan: &Plan, schema: &Schema) -> Option<(Plan, Vec<LockedKey>)> {
     let Statement::Query(query) = &plan.statement else {
         return None;
     };
@@ -42,10 +42,12 @@ pub fn with_keys(plan: &Plan) -> Option<(Plan, Vec<LockedKey>)> {
         else {
             return None;
         };
-        // A server lacks hidden keys, so it could not sort for the cursor. PostgreSQL does not promise
+        // A source lacks hidden keys, so it could not sort for the cursor. PostgreSQL does not promise
         // WHERE CURRENT OF after ORDER BY either.
-        let has_key = matches!(table.key, PrimaryKey::Declared { .. });
-        if table.namespace.is_system() || !has_key && !query.order_by.is_empty() {
+        let source_lacks_key = matches!(table.key, PrimaryKey::Hidden { .. })
+            && !table.id.is_temporary()
+            && schema.adopter(table.id.0).is_some();
+        if table.namespace.is_system() || source_lacks_key && !query.order_by.is_empty() {
             return None;
         }
         locking.locks.push(lock_of(vec![*relation]));

@@ -29,7 +29,7 @@ impl Session {
         let mut extended = plan.clone();
         let mut hidden = HiddenColumns::default();
         if self.env.block.is_open() {
-            if let Some((plan, keys)) = cursor::with_keys(&extended) {
+            if let Some((plan, keys)) = cursor::with_keys(&extended, &*self.env.schema()?) {
                 (extended, hidden.keys) = (Arc::new(plan), keys);
             }
             if declared.gives_handles
