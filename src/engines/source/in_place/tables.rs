@@ -186,7 +186,8 @@ impl Tables {
         let sql = format!("{} WHERE 1 = 1{filter}", layout.select());
         if has_key {
             self.connection.open(&sql, &layout.columns).await
-        } else if filter.is_empty() {
+        } else if filter.is_empty() || !layout.has_transactions {
+            // Without a snapshot, the table could be newer than the copies that its rows must find.
             keyless::open(&mut *self.connection, table.id, "").await
         } else {
             keyless::open_found(&mut *self.connection, &layout, &sql).await
