@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_catalog::schema::{Schema, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, Query, RelationId, RowLock, SortBy};
@@ -44,7 +44,7 @@ pub fn with_keys(plan: &Plan, schema: &Schema) -> Option<(Plan, Vec<LockedKey>)>
         };
         // A source lacks hidden keys, so it could not sort for the cursor. PostgreSQL does not promise
         // WHERE CURRENT OF after ORDER BY either.
-        let source_lacks_key = matches!(table.key, PrimaryKey::Hidden { .. })
+        let source_lacks_key = table.primary_key().is_none()
             && !table.id.is_temporary()
             && schema.adopter(table.id.0).is_some();
         if table.namespace.is_system() || source_lacks_key && !query.order_by.is_empty() {

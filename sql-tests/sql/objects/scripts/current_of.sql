@@ -4,6 +4,8 @@ insert into t values (1, 'x', 0), (2, 'x', 0), (2, 'y', 0), (3, 'x', 0);
 create table loose (v text);
 insert into loose values ('same'), ('same');
 create view v as table t;
+create table ranked (place int primary key deferrable, n int);
+insert into ranked values (2, 0), (1, 0);
 \set ON_ERROR_ROLLBACK on
 begin;
 declare c no scroll cursor for select n from t order by a, b for update;
@@ -35,6 +37,9 @@ table loose;
 declare j cursor for select t.a from t join loose on true where a = 1 for share of loose;
 fetch j;
 update loose set v = 'joined' where current of j returning v;
+declare sorted cursor for select * from ranked order by place;
+fetch sorted;
+update ranked set n = 1 where current of sorted returning *;
 declare twice cursor for select 1 from t, t u for update;
 fetch twice;
 delete from t where current of twice;
