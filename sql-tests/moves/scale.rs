@@ -227,9 +227,19 @@ fn has_copy_file(directory: &Path) -> bool {
     })
 }
 
+/// The number of rows in `SELECT xmin …`, and of the commits that have written them. Each savepoint
+/// has its own `xmin`, so only the timestamp identifies a commit.
+async fn rows_and_commits(url: &str, xmins: &str) -> String {
+    let sql = format!(
+        "SELECT count(time), count(DISTINCT time) \
+         FROM ({xmins}) AS written (id), pg_xact_commit_timestamp(id) AS commits (time)"
+    );
+    directly(url, &sql).await
+}
+
 /// The hashes of the narrow rows, and the wide rows themselves, exceed a sixteenth of the memory.
 async fn repair_in_parts() {
-    let server = Server::start(Kind::Postgres).await;
+    let server = server_with(&["track_commit_timestamp = on"]).await;
     let source = words(&server, 9_000).await;
     let narrow = "CREATE TABLE numbers AS SELECT n, n AS value FROM generate_series(1, 90000) AS n; \
                   ALTER TABLE numbers ADD PRIMARY KEY (n)";
@@ -248,6 +258,9 @@ async fn repair_in_parts() {
     let state =
         "SELECT count(*), sum(abs(n - value)), (SELECT sum(length(note)) FROM words) FROM numbers";
     assert_eq!(directly(&source, state).await, "90000 0 8100000");
+    let repaired =
+        "SELECT xmin FROM words UNION ALL SELECT xmin FROM numbers WHERE n % 3 = 0 OR n % 5 = 0";
+    assert_eq!(rows_and_commits(&source, repaired).await, "51000 1");
 
     // Now the wrong rows would fit into memory, but not their right versions.
     let damage = "UPDATE pyql.guard SET refuses = false; UPDATE words SET note = NULL; INSERT INTO words VALUES ('more')";
@@ -257,6 +270,8 @@ async fn repair_in_parts() {
     proxy.await_sync().await;
     let state = "SELECT count(*), sum(length(note)) FROM words";
     assert_eq!(directly(&source, state).await, "9000 8100000");
+    let repaired = "SELECT xmin FROM words";
+    assert_eq!(rows_and_commits(&source, repaired).await, "9000 1");
 }
 
 async fn repair_needs_no_disk() {
@@ -385,7 +400,7 @@ tests! {
     copy_with_a_text_key_is_compared_to_its_end: late_row_of_a_copy_is_compared().await,
     verify_compares_the_source_with_its_mirror: verify_reads_the_mirror().await,
     repairs_of_source_and_mirror_write_no_file: repair_needs_no_disk().await,
-    repair_of_more_differences_than_fit_into_memory: repair_in_parts().await,
+    repair_of_more_differences_than_fit_into_memory_commits_once: repair_in_parts().await,
     copy_shows_its_indexing_and_its_comparison: phases_are_shown().await,
     rows_without_a_key_are_copied_before_the_write_fence_closes: keyless_rows_are_copied_before_the_fence().await,
 }
