@@ -1,6 +1,7 @@
 //! Copies, comparisons and repairs of databases with many tables or many rows.
 
 use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
 
 use super::proxy::{Server, directly, port, superuser, try_directly, with_port};
 use super::{Kind, STATE};
@@ -13,6 +14,10 @@ use crate::harness::wait::eventually;
 const TABLES: &str = "SELECT count(*) FROM pg_tables WHERE schemaname IN ('public', 'pyql_kept')";
 const PROGRESS: &str =
     "SELECT phase, rows_done, rows_total FROM pyql.replicas WHERE role = 'mirror'";
+const POSITIONS: &str = "SELECT count(*) FROM pyql.source WHERE name = 'position'";
+
+/// With these settings, a copy of a few dozen tables commits in pieces.
+const FEW_LOCKS: &[&str] = &["max_locks_per_transaction = 10", "max_connections = 30"];
 
 /// The URL of a database for the superuser.
 fn as_superuser(url: &str) -> String {
@@ -60,7 +65,7 @@ async fn add_mirror(proxy: &mut Proxied, url: &str) {
 
 /// The copy breaks off at an object, when those of most other tables are committed.
 async fn small_lock_table(fails_at: &str) {
-    let server = server_with(&["max_locks_per_transaction = 10", "max_connections = 30"]).await;
+    let server = server_with(FEW_LOCKS).await;
     let source = server.create("shop").await;
     let mirror = server.create("copy").await;
     let kind = "CREATE TYPE mood AS ENUM ('ok')";
@@ -78,8 +83,7 @@ async fn small_lock_table(fails_at: &str) {
     .await;
     let client = proxy.client().await;
     run(&client, "UPDATE t1 SET name = 'later'").await;
-    let position = "SELECT count(*) FROM pyql.source WHERE name = 'position'";
-    assert_eq!(directly(&mirror, position).await, "0");
+    assert_eq!(directly(&mirror, POSITIONS).await, "0");
     proxy.kill();
     assert_ne!(directly(&mirror, TABLES).await, "0");
 
@@ -92,6 +96,45 @@ async fn small_lock_table(fails_at: &str) {
     assert_eq!(directly(&mirror, rest).await, "later 200 0 400");
     let sequences = "SELECT count(*) FROM pg_sequences WHERE schemaname = 'public'";
     assert_eq!(directly(&mirror, sequences).await, "200");
+}
+
+/// A mirror that was in sync is copied again. The copy breaks off when most tables are committed
+/// without their rows, and then the source becomes unreachable.
+async fn partial_copy_does_not_serve() {
+    let server = server_with(FEW_LOCKS).await;
+    let source = server.create("shop").await;
+    let mirror = server.create("copy").await;
+    create_tables(&source, 60, "name text").await;
+    let link = Proxy::to(port(&source)).await;
+    let mut proxy = Proxied::start(&with_port(&source, link.port), &[&mirror]).await;
+    assert_eq!(directly(&mirror, POSITIONS).await, "1");
+
+    let oid = "to_regclass('public.t59')::oid";
+    let old = directly(&mirror, &format!("SELECT {oid}")).await;
+    let fail = format!("IF {oid} <> {old} THEN RAISE disk_full; END IF;");
+    after_each_change(&mirror, &fail).await;
+    let damage = "UPDATE pyql.guard SET refuses = false; UPDATE t1 SET name = 'edited'";
+    directly(&mirror, damage).await;
+    eventually("the copy fails", async || {
+        proxy.log.text().contains("disk_full")
+    })
+    .await;
+    proxy.kill();
+    directly(&as_superuser(&mirror), "DROP EVENT TRIGGER hook").await;
+
+    link.is_cut.store(true, SeqCst);
+    proxy.restart().await;
+    let client = proxy.client().await;
+    let in_sync = "SELECT role, state FROM pyql.replicas WHERE state IN ('in_sync', 'failing')";
+    becomes(&client, in_sync, "source failing").await;
+    assert_eq!(answer(&client, "TABLE t1").await, "57P03");
+    assert_eq!(directly(&mirror, POSITIONS).await, "0");
+
+    link.is_cut.store(false, SeqCst);
+    proxy.await_sync().await;
+    assert_eq!(directly(&mirror, TABLES).await, "60");
+    let rows = "TABLE t1; TABLE t60";
+    assert_eq!(directly(&mirror, rows).await, "1 NULL 60 NULL");
 }
 
 /// The bytes that a schema change moves to and from a source and a mirror, and the size of the schema.
@@ -393,6 +436,7 @@ tests! {
     #![ignore = "run by ./test"]
     mirror_fills_with_a_small_lock_table_and_after_a_partial_copy: small_lock_table("t190_pkey").await,
     copy_that_breaks_off_among_its_tables_leaves_no_sequence_behind: small_lock_table("t190").await,
+    partial_copy_does_not_serve_while_the_source_is_unreachable: partial_copy_does_not_serve().await,
     schema_change_does_not_send_the_schema: schema_change_sends_little().await,
     text_key_is_compared_by_the_servers_index: text_key_is_read_without_a_sort(Kind::Postgres).await,
     text_key_in_two_orders_is_compared_in_one_pass: text_key_is_read_without_a_sort(Kind::File).await,
