@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 use super::proxy::{NAMES, Server, directly, insert, port, with_port};
 use super::{Kind, output};
 use crate::harness::group::PASSWORD;
-use crate::harness::proxied::Proxied;
+use crate::harness::proxied::{Proxied, connect};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
@@ -105,6 +105,39 @@ async fn slow_queries_leave_room() {
     let answers = join_all(slow.iter().map(|client| answer(client, endless)));
     assert_eq!(tokio::join!(answers, meanwhile).0, ["57014"; 10]);
     metric_becomes(&proxy, "pyql_reader_queries_running", |count| count == 0.0).await;
+}
+
+/// Each database in turn needs 10 of the 15 readers. Idle readers stay open until their place is needed.
+async fn databases_share_the_pool() {
+    let server = Server::start(Kind::Postgres).await;
+    let shop = server.shop().await;
+    let crm = server.create("crm").await;
+    let items = "CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items VALUES (1)";
+    directly(&crm, items).await;
+    let flags = [format!("--db={crm}"), "--read-connections=15".to_owned()];
+    let started = Proxied::try_launch(crate::program(), &shop, &[], &flags[..]).await;
+    let proxy = started.expect("it starts");
+    let watcher = connect(&shop).await;
+    for database in ["shop", "crm"] {
+        let url = proxy.url().replace("/shop", &format!("/{database}"));
+        let clients = join_all((0..10).map(|_| connect(&url))).await;
+        let state = format!("SELECT state FROM pyql.replicas WHERE cluster = '{database}'");
+        becomes(&clients[0], &state, "in_sync").await;
+        for client in &clients {
+            run(client, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+            assert_eq!(answer(client, COUNT).await, "1");
+        }
+
+        // Outside of the pool, each database has a reader for heartbeats, and may have another for locks.
+        let readers = format!(
+            "SELECT count(*) FILTER (WHERE datname = '{database}') >= 10, count(*) <= 15 + 2 * 2
+            FROM pg_stat_activity WHERE application_name = 'pyql reader'"
+        );
+        becomes(&watcher, &readers, "t t").await;
+        for client in &clients {
+            run(client, "COMMIT").await;
+        }
+    }
 }
 
 /// The server is busy for longer than a read is tried again.
@@ -273,6 +306,7 @@ async fn servers_are_named() {
 tests! {
     #![ignore = "run by ./test"]
     slow_queries_leave_room_for_short_queries: slow_queries_leave_room().await,
+    databases_of_a_server_share_one_pool_of_readers: databases_share_the_pool().await,
     many_clients_queue_instead_of_failing: many_clients_queue(400).await,
     distant_sole_server_serves_reads_and_writes: rotate(&[Kind::Postgres, Kind::Mysql], distant_sole_server),
     distant_mirror_stays_in_sync_until_a_setting_takes_it_out: distant_mirror().await,
