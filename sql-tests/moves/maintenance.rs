@@ -99,6 +99,31 @@ async fn statements_run_on_the_servers() {
     assert_eq!(answer(&client, states).await, "in_sync t in_sync t");
 }
 
+/// The table is locked in both databases, so a statement waits wherever it has begun.
+async fn one_server_at_a_time() {
+    let shop = Shop::start().await;
+    let client = shop.proxy.client().await;
+    let source = connect(&shop.servers[0]).await;
+    let mirror = connect(&shop.servers[1]).await;
+    let watcher = connect(&shop.servers[0]).await;
+    let waiting = "SELECT datname FROM pg_stat_activity
+        WHERE application_name = 'pyql maintenance' AND wait_event = 'relation' ORDER BY 1";
+    for sql in ["VACUUM big", "ANALYZE big", "REINDEX TABLE big"] {
+        for holder in [&source, &mirror] {
+            run(holder, "BEGIN; LOCK big IN SHARE UPDATE EXCLUSIVE MODE").await;
+        }
+        let unlock = async {
+            for (holder, database) in [(&mirror, "copy"), (&source, "shop")] {
+                becomes(&watcher, waiting, database).await;
+                // The new connection gives a statement on the other server time to arrive.
+                assert_eq!(directly(&shop.servers[0], waiting).await, database, "{sql}");
+                run(holder, "COMMIT").await;
+            }
+        };
+        tokio::join!(run(&client, sql), unlock);
+    }
+}
+
 async fn cancelled_statement() {
     let shop = Shop::start().await;
     let client = shop.proxy.client().await;
@@ -269,6 +294,7 @@ async fn timeouts() {
 tests! {
     #![ignore = "run by ./test"]
     vacuum_analyze_and_reindex_run_on_the_servers: statements_run_on_the_servers().await,
+    maintenance_runs_on_one_server_at_a_time_and_on_the_source_last: one_server_at_a_time().await,
     cancelled_vacuum_stops_in_the_server: cancelled_statement().await,
     sizes_dead_rows_and_ages_are_the_servers: figures().await,
     figures_of_other_engines_are_null: unknown_figures().await,
