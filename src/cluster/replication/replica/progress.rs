@@ -173,3 +173,70 @@ impl Repair<'_> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the phase and the pace after ten seconds. `rows` has the rows that are done and all rows.
+    /// `behind` has the entries to replay, at first and now.
+    fn after_ten_seconds(
+        phase: RepairPhase,
+        rows: (u64, u64),
+        behind: (u64, u64),
+    ) -> (RepairPhase, RepairPace) {
+        let copied = Arc::new(CopyProgress::default());
+        copied.set(rows.0, rows.1);
+        let began = Instant::current();
+        let progress = RepairProgress {
+            phase,
+            began,
+            behind: behind.1,
+            behind_at_first: behind.0,
+            copied: Some(copied),
+        };
+        let pace = progress.pace(began + Duration::from_secs(10));
+        (progress.phase(), pace)
+    }
+
+    #[test]
+    fn time_left_of_a_copy_follows_its_mean_rate() {
+        for (done, all, of_rows, rate, seconds_left) in [
+            (200, 1000, 1000, 20.0, Some(40.0)),
+            (0, 1000, 1000, 0.0, None),
+            // The total is unknown.
+            (200, 0, 0, 20.0, None),
+            // A table has grown since it was counted.
+            (1200, 1000, 1200, 120.0, Some(0.0)),
+        ] {
+            let (_, pace) = after_ten_seconds(RepairPhase::Copying, (done, all), (0, 0));
+            let expected = RepairPace {
+                rows: Some(done),
+                of_rows: Some(of_rows),
+                rows_per_second: Some(rate),
+                seconds_left,
+            };
+            assert_eq!(pace, expected);
+        }
+    }
+
+    #[test]
+    fn building_indexes_has_no_time_left() {
+        let (phase, pace) = after_ten_seconds(RepairPhase::Loading, (500, 1000), (0, 0));
+        assert_eq!(phase, RepairPhase::Loading);
+        assert_eq!(pace.seconds_left, Some(10.0));
+
+        let (phase, pace) = after_ten_seconds(RepairPhase::Loading, (1000, 1000), (0, 0));
+        assert_eq!(phase, RepairPhase::Finishing);
+        assert_eq!((pace.rows_per_second, pace.seconds_left), (None, None));
+    }
+
+    #[test]
+    fn time_left_of_a_replay_follows_the_backlog() {
+        for (behind, seconds_left) in [(75, Some(30.0)), (100, None), (150, None)] {
+            let (_, pace) = after_ten_seconds(RepairPhase::CatchingUp, (1000, 1000), (100, behind));
+            assert_eq!(pace.seconds_left, seconds_left, "{behind}");
+            assert_eq!(pace.rows_per_second, None);
+        }
+    }
+}
