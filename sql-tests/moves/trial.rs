@@ -152,8 +152,36 @@ async fn shared_trigger_functions() {
     assert_eq!(answer(&proxy.client().await, writes).await, "2 a 3 x");
 }
 
+/// The functions of these triggers are in an extension, in a library, and in the server itself.
+const COMPILED_TRIGGERS: &str = "CREATE EXTENSION tcn;
+    CREATE FUNCTION in_c() RETURNS trigger LANGUAGE c AS '$libdir/tcn', 'triggered_change_notification';
+    CREATE FUNCTION built_in() RETURNS trigger LANGUAGE internal AS 'suppress_redundant_updates_trigger';
+    CREATE TRIGGER of_extension AFTER INSERT ON items FOR EACH ROW EXECUTE FUNCTION triggered_change_notification();
+    CREATE TRIGGER of_library AFTER INSERT ON items FOR EACH ROW EXECUTE FUNCTION in_c();
+    CREATE TRIGGER of_server BEFORE UPDATE ON items FOR EACH ROW EXECUTE FUNCTION built_in()";
+
+async fn triggers_in_other_languages() {
+    let mut server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let admin = superuser(server.postgres()).replace("/postgres", "/shop");
+    directly(&admin, COMPILED_TRIGGERS).await;
+    let (status, printed) = check(&[&format!("--db={source}"), "--json"]);
+    assert_eq!(status, Some(1), "{printed}");
+    let report: Value = serde_json::from_str(&printed).unwrap_or_else(|_| panic!("{printed}"));
+    let findings = report["needs_consent"].as_array().expect("it is a list");
+    for trigger in ["of_extension", "of_library", "of_server"] {
+        let start = format!("trigger {trigger} of table items is not carried");
+        let is_named = findings.iter().any(|finding| {
+            let text = finding["text"].as_str().unwrap_or_default();
+            finding["name"] == "source-rules" && text.starts_with(&start)
+        });
+        assert!(is_named, "{trigger}: {printed}");
+    }
+}
+
 tests! {
     #![ignore = "run by ./test"]
+    check_names_each_trigger_in_another_language: triggers_in_other_languages().await,
     trigger_with_branches_for_other_tables_is_carried: shared_trigger_functions().await,
     check_predicts_the_plans_for_postgresql: statements_of_a_file(Kind::Postgres).await,
     check_predicts_the_plans_for_mysql: statements_of_a_file(Kind::Mysql).await,
