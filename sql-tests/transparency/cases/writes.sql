@@ -54,6 +54,26 @@ delete from log where t = '09:05';
 delete from log;
 -- direct: select count(*) from log
 
+-- keyless-ranges [maria mysql lite] rows without a key are found by ranges, with their duplicates and NULLs
+-- before maria mysql: create table sample (n int, f float, d double, price decimal(9, 2), made datetime(6) not null, note varchar(9), seen int); create index sample_n on sample (n);
+-- before lite: create table sample (n int, f real, d real, price decimal(9, 2), made datetime not null, note varchar(9), seen int); create index sample_n on sample (n);
+-- before: insert into sample values (1, -0.1, -1, 0.10, '2023-01-01 10:00:00.000000', 'a', 0), (1, -0.1, -1, 0.10, '2023-01-01 10:00:00.000000', 'a', 0), (2, null, null, null, '2023-01-02 00:00:00.000000', null, 0), (3, -1, -1, 1, '2023-01-03 00:00:00.000000', 'b', 0), (null, null, 0.3, 0, '2023-01-04 00:00:00.000000', '', 0), (null, -1, 1.5, null, '2023-01-05 00:00:00.000000', 'c', 0), (null, -1, 1.6, null, '2023-01-05 00:00:00.000000', 'c', 0), (20, -1, -1, 2.50, '2023-01-06 00:00:00.000000', null, 0), (20, -1, -1, 2.50, '2023-01-06 00:00:00.000000', null, 0), (21, null, -1, 3, '2023-01-07 00:00:00.000000', 'd', 0), (22, null, -1, 3.01, '2023-01-07 00:00:00.000000', 'd', 0), (30, -1, null, -1, '2024-02-29 23:59:59.999999', 'e', 0), (31, -1, null, -1, '2024-03-01 00:00:00.000000', 'e', 0), (40, 3.1, -1e10, null, '2023-01-08 00:00:00.000000', 'f', 0), (41, 3.3, -1, null, '2023-01-08 00:00:00.000000', 'f', 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0);
+-- reference: create table sample (n int, f float4, d float8, price decimal(9, 2), made timestamp not null, note varchar(9), seen int); create index sample_n on sample (n);
+-- reference: insert into sample values (1, -0.1, -1, 0.10, '2023-01-01 10:00:00.000000', 'a', 0), (1, -0.1, -1, 0.10, '2023-01-01 10:00:00.000000', 'a', 0), (2, null, null, null, '2023-01-02 00:00:00.000000', null, 0), (3, -1, -1, 1, '2023-01-03 00:00:00.000000', 'b', 0), (null, null, 0.3, 0, '2023-01-04 00:00:00.000000', '', 0), (null, -1, 1.5, null, '2023-01-05 00:00:00.000000', 'c', 0), (null, -1, 1.6, null, '2023-01-05 00:00:00.000000', 'c', 0), (20, -1, -1, 2.50, '2023-01-06 00:00:00.000000', null, 0), (20, -1, -1, 2.50, '2023-01-06 00:00:00.000000', null, 0), (21, null, -1, 3, '2023-01-07 00:00:00.000000', 'd', 0), (22, null, -1, 3.01, '2023-01-07 00:00:00.000000', 'd', 0), (30, -1, null, -1, '2024-02-29 23:59:59.999999', 'e', 0), (31, -1, null, -1, '2024-03-01 00:00:00.000000', 'e', 0), (40, 3.1, -1e10, null, '2023-01-08 00:00:00.000000', 'f', 0), (41, 3.3, -1, null, '2023-01-08 00:00:00.000000', 'f', 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0), (7, -0.7, -0.7, 0.70, '2023-01-09 10:00:00.123456', null, 0);
+-- Each range has other rows, because the proxy keeps the rows that it has fetched until a restart.
+update sample set seen = 1 where n between 1 and 2 returning *;
+delete from sample where n between 100 and 200;
+begin; declare c cursor for select * from sample where n between 6 and 8; fetch c; update sample set seen = 2 where current of c; fetch c; delete from sample where current of c; commit;
+update sample set seen = 3 where d between 0.3 and 1.5 returning *;
+delete from sample where price between 2.5 and 3 returning *;
+update sample set seen = 4 where f between '3.05' and '3.2' returning *;
+update sample set seen = 5 where made >= '2024-02-29 23:59:59.999999' and made < '2024-03-01' returning *;
+insert into sample values (8, 0.1, 1e-300, 2, '2024-06-01', 'new', 0), (8, 0.1, 1e-300, 2, '2024-06-01', 'new', 0), (9, null, 5, 1.005, '2024-06-01 10:00:00.5', null, 0);
+-- restart:
+update sample set seen = seen + 10 where n > 0 and n < 10 returning *;
+select * from sample where n between 2 and 30;
+select * from sample where price between 0.1 and 2 and made < '2024-06-01 10:00:00.5';
+
 -- time-key [lite lite+pg] a key is spelled otherwise than pyql would print it
 -- before: create table slot (room int, at time, n int, primary key (room, at)); insert into slot values (1, '10:00:00.000000', 0);
 -- before: create table mixed (at time, room int, n int, primary key (at, room)) without rowid; insert into mixed values ('10:00', 5, 0), ('10:00:00', 1, 0), ('9:05', 1, 0), ('11:00:00.5', 1, 0);
