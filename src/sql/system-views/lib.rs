@@ -367,7 +367,7 @@ pub struct ReplicaView {
     pub rows_total: Option<u64>,
     /// The speed of the copy.
     pub rows_per_second: Option<f64>,
-    /// The estimated time until the copy is complete.
+    /// The estimated time until the current phase is complete.
     pub seconds_left: Option<f64>,
     /// Why the replica is not in sync.
     pub reason: Option<String>,
