@@ -108,8 +108,15 @@ impl Log {
                 "the only node did not become the leader",
             ));
         }
-        self.confirm_election().await?;
-        self.prove_leadership().await.map(|_| ())
+        // The watcher of the group may campaign too, and no proof succeeds during a campaign.
+        let deadline = self.runtime.now() + FIRST_LEAD_LIMIT;
+        loop {
+            self.confirm_election().await?;
+            let proven = self.prove_leadership().await;
+            if proven.is_ok() || self.runtime.now() >= deadline {
+                return proven.map(drop);
+            }
+        }
     }
 
     /// Starts the task that publishes who leads, and the failure of openraft.

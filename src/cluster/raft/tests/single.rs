@@ -1,6 +1,7 @@
 //! A single node on the real runtime.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::TryRecvError;
 
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkRef;
@@ -66,6 +67,26 @@ fn a_single_node_leads_and_restores_its_state() {
         let wrong = Logs::open(other, runtime).await.err();
         let message = wrong.expect("the log belongs to another node").to_string();
         assert!(message.contains("belongs to node 1"), "{message}");
+    });
+}
+
+#[test]
+fn a_second_campaign_does_not_fail_the_start() {
+    run(async |path, runtime| {
+        let (logs, _) = open(&path, &runtime).await;
+        let election = logs.system.election.clone();
+        let (running, stop) = std::sync::mpsc::channel::<()>();
+        let campaigns = std::thread::spawn(move || {
+            while stop.try_recv() == Err(TryRecvError::Empty) {
+                drop(election.begin_voting(None, true));
+            }
+        });
+        for _ in 0..30 {
+            logs.system.lead_alone().await.expect("it leads");
+        }
+        drop(running);
+        campaigns.join().expect("it does not panic");
+        logs.shutdown().await;
     });
 }
 
