@@ -33,7 +33,10 @@ const XOR: u8 = 7;
 const NOT: u8 = 15;
 const EQUALITY: u8 = 18;
 /// `<` and the like in SQLite; IN, BETWEEN and LIKE in MySQL.
-const ABOVE_EQUALITY: u8 = 20;
+const ABOVE_EQUALITY: u8 = 19;
+/// NOT IN, NOT BETWEEN and NOT LIKE. MariaDB reads `a LIKE b NOT IN (c)` as `a LIKE (b NOT IN (c))`,
+/// and MySQL rejects it.
+const NEGATED_PREDICATE: u8 = 20;
 const CONCATENATION: u8 = 45;
 const SIGN: u8 = 48;
 
@@ -302,14 +305,16 @@ impl Rules for Grammar {
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_token_ref().token;
-        let operator = &parser
-            .peek_nth_token_ref(usize::from(is_word(next, "not")))
-            .token;
-        let is_range = is_word(operator, "in") || is_word(operator, "between");
+        let is_negated = is_word(next, "not");
+        let operator = &parser.peek_nth_token_ref(usize::from(is_negated)).token;
+        let is_predicate = ["in", "between", "like"]
+            .iter()
+            .any(|word| is_word(operator, word));
         Some(Ok(match next {
             Token::StringConcat => CONCATENATION,
             Token::Lt | Token::LtEq | Token::Gt | Token::GtEq if !self.is_mysql => ABOVE_EQUALITY,
-            _ if self.is_mysql && is_range => ABOVE_EQUALITY,
+            _ if self.is_mysql && is_predicate && is_negated => NEGATED_PREDICATE,
+            _ if self.is_mysql && is_predicate => ABOVE_EQUALITY,
             _ if !self.is_mysql && is_word(next, "isnull") => EQUALITY,
             _ => return None,
         }))

@@ -81,6 +81,23 @@ fn conditions_keep_their_meaning() {
 }
 
 #[test]
+fn negated_predicate_binds_tighter_than_like_in_mariadb() {
+    for (sql, grouped) in [
+        ("t LIKE n NOT IN (1, 2)", "t LIKE (n NOT IN (1, 2))"),
+        ("t LIKE t NOT LIKE 'a'", "t LIKE (t NOT LIKE 'a')"),
+        (
+            "t LIKE n NOT BETWEEN 1 AND 2",
+            "t LIKE (n NOT BETWEEN 1 AND 2)",
+        ),
+        ("t NOT LIKE t IN (1, 2)", "(t NOT LIKE t) IN (1, 2)"),
+        ("n + 1 NOT IN (1, 2)", "(n + 1) NOT IN (1, 2)"),
+    ] {
+        let expected = condition(grouped, Mysql, &table()).expect(grouped);
+        assert_eq!(condition(sql, Mysql, &table()), Some(expected), "{sql}");
+    }
+}
+
+#[test]
 fn other_meanings_and_large_expressions_are_refused() {
     let thread = std::thread::Builder::new().stack_size(pyql_base::runtime::STACK_BYTES);
     thread.spawn(check_refusals).unwrap().join().unwrap();
