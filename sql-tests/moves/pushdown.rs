@@ -92,7 +92,7 @@ const PUSHED: &[&str] = &[
 
 /// Queries that have the same answer, whether they are pushed down or not.
 const OTHERS: &[&str] = &[
-    "SELECT id FROM people WHERE odd > '1.7' ORDER BY odd",
+    "SELECT id FROM people WHERE odd > '1.7' ORDER BY id",
     "SELECT id FROM people WHERE nick = 'ANN'",
     "SELECT id, nick FROM people WHERE nick LIKE '%O%' ORDER BY nick DESC",
     "SELECT id FROM people ORDER BY mood, id",
@@ -183,8 +183,11 @@ async fn indexes_are_used(moved: &Move, source: &Client) -> Vec<String> {
             wrong.push(format!("{from}: {lines:?} has the plan {plan:?}"));
         }
     }
-    let unknown_type = ("SELECT id FROM people WHERE odd = '2'", "0A000");
-    check(source, &[unknown_type], &mut wrong).await;
+    let not_approved = [
+        ("SELECT id FROM people WHERE odd = '2'", "42501"),
+        ("SELECT id FROM people ORDER BY odd", "42501"),
+    ];
+    check(source, &not_approved, &mut wrong).await;
     wrong
 }
 
