@@ -7,6 +7,8 @@ use icu_casemap::CaseMapper;
 use icu_collator::CollatorBorrowed;
 use unicode_normalization::char::decompose_canonical;
 
+use crate::unicode;
+
 /// The subtags that mark such a locale.
 const MARK: &str = "-x-mysql";
 
@@ -200,7 +202,7 @@ fn without_accents(letter: char) -> char {
         Some(_) => has_accents = true,
     });
     match first {
-        Some(first) if has_accents && letter.is_alphabetic() => first,
+        Some(first) if has_accents && unicode::is_alphabetic(letter) => first,
         _ => letter,
     }
 }
