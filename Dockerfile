@@ -1,12 +1,12 @@
 # The program `pyql`, for nodes and for `pyql agent`. docker-compose.yml uses it.
 
 # The manifests of the workspace, with empty crates.
-FROM rust:1.95-slim-bookworm AS manifests
+FROM rust:1.100-slim-bookworm AS manifests
 COPY src /src
 RUN find /src -type f ! -name Cargo.toml -delete && find /src -type d -empty -delete \
     && for crate in /src /src/*/*/; do touch "$crate/lib.rs"; done && echo 'fn main() {}' > /src/main.rs
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 # The profile `release` builds in about half the time, and gives a slower binary.
 ARG PROFILE=dist
 WORKDIR /pyql

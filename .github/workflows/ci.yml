@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-latest
     # The tests install Debian's packages, and make network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     timeout-minutes: 90
     steps:

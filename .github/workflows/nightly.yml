@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-latest
     # The tests install Debian's packages, and make network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
       # Some tests start containers, whose engine needs a file system of its own.
       volumes:
@@ -48,7 +48,7 @@ jobs:
 
   fuzz:
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     strategy:
       fail-fast: false
       matrix:

@@ -26,7 +26,7 @@ jobs:
           docker cp "$(docker create pyql):/usr/local/bin/pyql" pyql
           tar -czf "dist/$name.tar.gz" pyql LICENSE README.md CHANGELOG.md
       - name: Build the Debian package
-        run: docker run --rm --volume "$PWD:/pyql" --workdir /pyql rust:1.95-bookworm packaging/deb /pyql/pyql /pyql/dist
+        run: docker run --rm --volume "$PWD:/pyql" --workdir /pyql rust:1.100-bookworm packaging/deb /pyql/pyql /pyql/dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

@@ -11,7 +11,7 @@ use pyql_catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View}
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, UserId};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{BANK, Tool, databases, dumped};
 use crate::harness::query::run;

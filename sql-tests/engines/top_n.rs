@@ -5,7 +5,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::harness::query::{answer, becomes, check, run, values};
@@ -238,7 +238,7 @@ impl Twins {
     /// Runs a random query before and after a change of the rows that it returns.
     async fn query_and_change(&mut self, random: &mut StdRng) {
         let count = random.random_range(0..3);
-        let mut columns: Vec<&str> = COLUMNS.choose_multiple(random, count).copied().collect();
+        let mut columns: Vec<&str> = COLUMNS.sample(random, count).copied().collect();
         columns.push("id");
         let mut choose = |all: &[&'static str]| *all.choose(random).expect("there are some");
         let keys = columns

@@ -194,7 +194,7 @@ impl Proxy {
             }
             let lose = || {
                 self.losses
-                    .fetch_update(SeqCst, SeqCst, |losses| losses.checked_sub(1))
+                    .try_update(SeqCst, SeqCst, |losses| losses.checked_sub(1))
             };
             if std::mem::take(&mut has_rows) && lose().is_ok() {
                 return Ok(());

@@ -293,8 +293,7 @@ fn logged_panic_fails_the_test() {
 /// The settings of an HTTP client. reqwest needs a provider for TLS, even if it is not
 /// used.
 pub(crate) fn http_builder() -> reqwest::ClientBuilder {
-    // This fails if another test of this process has installed it.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pyql_base::tls::install_provider();
     // Reading the root certificates takes longer than most requests.
     reqwest::Client::builder().tls_certs_only([])
 }

@@ -2,7 +2,7 @@
 //! as a query would.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::harness::query::{answer, becomes, run};

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::{Client, Error};
 
 use crate::harness::replicas;
@@ -416,14 +416,11 @@ async fn read_model(client: &Client, number: i64) -> Model {
     for row in rows.expect("p0 is readable") {
         model.rows.insert(row.get(0), (row.get(1), row.get(2)));
     }
-    for level in 0..3 {
-        let rows = format!(
-            "SELECT id, p FROM p{} WHERE id >= $1 AND id < $2",
-            level + 1
-        );
+    for (level, children) in (1..).zip(&mut model.children) {
+        let rows = format!("SELECT id, p FROM p{level} WHERE id >= $1 AND id < $2");
         let rows = client.query(&rows, &[&from, &to]).await;
         for row in rows.expect("children are readable") {
-            model.children[level].insert(row.get(0), row.get(1));
+            children.insert(row.get(0), row.get(1));
         }
     }
     model

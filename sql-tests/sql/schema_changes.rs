@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::harness::replicas::{self, Told};

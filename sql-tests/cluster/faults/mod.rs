@@ -105,7 +105,7 @@ fn all_nodes_serve_while_the_link_between_two_leaders_is_cut() {
 #[test]
 #[ignore = "run by ./test"]
 fn cluster_survives_random_fault() {
-    for fault in FAULTS.choose_multiple(&mut StdRng::seed_from_u64(crate::seed()), SELECTED) {
+    for fault in FAULTS.sample(&mut StdRng::seed_from_u64(crate::seed()), SELECTED) {
         run(*fault, Members::Stay, 1);
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::try_join_all;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::connection::{CLOSED, DATABASE, ask, column, connect, require, until};

@@ -9,7 +9,7 @@ use pyql_backup::format::{BackupPart, Header, PartKind};
 use pyql_base::runtime::STACK_BYTES;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::harness::query::run;
 use crate::harness::sandbox::Sandbox;

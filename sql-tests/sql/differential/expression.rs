@@ -1,7 +1,7 @@
 //! Generates random expressions of a given type.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::forms::{self, Form, Segment, Ty};
 use super::query::Relation;

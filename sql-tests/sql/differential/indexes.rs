@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of consecutive seeds whose cases have the same indexes.
 pub(super) const SEEDS: u64 = 250;

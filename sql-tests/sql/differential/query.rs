@@ -1,6 +1,6 @@
 //! Generates random queries with columns of given types.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::expression::{Column, Generator, Scope};
 use super::forms::{self, Ty};

@@ -1,6 +1,6 @@
 //! Generates random FROM clauses.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::expression::{Column, Generator, Scope};
 use super::forms::{self, Ty};

@@ -1,6 +1,6 @@
 //! Generates random writes and transactions.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::answer::Protocol;
 use super::expression::{Column, Generator, Scope};

@@ -161,7 +161,7 @@ impl DiskSpace {
         let enough = |left: i64| (left >= cost).then(|| left - cost);
         let taken = self
             .left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, enough);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, enough);
         taken.map(drop).map_err(|_| self.disk_full())
     }
 

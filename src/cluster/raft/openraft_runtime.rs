@@ -1,6 +1,5 @@
 //! Implements openraft's runtime on top of [`Runtime`], which the simulation replaces.
 
-use std::convert::Infallible;
 use std::future::{Future, Ready, ready};
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
@@ -138,17 +137,17 @@ impl Sub for RaftInstant {
 pub(super) struct ShortestTimeout;
 
 impl rand_core::TryRng for ShortestTimeout {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(0)
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(0)
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         bytes.fill(0);
         Ok(())
     }

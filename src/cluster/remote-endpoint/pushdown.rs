@@ -4,7 +4,6 @@
 //! raise only the errors that a query can have.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -352,7 +351,7 @@ fn note_answer(all: &mut HashMap<u64, Refusal>, hash: u64, answer: &QueryAnswer,
 }
 
 /// Keeps telling the agent that a query is wanted.
-async fn keep(calls: &ReplicaClient, id: QueryId) -> Infallible {
+async fn keep(calls: &ReplicaClient, id: QueryId) -> ! {
     loop {
         calls.runtime.sleep(KEEP_EVERY).await;
         let keep = EndpointRequest::Query(id, QueryStep::Keep);

@@ -6,7 +6,6 @@
 //! outcome.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -120,7 +119,7 @@ async fn withdraw_behind_lock(
     cluster: &DataCluster,
     deadline: Option<Instant>,
     withdrawal: &CancellationToken,
-) -> Infallible {
+) -> ! {
     if let Some(deadline) = deadline {
         cluster.runtime.sleep_until(deadline).await;
         while !cluster.replicas.foreign_locks().stops_the_log() {

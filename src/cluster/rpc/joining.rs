@@ -357,8 +357,7 @@ pub fn tls_client(
 
 /// The settings of all clients: no redirects and no proxies.
 pub fn builder(connect_max: Duration) -> reqwest::ClientBuilder {
-    // This fails if another part of the process has chosen a provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pyql_base::tls::install_provider();
     reqwest::Client::builder()
         .connect_timeout(connect_max)
         .redirect(reqwest::redirect::Policy::none())

@@ -7,10 +7,11 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use pyql_base::tls;
 use pyql_catalog::KnownNode;
 use pyql_types::id::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
@@ -22,7 +23,7 @@ pub(super) type KnownNodes = RwLock<BTreeMap<NodeId, KnownNode>>;
 pub(super) const NAME: &str = "node.pyql";
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(tls::provider())
 }
 
 pub(super) fn server_name() -> io::Result<ServerName<'static>> {
@@ -44,12 +45,12 @@ pub(super) trait Trust: Debug + Send + Sync {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = tls::provider().signature_verification_algorithms;
         verify_tls13_signature(message, certificate, signature, &algorithms)
     }
 
     fn schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = tls::provider().signature_verification_algorithms;
         algorithms.supported_schemes()
     }
 }

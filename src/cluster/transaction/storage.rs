@@ -205,7 +205,7 @@ impl Storage {
         }
         let beyond_free = bytes.saturating_sub(state.free_bytes());
         let subtract = |left: u64| left.checked_sub(beyond_free);
-        let taken = (allowance.left).fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let taken = (allowance.left).try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         taken.map_err(|_| allowance.exceeded())?;
         state.unmeasured += bytes;
         Ok(())

@@ -181,7 +181,8 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<VerifiedToken, TokenEr
     validation.validate_exp = false;
     validation.validate_aud = false;
     signature::install();
-    let data = jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation)
+    let data = DecodingKey::from_secret(key)
+        .and_then(|key| jsonwebtoken::decode::<Claims>(token, &key, &validation))
         .map_err(|_| TokenError::Invalid)?;
     let id = Uuid::parse_str(&data.claims.id).map_err(|_| TokenError::Invalid)?;
     let purpose = match &data.claims.expiration {
@@ -210,7 +211,7 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<VerifiedToken, TokenEr
 fn encode(key: &[u8], claims: &Claims) -> Option<String> {
     let header = Header::new(Algorithm::HS256);
     signature::install();
-    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(key)).ok()
+    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(key).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -307,7 +308,7 @@ mod tests {
         ];
         signature::install();
         for (claims, expected) in cases {
-            let key = EncodingKey::from_secret(KEY);
+            let key = EncodingKey::from_secret(KEY).unwrap();
             let token = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key);
             let checked = check(KEY, &token.unwrap(), NOW).map(|_| ());
             assert_eq!(checked, expected, "{claims}");

@@ -148,7 +148,7 @@ impl VisitMut for NameElided {
     }
 
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let syn::ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| parse_quote!('_));
         }
         visit_mut::visit_receiver_mut(self, receiver);
@@ -160,7 +160,7 @@ impl VisitMut for NameElided {
     }
 
     // The lifetimes in `fn(&T)` and `Fn(&T)` belong to those functions.
-    fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+    fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
 
     fn visit_parenthesized_generic_arguments_mut(
         &mut self,

@@ -68,10 +68,8 @@ impl Hstore {
         let message = match array.dimensions[..] {
             [(length, _)] if length % 2 == 1 => "array must have even number of elements",
             [] | [_] | [_, (2, _)] => {
-                let pairs = array
-                    .values
-                    .chunks_exact(2)
-                    .map(|chunk| pair(&chunk[0], &chunk[1]));
+                let (pairs, _) = array.values.as_chunks();
+                let pairs = pairs.iter().map(|[key, value]| pair(key, value));
                 return Hstore::new(pairs.collect::<Result<_>>()?);
             }
             [_, _] => "array must have two columns",

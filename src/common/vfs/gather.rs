@@ -1,6 +1,6 @@
 //! A VFS that buffers what a writer appends to its write-ahead log.
 //!
-//! SQLite writes each frame of its log with two calls. This VFS keeps appended
+//! SQLite writes each frame of its log with two calls, the page first. This VFS keeps appended
 //! frames in memory until SQLite syncs the log, which it does before it reports
 //! a commit, and then writes them together. The sync of a commit writes the
 //! data without fsync: commits survive the end of the process, but a power loss
@@ -21,6 +21,7 @@ use std::ffi::{CStr, c_int};
 
 use rusqlite::ffi::{self, sqlite3_int64};
 
+use super::checksum::FRAME_HEADER_BYTES;
 pub use super::register;
 use super::vfs::{Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
@@ -30,7 +31,7 @@ pub const NAME: &CStr = c"pyql-gather";
 /// The settings that a connection with this VFS needs. Its `locking_mode` must stay NORMAL.
 pub const PRAGMAS: &str = "PRAGMA synchronous = FULL; PRAGMA checkpoint_fullfsync = ON;";
 
-/// The maximum number of buffered bytes. Larger writes are not buffered.
+/// The maximum number of buffered bytes. A page has at most 64 KiB.
 const GATHERED_MAX: usize = 1 << 20;
 
 /// The number of bytes that are written with one call. SQLite itself does not
@@ -52,6 +53,9 @@ pub(super) struct WalBuffer {
     is_database: bool,
     start: sqlite3_int64,
     bytes: Vec<u8>,
+    /// The position in `bytes` of the room for the header of the last page. If SQLite only replaces
+    /// the page of a frame, no header follows, and the header in the file must stay.
+    gap: Option<usize>,
     /// The size of the file when it was last measured. After a `stat`, Linux records
     /// the exact time of the next write, and a sync then has one more block to write.
     known_size: sqlite3_int64,
@@ -63,25 +67,47 @@ impl WalBuffer {
     }
 
     fn continues(&self, offset: sqlite3_int64, length: usize) -> bool {
-        offset == self.end() && self.bytes.len() + length <= GATHERED_MAX
+        self.gap.is_none() && offset == self.end() && self.bytes.len() + length <= GATHERED_MAX
+    }
+
+    /// Stores the header of the last page. Returns `false` for any other bytes.
+    fn fills_gap(&mut self, bytes: &[u8], offset: sqlite3_int64) -> bool {
+        let fits = |gap: &mut usize| {
+            bytes.len() == FRAME_HEADER_BYTES && offset == self.start + *gap as sqlite3_int64
+        };
+        let Some(gap) = self.gap.take_if(fits) else {
+            return false;
+        };
+        self.bytes[gap..][..FRAME_HEADER_BYTES].copy_from_slice(bytes);
+        true
     }
 
     /// Writes the buffered bytes. If that fails they stay buffered.
     fn flush_or_keep(&mut self, below: UnderlyingFile<'_>) -> Io {
-        let offsets = (self.start..).step_by(CALL_MAX);
-        for (chunk, offset) in self.bytes.chunks(CALL_MAX).zip(offsets) {
-            below.write(chunk, offset)?;
+        let length = self.bytes.len();
+        let gap = self
+            .gap
+            .map_or(length..length, |gap| gap..gap + FRAME_HEADER_BYTES);
+        for part in [0..gap.start, gap.end..length] {
+            let offsets = (self.start + part.start as sqlite3_int64..).step_by(CALL_MAX);
+            for (chunk, offset) in self.bytes[part].chunks(CALL_MAX).zip(offsets) {
+                below.write(chunk, offset)?;
+            }
         }
         self.start = self.end();
-        self.bytes.clear();
+        self.clear();
         Ok(())
+    }
+
+    fn clear(&mut self) {
+        self.bytes.clear();
+        self.gap = None;
     }
 
     /// Writes the buffered bytes. If that fails they are discarded, so the error must end the
     /// transaction.
     fn flush(&mut self, below: UnderlyingFile<'_>) -> Io {
-        self.flush_or_keep(below)
-            .inspect_err(|_| self.bytes.clear())
+        self.flush_or_keep(below).inspect_err(|_| self.clear())
     }
 
     /// Fills the file with zeros after the bytes that were just written. This
@@ -144,13 +170,18 @@ impl FileLayer for WalBuffer {
             // The log begins again, and another connection may have truncated it.
             self.known_size = 0;
         }
-        if !self.continues(offset, bytes.len()) {
+        if self.fills_gap(bytes, offset) {
+            return Ok(());
+        }
+        let is_page = offset > 0 && bytes.len() > FRAME_HEADER_BYTES;
+        let room = if is_page { FRAME_HEADER_BYTES } else { 0 };
+        let start = offset - room as sqlite3_int64;
+        if !self.continues(start, room + bytes.len()) {
             self.flush(below)?;
-            self.start = offset;
+            self.start = start;
         }
-        if bytes.len() > GATHERED_MAX {
-            return below.write(bytes, offset);
-        }
+        self.gap = is_page.then_some(self.bytes.len());
+        self.bytes.resize(self.bytes.len() + room, 0);
         self.bytes.extend_from_slice(bytes);
         Ok(())
     }
@@ -244,6 +275,24 @@ mod tests {
         assert_eq!(check, "ok");
         drop(one);
         assert_eq!(count(&other), 10_000);
+    }
+
+    #[test]
+    fn commit_of_several_pages_is_one_write() {
+        let directory = tempfile::tempdir().expect("temporary directories can be made");
+        let path = directory.path().join("a.db");
+        let one = writer(&path);
+        one.execute_batch("CREATE TABLE t (b)").expect("a table");
+        let _second_write = faults::arm(Fault {
+            path: path.to_string_lossy().into_owned(),
+            operation: Operation::Write,
+            after: 1,
+            code: ffi::SQLITE_FULL,
+            manner: FailureMode::Lasting,
+        });
+        let insert = || one.execute_batch("INSERT INTO t VALUES (randomblob(30000))");
+        insert().expect("one write is enough");
+        insert().expect_err("the second write fails");
     }
 
     #[test]

@@ -130,6 +130,10 @@ impl sqlparser::dialect::Dialect for Rules {
         character == '`' || self.dialect == Dialect::Sqlite && matches!(character, '"' | '[')
     }
 
+    fn supports_hash_comment(&self) -> bool {
+        self.dialect == Dialect::Mysql
+    }
+
     fn supports_numeric_prefix(&self) -> bool {
         true
     }

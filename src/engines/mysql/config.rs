@@ -169,8 +169,7 @@ impl Config {
     }
 
     async fn connect_with_tls(&self) -> mysql_async::Result<Conn> {
-        // The driver needs a default. This fails if another part of the process has chosen one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        pyql_base::tls::install_provider();
         let mut tls = match self.tls.verification.roots() {
             None => SslOpts::default().with_danger_accept_invalid_certs(true),
             Some(roots) => {

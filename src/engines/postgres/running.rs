@@ -1,6 +1,5 @@
 //! Runs translated queries, and tells the errors of a statement from those of the server.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -230,7 +229,7 @@ async fn exchange(
     let mut position = pin!(maybe_done(try_join(after, client.query(check, &[]))));
     let send_check = async {
         position.as_mut().await;
-        pending::<Infallible>().await
+        pending::<!>().await
     };
     // The statements are sent in the order in which they are first polled.
     let first = tokio::select! {

@@ -111,7 +111,10 @@ pub(super) fn storage_error(error: rusqlite::Error) -> StorageError {
             StorageError::locked(refusal(SqlState::LOCK_NOT_AVAILABLE))
         }
         Some(ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch) => {
-            let state = match error.sqlite_error().map(|failure| failure.extended_code) {
+            let state = match error
+                .sqlite_error()
+                .map(|failure| failure.extended_code.get())
+            {
                 Some(ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => {
                     SqlState::UNIQUE_VIOLATION
                 }

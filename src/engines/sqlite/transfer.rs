@@ -293,7 +293,7 @@ impl TransferSource {
     ) -> Result<Vec<Row>, StorageError> {
         let mut statement = self.connection.prepare_cached(sql)?;
         let after = after.into_iter().flatten().map(values::encode);
-        let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
+        let limit = values::Encoded::integer(i64::MAX);
         let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
         let mut read = Vec::new();
         let mut bytes = 0;

@@ -235,7 +235,8 @@ pub(crate) fn table(name: &str, alias: Option<ast::TableAlias>) -> ast::TableFac
         partitions: Vec::new(),
         json_path: None,
         sample: None,
-        index_hints: Vec::new(),
+        index_directives: Vec::new(),
+        inheritance: None,
     }
 }
 

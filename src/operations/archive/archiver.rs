@@ -1,6 +1,5 @@
 //! What the archiving of all groups on a node shares.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,7 +132,7 @@ impl Archiver {
         subject: impl Fn() -> String,
         step: impl FnMut() -> F,
     ) -> T {
-        let never = |_: Error| None::<Infallible>;
+        let never = |_: Error| None::<!>;
         let Ok(result) = self.retry_or(job, subject, step, never).await;
         result
     }

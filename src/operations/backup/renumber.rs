@@ -4,7 +4,6 @@
 //! Types, routines and namespaces keep theirs, which drivers remember.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -80,8 +79,7 @@ impl Renumbering {
             CommentTarget::Column(id, column) => CommentTarget::Column(self.table(id), column),
             other => other,
         };
-        let Ok(old) =
-            old.try_map_sql::<Infallible>(&|sql, _| Ok(sql.with_relations(|oid| self.oid(oid))));
+        let Ok(old) = old.try_map_sql::<!>(&|sql, _| Ok(sql.with_relations(|oid| self.oid(oid))));
         Schema {
             tables: map(old.tables.iter(), table, |table| {
                 Arc::new(self.heading(table))

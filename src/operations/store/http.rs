@@ -40,8 +40,7 @@ impl Http {
     /// Creates a client that trusts the system's root certificates, or `SSL_CERT_FILE` on Linux.
     /// It follows no redirects and uses no proxy.
     pub(crate) fn new(server: String, limits: Limits) -> Result<Http> {
-        // This fails if another part of the process has chosen a provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        pyql_base::tls::install_provider();
         let builder = || {
             Client::builder()
                 .connect_timeout(limits.connect_timeout)

@@ -1,7 +1,6 @@
 //! The database as a replica of a data cluster: joins it, and passes the calls of
 //! the leader on.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,11 +116,7 @@ async fn open_channel(
 }
 
 /// Answers calls until the connection ends or is idle.
-async fn serve_channel(
-    served: &ServedDatabase,
-    node: NodeCaller,
-    request: Request,
-) -> Option<Infallible> {
+async fn serve_channel(served: &ServedDatabase, node: NodeCaller, request: Request) -> Option<!> {
     let mut channel = Channel::new(TokioIo::new(hyper::upgrade::on(request).await.ok()?));
     loop {
         let exchanged = timeout(CHANNEL_IDLE_MAX, async {

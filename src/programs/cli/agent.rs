@@ -1,6 +1,5 @@
 //! The command `pyql agent`.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -521,7 +520,7 @@ async fn join(
 }
 
 /// Tells where the progress of a join is shown, if it takes long.
-async fn point_to_progress(service: &str, runtime: &Runtime) -> Infallible {
+async fn point_to_progress(service: &str, runtime: &Runtime) -> ! {
     runtime.sleep(JOIN_PATIENCE).await;
     print(&format!(
         "The join is under way. `pyql status --url {service} --watch` shows the time left.\n"

@@ -1,6 +1,5 @@
 //! The flags for TLS, and the signal that reloads certificates.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -78,7 +77,7 @@ impl Hangups {
     }
 
     /// Calls `reload` for each signal, also for one that came before this call.
-    pub(super) async fn serve(mut self, reload: impl Fn() -> Result<bool, TlsError>) -> Infallible {
+    pub(super) async fn serve(mut self, reload: impl Fn() -> Result<bool, TlsError>) -> ! {
         while self.0.recv().await.is_some() {
             match reload() {
                 Ok(true) => tracing::info!(target: audit::TARGET, "the certificate was reloaded"),

@@ -127,8 +127,7 @@ async fn get_path(runtime: &Runtime, path: &str) -> Result<Option<Json>> {
     let token = account_file(runtime, "token")?;
     let roots = account_file(runtime, "ca.crt")?;
     let url = format!("https://{host}:{port}/{path}");
-    // This fails if another part of the process has chosen a provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pyql_base::tls::install_provider();
     let asking = async {
         let roots = reqwest::Certificate::from_pem_bundle(roots.as_bytes())?;
         let client = reqwest::Client::builder()

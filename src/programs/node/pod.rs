@@ -5,7 +5,6 @@
 //! nothing. A pod whose ordinal is beyond the wanted number is removed, unless that is zero.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -147,7 +146,7 @@ impl Pod {
     }
 
     /// Answers probes and other pods, one at a time, while this pod waits to join.
-    async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> Infallible {
+    async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> ! {
         let answer = move |request: Request<hyper::body::Incoming>| {
             let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a cluster yet"});
             let (status, body) = match request.uri().path() {

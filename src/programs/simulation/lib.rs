@@ -1,6 +1,6 @@
 //! A deterministic simulation of a group of nodes, described in `docs/development/simulation.md`.
 //!
-//! [`random`], [`rules`], [`impaired`], [`server`] and [`survivors`] are the tests. They act on a [`world::World`] of
+//! `random`, `rules`, `impaired`, `server` and `survivors` are the tests. They act on a `world::World` of
 //! processes and a network, in which clients write a history that is checked at the end.
 
 #![cfg(test)]

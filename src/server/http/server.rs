@@ -1,7 +1,6 @@
 //! An HTTP server: serves connections, gives each request its [`Admission`],
 //! and adds to every response what all routes have in common.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -170,7 +169,7 @@ impl<A: RequestHandler> Server<A> {
         &self,
         mut request: hyper::Request<Incoming>,
         client: ClientInfo,
-    ) -> impl Future<Output = Result<Response, Infallible>> + use<A> {
+    ) -> impl Future<Output = Result<Response, !>> + use<A> {
         let lacks_tls = self.tls.is_required() && !client.is_encrypted;
         let admission = Admission::begin(&self.limits, &self.slot, request.extensions_mut());
         let answering = self.answering.clone();
@@ -197,7 +196,7 @@ pub async fn until_shutdown<I, S>(
     shutdown: &CancellationToken,
 ) where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    S: Service<hyper::Request<Incoming>, Response = Response, Error = Infallible>,
+    S: Service<hyper::Request<Incoming>, Response = Response, Error = !>,
 {
     let mut connection = std::pin::pin!(connection.with_upgrades());
     let ended = tokio::select! {

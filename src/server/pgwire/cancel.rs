@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use pyql_auth::same_secret;
 use pyql_session::Canceller;
 use pyql_types::id::NodeId;
-use rand::RngCore;
+use rand::Rng;
 
 use super::message::MessageReader;
 

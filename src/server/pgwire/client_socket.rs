@@ -129,7 +129,7 @@ mod tests {
         let tls = identity.server().unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(tls.certificate.unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(pyql_base::tls::provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap()

@@ -9,7 +9,7 @@ use pyql_base::tls::ListenerTls;
 use pyql_listener::logins::Logins;
 use pyql_listener::waiting::ConnectionLimiter;
 use pyql_manager::{Leaders, NodeParts};
-use rand::RngCore;
+use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
 use super::attachment::Attachments;

@@ -114,12 +114,11 @@ async fn start_in_time(
         };
         match u32::from_be_bytes([packet[0], packet[1], packet[2], packet[3]]) {
             SSL_REQUEST if matches!(protection, Protection::Plain) => {
+                if let Err(error) = wire.is_drained() {
+                    return send_startup_error(wire, error).await;
+                }
                 let tls = server.tls.current();
-                wire = match encrypt(&tls, wire).await {
-                    Err((Some(wire), error)) => return send_startup_error(wire, error).await,
-                    Err((None, error)) => return Err(error),
-                    Ok(wire) => wire,
-                };
+                wire = encrypt(&tls, wire).await?;
                 protection = Protection::Tls(tls);
             }
             SSL_REQUEST | GSS_REQUEST => {
@@ -391,18 +390,11 @@ async fn send_startup_error(mut wire: Wire, stop: Stop) -> Result<StartupResult,
 }
 
 /// Answers an SSLRequest and performs the TLS handshake.
-async fn encrypt(tls: &ServerTls, mut wire: Wire) -> Result<Wire, (Option<Wire>, Stop)> {
-    if let Err(stop) = wire.is_drained() {
-        return Err((Some(wire), stop));
-    }
+async fn encrypt(tls: &ServerTls, mut wire: Wire) -> Result<Wire, Stop> {
     wire.out.push(SslResponse::BYTE_ACCEPT);
-    if let Err(stop) = wire.flush().await {
-        return Err((None, stop));
-    }
-    match tls.acceptor.accept(wire.into_stream()).await {
-        Ok(stream) => Ok(Wire::new(Box::new(stream))),
-        Err(error) => Err((None, Stop::Gone(error))),
-    }
+    wire.flush().await?;
+    let stream = tls.acceptor.accept(wire.into_stream()).await;
+    Ok(Wire::new(Box::new(stream.map_err(Stop::Gone)?)))
 }
 
 /// Processes the startup message, authenticates the client and opens the

@@ -15,7 +15,7 @@ use pyql_types::{Type, Value, encode};
 use pyql_vfs::read_ahead;
 use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context, FunctionFlags};
-use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue, ValueRef};
+use rusqlite::types::{Assign, ToSql, Value as SqlValue, ValueRef};
 
 use super::dialect::{ARGUMENTS, ComputedExpression, FunctionSource};
 use super::{execution, values};
@@ -32,9 +32,9 @@ pub(super) const VARIADIC: i32 = -1;
 pub(crate) struct SqliteValue(pub(super) Value);
 
 impl ToSql for SqliteValue {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+    fn to_sql(&self, target: Assign) -> rusqlite::Result<()> {
         values::check_copy(&self.0).map_err(execution::fail)?;
-        Ok(values::encode(&self.0))
+        values::encode(&self.0).to_sql(target)
     }
 }
 
@@ -203,12 +203,12 @@ enum Computation {
 }
 
 impl ToSql for Computation {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(match self {
-            Computation::Value(value) => return value.to_sql(),
-            Computation::Integer(number) => ValueRef::Integer(*number),
-            Computation::Numeric(text, start) => ValueRef::Text(&text[*start..]),
-        }))
+    fn to_sql(&self, target: Assign) -> rusqlite::Result<()> {
+        match self {
+            Computation::Value(value) => value.to_sql(target),
+            Computation::Integer(number) => target.assign_int(*number),
+            Computation::Numeric(text, start) => ValueRef::Text(&text[*start..]).to_sql(target),
+        }
     }
 }
 

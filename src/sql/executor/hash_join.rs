@@ -6,14 +6,14 @@
 
 #![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
 
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 use std::rc::Rc;
 
 use pyql_base::limits;
 use pyql_base::limits::scope;
 use pyql_optimizer::plan::KEYS_MAX;
 use rusqlite::functions::{self, Aggregate};
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
@@ -108,7 +108,7 @@ struct Matches {
 
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
 unsafe impl VTabCursor for Matches {
-    fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
+    fn filter(&mut self, _: c_int, _: Option<&CStr>, call: &Filters<'_>) -> rusqlite::Result<()> {
         let mut arguments = call.iter();
         if let (Some(ValueRef::Integer(number)), None) = (arguments.next(), &self.table) {
             let table = execution::join_table(number).ok_or_else(missing);
@@ -151,7 +151,7 @@ unsafe impl VTabCursor for Matches {
             (Some(table), Some(row), Ok(column)) => table.value(row, column),
             _ => ValueRef::Null,
         };
-        answer.set_result(ToSqlOutput::Borrowed(value))
+        answer.set_result(value)
     }
 
     fn rowid(&self) -> rusqlite::Result<i64> {

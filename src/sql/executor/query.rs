@@ -15,7 +15,7 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_types::{Row, Type, Value};
 use rusqlite::config::DbConfig;
-use rusqlite::types::{ToSql, ToSqlOutput};
+use rusqlite::types::{Assign, ToSql};
 use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
 use super::dialect::{ARGUMENTS, BoundParameter, Rendered};
@@ -215,9 +215,9 @@ fn read_row(stored: &rusqlite::Row<'_>, columns: &[Type]) -> Result<Row, Failure
 struct BorrowedValue<'a>(&'a Value);
 
 impl ToSql for BorrowedValue<'_> {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+    fn to_sql(&self, target: Assign) -> rusqlite::Result<()> {
         values::check_copy(self.0).map_err(execution::fail)?;
-        Ok(values::encode(self.0))
+        values::encode(self.0).to_sql(target)
     }
 }
 

@@ -5,7 +5,7 @@
 
 #![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
 
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 use std::sync::Arc;
 
 use pyql_base::error::Result;
@@ -77,7 +77,7 @@ impl Default for SourceRows {
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
 // requires.
 unsafe impl VTabCursor for RowsCursor {
-    fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
+    fn filter(&mut self, _: c_int, _: Option<&CStr>, call: &Filters<'_>) -> rusqlite::Result<()> {
         self.position = 0;
         self.rows = execution::with(|execution| {
             let source = table_function::source(execution, call.iter().next());

@@ -51,20 +51,21 @@ struct VirtualTable<F, const WIDTH: usize> {
     cursor: PhantomData<F>,
 }
 
+// SAFETY: it holds no cursor, and only SQLite uses the pointers in `base`, from one thread at a time.
+unsafe impl<F, const WIDTH: usize> Send for VirtualTable<F, WIDTH> {}
+
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
-unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
-    for VirtualTable<F, WIDTH>
-{
+unsafe impl<F: TableFunction<WIDTH>, const WIDTH: usize> VTab for VirtualTable<F, WIDTH> {
     type Aux = ();
-    type Cursor = GuardedCursor<F>;
+    type Cursor<'a> = GuardedCursor<F>;
 
     fn connect(
         _: &mut VTabConnection,
         _: Option<&()>,
-        _: &[u8],
-        _: &[u8],
-        _: &[u8],
-        _: &[&[u8]],
+        _: &str,
+        _: &str,
+        _: &str,
+        _: &[&str],
     ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
         let columns = (0..WIDTH).map(|position| format!("c{position}"));
         let hidden = F::hidden_columns().map(|name| format!("{name} HIDDEN"));
@@ -81,7 +82,7 @@ unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
         without_refusals(|| F::best_index(info))
     }
 
-    fn open(&'vtab mut self) -> rusqlite::Result<GuardedCursor<F>> {
+    fn open(&self) -> rusqlite::Result<GuardedCursor<F>> {
         Ok(GuardedCursor(F::default()))
     }
 }
@@ -95,7 +96,7 @@ unsafe impl<F: VTabCursor> VTabCursor for GuardedCursor<F> {
     fn filter(
         &mut self,
         plan: c_int,
-        text: Option<&str>,
+        text: Option<&CStr>,
         call: &Filters<'_>,
     ) -> rusqlite::Result<()> {
         without_refusals(|| call.iter().for_each(drop));
@@ -142,6 +143,11 @@ pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bo
     info.set_estimated_rows(rows);
     info.set_estimated_cost(rows as f64);
     true
+}
+
+/// The text that `best_index` has left for `filter`; empty if there is none.
+pub(super) fn plan_text(text: Option<&CStr>) -> &str {
+    text.and_then(|text| text.to_str().ok()).unwrap_or_default()
 }
 
 /// The source whose index is the first argument.

@@ -6,7 +6,7 @@
 
 #![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
 
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 
 use pyql_types::overlay::{FoundRows, RowSearch};
 use pyql_types::value::{Row, Value};
@@ -97,7 +97,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for Cursor<WIDTH> {
             info.set_idx_num(if descending { -1 } else { 1 });
             info.set_order_by_consumed(true);
         }
-        info.set_idx_str(&conditions.join(","));
+        info.set_idx_str(&conditions.join(","))?;
         info.set_estimated_rows(rows);
         // A plan with more conditions never reads more rows.
         info.set_estimated_cost(rows as f64 * (1.0 + 4.0 / (1 + conditions.len()) as f64));
@@ -120,7 +120,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
     fn filter(
         &mut self,
         order: c_int,
-        conditions: Option<&str>,
+        conditions: Option<&CStr>,
         call: &Filters<'_>,
     ) -> rusqlite::Result<()> {
         self.source = call.get(0)?;
@@ -141,7 +141,10 @@ unsafe impl<const WIDTH: usize> VTabCursor for Cursor<WIDTH> {
                 descending: (order != 0).then_some(order < 0),
                 ..RowSearch::default()
             };
-            for (condition, value) in conditions.unwrap_or_default().split(',').zip(arguments) {
+            for (condition, value) in table_function::plan_text(conditions)
+                .split(',')
+                .zip(arguments)
+            {
                 if value == ValueRef::Null {
                     return Ok((None, first_key));
                 }

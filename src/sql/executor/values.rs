@@ -29,7 +29,7 @@ use pyql_types::datetime::timetz::Timetz;
 use pyql_types::settings::Io;
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Numeric, Row, Type, Value, encode, text};
-use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
+use rusqlite::types::{Assign, ToSql, ValueRef};
 
 /// The text for the float NaN, which SQLite would convert to NULL.
 const NAN: &str = "NaN";
@@ -69,51 +69,76 @@ pub(super) fn check_decoded(stored: &ValueRef<'_>, ty: &Type) -> Result<()> {
     })
 }
 
+/// The stored form of a value.
+#[derive(Debug, PartialEq)]
+pub enum Encoded<'a> {
+    /// NULL, a number, or the value's own bytes.
+    Borrowed(ValueRef<'a>),
+    /// A text that was printed for the value.
+    Printed(String),
+}
+
+impl Encoded<'_> {
+    /// The stored form of an integer.
+    pub fn integer(number: i64) -> Self {
+        Encoded::Borrowed(ValueRef::Integer(number))
+    }
+
+    /// The value as SQLite would return it.
+    pub fn as_stored(&self) -> ValueRef<'_> {
+        match self {
+            Encoded::Borrowed(stored) => *stored,
+            Encoded::Printed(text) => ValueRef::Text(text.as_bytes()),
+        }
+    }
+}
+
+impl ToSql for Encoded<'_> {
+    fn to_sql(&self, target: Assign) -> rusqlite::Result<()> {
+        self.as_stored().to_sql(target)
+    }
+}
+
 /// Converts a value to its stored form.
-pub fn encode(value: &Value) -> ToSqlOutput<'_> {
-    let owned = match value {
-        Value::Null => return ToSqlOutput::Borrowed(ValueRef::Null),
-        Value::Bool(b) => SqlValue::Integer(i64::from(*b)),
+pub fn encode(value: &Value) -> Encoded<'_> {
+    Encoded::Borrowed(match value {
+        Value::Null => ValueRef::Null,
+        Value::Bool(b) => ValueRef::Integer(i64::from(*b)),
         Value::Int(i) | Value::Time(i) | Value::Timestamp(i) | Value::Timestamptz(i) => {
-            SqlValue::Integer(*i)
+            ValueRef::Integer(*i)
         }
-        Value::Timetz(time) => SqlValue::Integer(time.bits()),
-        Value::Date(days) => SqlValue::Integer(i64::from(*days)),
-        Value::Float(f) if f.is_nan() => {
-            return ToSqlOutput::Borrowed(ValueRef::Text(NAN.as_bytes()));
-        }
-        Value::Float(f) => SqlValue::Real(*f),
+        Value::Timetz(time) => ValueRef::Integer(time.bits()),
+        Value::Date(days) => ValueRef::Integer(i64::from(*days)),
+        Value::Float(f) if f.is_nan() => ValueRef::Text(NAN.as_bytes()),
+        Value::Float(f) => ValueRef::Real(*f),
         Value::Text(t)
         | Value::Json(t)
         | Value::Jsonb(t)
         | Value::Enum(t)
         | Value::Citext(t)
-        | Value::AsciiCitext(t) => {
-            return ToSqlOutput::Borrowed(ValueRef::Text(t.as_bytes()));
-        }
-        Value::Bytes(b) => return ToSqlOutput::Borrowed(ValueRef::Blob(b)),
-        Value::Packed(kind, _) if kind.is_blob() => {
-            return ToSqlOutput::Borrowed(ValueRef::Blob(value.bytes_at(0)));
-        }
+        | Value::AsciiCitext(t) => ValueRef::Text(t.as_bytes()),
+        Value::Bytes(b) => ValueRef::Blob(b),
+        Value::Packed(kind, _) if kind.is_blob() => ValueRef::Blob(value.bytes_at(0)),
         Value::Numeric(number) => {
             let mut text = String::with_capacity(24);
             number.write(&mut text);
-            SqlValue::Text(text)
+            return Encoded::Printed(text);
         }
-        Value::Interval(_) => SqlValue::Text(printed(value, &Type::INTERVAL)),
-        Value::Uuid(bytes) => SqlValue::Text(uuid::Uuid::from_bytes(*bytes).to_string()),
-        Value::Array(_) | Value::Record(_) | Value::Packed(..) => SqlValue::Text(to_hex(value)),
-    };
-    ToSqlOutput::Owned(owned)
+        Value::Interval(_) => return Encoded::Printed(printed(value, &Type::INTERVAL)),
+        Value::Uuid(bytes) => return Encoded::Printed(uuid::Uuid::from_bytes(*bytes).to_string()),
+        Value::Array(_) | Value::Record(_) | Value::Packed(..) => {
+            return Encoded::Printed(to_hex(value));
+        }
+    })
 }
 
 /// The text as which a value is stored. `None` if it is not stored as text, or
 /// if the text contains a zero byte, which is not possible in a literal.
 pub(super) fn as_text(value: &Value) -> Option<String> {
     match encode(value) {
-        ToSqlOutput::Borrowed(ValueRef::Text(bytes)) => String::from_utf8(bytes.to_vec()).ok(),
-        ToSqlOutput::Owned(SqlValue::Text(text)) => Some(text),
-        _ => None,
+        Encoded::Borrowed(ValueRef::Text(bytes)) => String::from_utf8(bytes.to_vec()).ok(),
+        Encoded::Borrowed(_) => None,
+        Encoded::Printed(text) => Some(text),
     }
     .filter(|text| !text.contains('\0'))
 }
@@ -310,14 +335,12 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
 mod tests {
     use pyql_types::{Array, Interval};
 
+    use rusqlite::types::Value as SqlValue;
+
     use super::*;
 
     fn stored(value: &Value) -> SqlValue {
-        match encode(value) {
-            ToSqlOutput::Borrowed(reference) => reference.try_into().unwrap(),
-            ToSqlOutput::Owned(owned) => owned,
-            _ => unreachable!("encode makes no other form"),
-        }
+        encode(value).as_stored().try_into().unwrap()
     }
 
     #[test]

@@ -9,7 +9,7 @@
 
 #![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
 
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 use std::sync::Arc;
 
 use pyql_base::error::Result;
@@ -85,7 +85,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
         for ((position, _), argument) in used().zip(2..) {
             info.constraint_usage(*position).set_argv_index(argument);
         }
-        info.set_idx_str(&used().map(|entry| &*entry.1).collect::<Vec<_>>().join(","));
+        info.set_idx_str(&used().map(|entry| &*entry.1).collect::<Vec<_>>().join(","))?;
         let rows = if equal.is_empty() {
             ESTIMATED_ROWS >> bounds.len().min(2)
         } else {
@@ -134,7 +134,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
     fn filter(
         &mut self,
         _: c_int,
-        columns: Option<&str>,
+        columns: Option<&CStr>,
         call: &Filters<'_>,
     ) -> rusqlite::Result<()> {
         self.position = 0;
@@ -145,7 +145,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
             let Some(FunctionSource::Overlay { table, types, key }) = source else {
                 return Err(missing());
             };
-            let columns = columns.unwrap_or_default().split(',');
+            let columns = table_function::plan_text(columns).split(',');
             let columns = columns.filter_map(|term| {
                 let (sign, column) = term.split_at_checked(1)?;
                 Some((sign, column.parse::<usize>().ok()?))

@@ -8,7 +8,7 @@ use pyql_base::error::Result;
 use pyql_base::limits;
 use pyql_types::overlay::KeyRange;
 use pyql_types::{Row, Value};
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 
 use super::values;
 
@@ -131,13 +131,7 @@ fn keys(equal: &[(usize, Value)]) -> (u64, impl Fn(&Row) -> u64) {
 fn hash<'v>(searched: impl Iterator<Item = &'v Value>) -> u64 {
     searched.fold(0, |seed, value| {
         let of_bytes = |bytes: &[u8]| xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed);
-        let encoded = values::encode(value);
-        let stored = match &encoded {
-            ToSqlOutput::Borrowed(stored) => *stored,
-            ToSqlOutput::Owned(stored) => stored.into(),
-            _ => ValueRef::Null,
-        };
-        match stored {
+        match values::encode(value).as_stored() {
             ValueRef::Null => seed,
             ValueRef::Integer(number) => of_bytes(&number.to_le_bytes()),
             ValueRef::Real(number) if number.fract() == 0.0 => {

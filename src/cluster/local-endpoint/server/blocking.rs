@@ -3,7 +3,6 @@
 //! The sessions of other programs are never ended. The writer waits for them until its lock timeout.
 //! No timeout ends its wait for a synchronous standby, so the leader is told of that.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -53,7 +52,7 @@ impl ServerEndpoint {
 
     /// Has a connection of its own: the blocking readers may have all of the pool, and on that of the
     /// heartbeat, the questions would make a distant server seem silent.
-    async fn watch_readers(&self) -> Infallible {
+    async fn watch_readers(&self) -> ! {
         loop {
             self.runtime.sleep(ASK_EVERY).await;
 

@@ -1,6 +1,5 @@
 //! The role of this node in one group, and the terms in which it leads.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -235,7 +234,7 @@ impl Serving {
 
     /// Transfers the leadership if a slow disk or broken links hold up the start of a term. Once the
     /// term has started, its manager does that.
-    async fn watch_slow_start(&self) -> Infallible {
+    async fn watch_slow_start(&self) -> ! {
         let log = &self.log;
         loop {
             self.node_services

@@ -11,7 +11,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use pyql_vfs::{checksum, gather, wal_index};
-use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
 use super::sizes::EntrySizes;
@@ -464,8 +463,7 @@ pub(super) fn export(connection: &Connection, slot: Slot, target: &Path) -> rusq
         ))?;
         let mut rows = select.query(range)?;
         while let Ok(Some(row)) = rows.next() {
-            let value = |column: usize| row.get_ref(column).map(ToSqlOutput::Borrowed);
-            insert.execute([value(0)?, value(1)?, value(2)?])?;
+            insert.execute([row.get_ref(0)?, row.get_ref(1)?, row.get_ref(2)?])?;
         }
     }
     target.commit()

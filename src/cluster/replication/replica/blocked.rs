@@ -5,7 +5,6 @@
 //! decides first, or the last one, makes transactions wait. Any other leaves the in-sync set.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -60,7 +59,7 @@ impl Sender {
         }
     }
 
-    async fn keep_lease(&self) -> Infallible {
+    async fn keep_lease(&self) -> ! {
         loop {
             self.replicas.runtime.sleep(TICK.get()).await;
             self.renew_lease().await;

@@ -5,7 +5,6 @@
 //! with the distance, and reads prefer near replicas. A follower times its lookups by key instead.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -146,9 +145,9 @@ impl Distance {
 }
 
 /// Probes a replica if it is external. Never returns.
-pub(super) async fn probe(replicas: &Replicas, handle: &ReplicaHandle) -> Infallible {
+pub(super) async fn probe(replicas: &Replicas, handle: &ReplicaHandle) -> ! {
     if handle.endpoint.agent().is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let runtime = &replicas.runtime;
     let distance = &handle.distance;

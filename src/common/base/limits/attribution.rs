@@ -146,7 +146,7 @@ impl ClientId {
             Some(self.record(points.saturating_add_signed(change)))
         };
         // The update fails if the client has left, and then nothing is to be counted.
-        let _ = self.counters().held.fetch_update(Relaxed, Relaxed, added);
+        let _ = self.counters().held.try_update(Relaxed, Relaxed, added);
     }
 }
 

@@ -35,7 +35,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rand::RngCore;
+use rand::Rng;
 
 pub use access::Unprotected;
 pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// More steps than this without time passing are taken for an endless loop.
 const STEPS_AT_ONCE_MAX: u64 = 50_000;

@@ -73,7 +73,7 @@ impl Verification {
 
     /// Like [`Verification::client`], for a client that shows its own certificate to servers that ask.
     pub fn client_with(&self, own: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(super::provider()))
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self.clone()));
@@ -149,7 +149,7 @@ impl ServerCertVerifier for Verification {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    super::provider().signature_verification_algorithms
 }
 
 /// Parses a certificate of X.509 version 1, which rustls refuses. `openssl x509 -req` makes such

@@ -13,13 +13,28 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
+use rustls::crypto::CryptoProvider;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::TlsAcceptor;
 use x509_certificate::{DigestAlgorithm, X509Certificate};
 
 use crate::runtime::{Runtime, Unprotected};
+
+/// Returns the cryptography of all TLS connections. It has no post-quantum key exchange.
+#[expect(
+    deprecated,
+    reason = "archives, tokens and SCRAM use ring too, and aws-lc would be a second library"
+)]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// Makes [`provider`] the default of the process, which reqwest and MySQL's driver need.
+pub fn install_provider() {
+    // Only the first call succeeds.
+    let _ = provider().install_default();
+}
 
 /// The reason why a certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -159,7 +174,7 @@ impl Identity {
         let ends = parsed
             .map(|certificate| certificate.validity_not_after().timestamp_micros())
             .min();
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(self.chain, self.key)?;

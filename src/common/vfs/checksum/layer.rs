@@ -1,7 +1,8 @@
 //! Seals pages as SQLite writes them, and verifies them as it reads them.
 //!
 //! SQLite computes the checksum of a frame before its page is sealed, so this layer computes it
-//! again. The write-ahead log thus stays valid for any program.
+//! again. The write-ahead log thus stays valid for any program. This relies on the order of SQLite 3.55,
+//! which writes the page of a frame before its header.
 
 use std::cell::Cell;
 use std::ffi::{CStr, OsStr, c_int};
@@ -50,16 +51,14 @@ enum Mode {
 
 #[derive(Default)]
 struct Frames {
-    /// The header whose page SQLite writes next, and its offset.
-    header: Option<(sqlite3_int64, [u8; FRAME_HEADER_BYTES])>,
+    /// The offset of the page whose header SQLite may write next.
+    page_at: Option<sqlite3_int64>,
     /// The end and the checksum of the last frame of this transaction.
     last: Option<(sqlite3_int64, Sum)>,
     /// The same for this connection's last commit, which saves the next transaction a read. It is
     /// outdated if the log has another end or another salt by then.
     committed: Option<(sqlite3_int64, Sum)>,
     salt: [u8; 8],
-    /// The offset of the last read.
-    read_at: sqlite3_int64,
 }
 
 impl<T: FileLayer> Checked<T> {
@@ -163,42 +162,42 @@ impl<T: FileLayer> Checked<T> {
 }
 
 impl Frames {
-    fn write_page(
+    /// Writes the header of a frame. For a new frame, SQLite has just written its `page`.
+    fn write_header(
         &mut self,
         (inner, below): (&mut impl FileLayer, UnderlyingFile<'_>),
+        mut header: [u8; FRAME_HEADER_BYTES],
+        start: sqlite3_int64,
         page: &[u8],
-        offset: sqlite3_int64,
     ) -> Io {
-        let start = offset - FRAME_HEADER_BYTES as sqlite3_int64;
+        let offset = start + FRAME_HEADER_BYTES as sqlite3_int64;
         let length = page.len() as sqlite3_int64;
+        let is_new = self.page_at.take() == Some(offset);
         let last = self.last.take().filter(|last| last.0 == start);
         let committed = self
             .committed
             .take()
             .filter(|committed| committed.0 == start);
-        if let Some((_, mut header)) = self.header.take().filter(|header| header.0 == start) {
-            // Without a salt, SQLite computes the checksum at the commit, from the stored page.
-            if header[FRAME_SALT] != [0; 8] {
-                let last = if header[FRAME_SALT] == self.salt {
-                    last.or(committed)
-                } else {
-                    last
-                };
-                self.salt.copy_from_slice(&header[FRAME_SALT]);
-                let mut stored = [0; SUM_BYTES];
-                if last.is_none() {
-                    let header_end = (start - length).max(WAL_HEADER_BYTES as sqlite3_int64);
-                    let at = header_end - SUM_BYTES as sqlite3_int64;
-                    inner.read(below, Buffer::of(&mut stored), at)?;
-                }
-                let before = last.map_or(Sum::in_header(&stored), |last| last.1);
-                let sum = before.over(&header[FRAME_NUMBERS]).over(page);
-                header[FRAME_SUM].copy_from_slice(&sum.for_header());
-                self.last = Some((offset + length, sum));
+        // Without a salt, SQLite computes the checksum at the commit, from the stored page.
+        if is_new && header[FRAME_SALT] != [0; 8] {
+            let last = if header[FRAME_SALT] == self.salt {
+                last.or(committed)
+            } else {
+                last
+            };
+            self.salt.copy_from_slice(&header[FRAME_SALT]);
+            let mut stored = [0; SUM_BYTES];
+            if last.is_none() {
+                let header_end = (start - length).max(WAL_HEADER_BYTES as sqlite3_int64);
+                let at = header_end - SUM_BYTES as sqlite3_int64;
+                inner.read(below, Buffer::of(&mut stored), at)?;
             }
-            inner.write(below, &header, start)?;
+            let before = last.map_or(Sum::in_header(&stored), |last| last.1);
+            let sum = before.over(&header[FRAME_NUMBERS]).over(page);
+            header[FRAME_SUM].copy_from_slice(&sum.for_header());
+            self.last = Some((offset + length, sum));
         }
-        inner.write(below, page, offset)
+        inner.write(below, &header, start)
     }
 }
 
@@ -240,7 +239,8 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         let is_page = is_page_size(buffer.length() as usize);
         match &mut self.frames {
-            Some(frames) => frames.read_at = offset,
+            // SQLite reads a frame before it corrects the checksum in its header.
+            Some(frames) => frames.page_at = None,
             None if is_page => self.detect(below)?,
             None => {}
         }
@@ -291,23 +291,19 @@ impl<T: FileLayer> FileLayer for Checked<T> {
                 return self.write_database(below, bytes, offset);
             }
             (Some(frames), Mode::On(_)) if is_page => {
-                // Otherwise nothing says when another connection may have written.
-                if !T::WATCHES_WRITE_LOCK {
-                    frames.last = None;
-                }
+                frames.page_at = Some(offset);
                 bytes.clone_into(&mut self.page);
                 seal(&mut self.page);
-                return frames.write_page((&mut self.inner, below), &self.page, offset);
+                return self.inner.write(below, &self.page, offset);
             }
             (Some(frames), Mode::On(_)) if offset > 0 => {
                 // SQLite splits a frame only if "powersafe overwrite" is turned off.
                 let header = bytes.try_into().map_err(|_| ffi::SQLITE_IOERR_WRITE)?;
-                frames.header = Some((offset, header));
-                // No page follows if SQLite corrects the checksum of a frame that it has just read.
-                if std::mem::take(&mut frames.read_at) != offset {
-                    return Ok(());
+                // Otherwise nothing says when another connection may have written.
+                if !T::WATCHES_WRITE_LOCK {
+                    frames.last = None;
                 }
-                frames.last = None;
+                return frames.write_header((&mut self.inner, below), header, offset, &self.page);
             }
             _ => {}
         }
@@ -325,7 +321,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
 
     fn before_write_unlock(&mut self, below: UnderlyingFile<'_>) {
         if let Some(frames) = &mut self.frames {
-            (frames.header, frames.last, frames.read_at) = (None, None, 0);
+            (frames.page_at, frames.last) = (None, None);
         }
         self.inner.before_write_unlock(below);
     }

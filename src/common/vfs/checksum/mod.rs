@@ -31,6 +31,7 @@ pub(crate) use layer::Checked;
 pub use recovery::{WalState, prepare_wal};
 pub use seal::seal;
 use seal::{SEAL_BYTES, bind, is_sealed, number_at, reserves_seal};
+pub(crate) use sum::FRAME_HEADER_BYTES;
 use sum::{HEADER_BYTES, page_bytes};
 
 /// The offset of the page that SQLite reserves for locks, and never writes.

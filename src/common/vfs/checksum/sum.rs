@@ -15,7 +15,7 @@ pub(super) const HEADER_BYTES: usize = 100;
 pub(super) const WAL_HEADER_BYTES: usize = 32;
 
 /// The header of a frame. It begins with the page number and, in a commit, the number of pages.
-pub(super) const FRAME_HEADER_BYTES: usize = 24;
+pub(crate) const FRAME_HEADER_BYTES: usize = 24;
 pub(super) const FRAME_NUMBERS: Range<usize> = 0..8;
 pub(super) const FRAME_COMMIT: Range<usize> = 4..8;
 pub(super) const FRAME_SALT: Range<usize> = 8..16;

@@ -1,7 +1,7 @@
 //! Walks the tree of an expression.
 
 use sqlparser::ast::{
-    BinaryOperator as Binary, CaseWhen, CastKind, CeilFloorKind, DateTimeField, Expr,
+    BinaryOperator as Binary, CaseWhen, CastKind, CeilFloorKind, DateTimeField, Expr, InTarget,
     TrimWhereField, UnaryOperator as Unary, Value,
 };
 
@@ -213,14 +213,16 @@ impl Scope<'_> {
                 low,
                 high,
             } => negated(self.between(expr, low, high)?, *not),
-            Expr::InList {
+            Expr::In {
                 expr,
-                list,
+                target: InTarget::List(list),
+                global: false,
                 negated: not,
             } => negated(self.in_list(expr, list)?, *not),
-            Expr::InSubquery {
+            Expr::In {
                 expr,
-                subquery,
+                target: InTarget::Subquery(subquery),
+                global: false,
                 negated: not,
             } => negated(self.quantified(expr, "=", "ANY", subquery)?, *not),
             Expr::AnyOp {

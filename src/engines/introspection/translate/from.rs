@@ -93,6 +93,7 @@ impl Scope<'_> {
                     .filter(|name| visible(&sources[first..middle], name).is_some())
                     .collect()
             }
+            JoinConstraint::UsingAlias(..) => return differs("an alias after USING"),
             JoinConstraint::None => Vec::new(),
         };
         let mut tests = Vec::new();

@@ -263,8 +263,10 @@ impl Rules for Grammar {
         supports_match_against,
         supports_notnull_operator,
         supports_select_modifiers,
+        supports_singular_value_keyword,
         supports_string_literal_concatenation,
         supports_table_hints,
+        supports_table_partitions,
         supports_update_order_by
     );
 

@@ -7,7 +7,6 @@
 //! Sources: "Replication Protocol" in the documentation of MariaDB, and MySQL's `binlog_event.h`.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use futures::StreamExt;
 use mysql_async::binlog::events::{Event as LogEvent, EventData};
@@ -63,7 +62,7 @@ pub(super) async fn run(
     following: &Following,
     link: StreamLink,
     runtime: &Runtime,
-) -> Result<Infallible, SourceError> {
+) -> Result<!, SourceError> {
     let mut connection = SourceConnection::open(config, runtime).await?;
     let end = log_end(&mut connection).await?;
     let from = &following.from;

@@ -1,6 +1,5 @@
 //! Follows the slot of a source.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use pyql_base::runtime::Runtime;
@@ -28,7 +27,7 @@ pub(super) async fn run(
     following: &Following,
     link: StreamLink,
     runtime: &Runtime,
-) -> Result<Infallible, SourceError> {
+) -> Result<!, SourceError> {
     let from = &following.from;
     let mut connection = SourceConnection::open(config, runtime).await?;
     free_slot(&mut connection).await?;

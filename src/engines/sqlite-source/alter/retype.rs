@@ -14,7 +14,7 @@ use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::name::joined;
 use pyql_types::{Type, Value};
 use rusqlite::params_from_iter;
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 
 use super::constraints::{check_with, index_with, used_columns};
 use super::definitions::{NOCASE, declared_type};
@@ -282,7 +282,7 @@ impl<'a> TableEditor<'a> {
                     values.push(literal(target, &value).ok_or_else(|| self.cannot_hold(target))?);
                 } else {
                     values.push("?".to_owned());
-                    parameters.push(ToSqlOutput::Borrowed(row.get_ref(width + at)?));
+                    parameters.push(row.get_ref(width + at)?);
                 }
             }
 

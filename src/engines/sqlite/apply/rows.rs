@@ -10,7 +10,6 @@ use pyql_types::id::TableId;
 use pyql_types::value::estimated_bytes;
 use pyql_types::write::{Assigned, Assignment, RowChange};
 use pyql_types::{Row, Value};
-use rusqlite::types::ToSqlOutput;
 use rusqlite::{CachedStatement, params_from_iter};
 
 use super::database::{ApplyConnection, is_constraint};
@@ -362,7 +361,8 @@ impl<'a> TransactionApplier<'a> {
         let set = changed
             .iter()
             .map(|position| values::encode(&after[*position]));
-        let parameters: Vec<ToSqlOutput<'_>> = set.chain(own.iter().map(values::encode)).collect();
+        let parameters: Vec<values::Encoded<'_>> =
+            set.chain(own.iter().map(values::encode)).collect();
         let update = statements.update(self.database, table, &changed)?;
 
         // The row was just read, so any other count than 1 is a failure of this replica. A violated

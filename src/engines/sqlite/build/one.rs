@@ -16,7 +16,6 @@ use pyql_executor::{sizes, values};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
-use rusqlite::types::ToSqlOutput;
 
 use super::goal::BuildGoal;
 use super::growing::GrowingTree;
@@ -380,7 +379,7 @@ fn projection(
     }
 }
 
-fn encoded<'a>(tree: &Tree, record: &'a Row) -> Vec<ToSqlOutput<'a>> {
+fn encoded<'a>(tree: &Tree, record: &'a Row) -> Vec<values::Encoded<'a>> {
     tree.positions
         .iter()
         .map(|at| values::encode(&record[*at]))

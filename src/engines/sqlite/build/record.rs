@@ -1,9 +1,9 @@
 //! Encodes the records of a build as bytes, so that sorting and loading them needs no allocations.
 
 use pyql_engine::StorageError;
-use pyql_executor::values::encode;
+use pyql_executor::values::{Encoded, encode};
 use pyql_types::{Value, ordered};
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 
 const NULL: u8 = 0;
 const INTEGER: u8 = 1;
@@ -35,12 +35,7 @@ pub(super) fn put_key(value: &Value, descends: bool, key: &mut Vec<u8>) {
 /// Appends the stored form of a value: its kind and the size of a number or a length, that number, and its bytes.
 pub(super) fn put_value(value: &Value, record: &mut Vec<u8>) {
     let encoded = encode(value);
-    let stored = match &encoded {
-        ToSqlOutput::Borrowed(stored) => *stored,
-        ToSqlOutput::Owned(stored) => stored.into(),
-        _ => ValueRef::Null,
-    };
-    let (kind, number, bytes): (u8, u64, &[u8]) = match stored {
+    let (kind, number, bytes): (u8, u64, &[u8]) = match encoded.as_stored() {
         ValueRef::Null => (NULL, 0, &[]),
         ValueRef::Integer(integer) => (INTEGER, integer.cast_unsigned(), &[]),
         ValueRef::Real(real) => (REAL, real.to_bits(), &[]),
@@ -62,10 +57,10 @@ fn put_low_bytes(number: u64, unused: u8, out: &mut Vec<u8>) {
 }
 
 /// Decodes all values that [`put_value`] has appended.
-pub(super) fn values(mut bytes: &[u8]) -> Result<Vec<ToSqlOutput<'_>>, StorageError> {
+pub(super) fn values(mut bytes: &[u8]) -> Result<Vec<Encoded<'_>>, StorageError> {
     let mut values = Vec::new();
     while !bytes.is_empty() {
-        values.push(ToSqlOutput::Borrowed(take(&mut bytes).ok_or_else(damaged)?));
+        values.push(Encoded::Borrowed(take(&mut bytes).ok_or_else(damaged)?));
     }
     Ok(values)
 }

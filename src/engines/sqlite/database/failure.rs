@@ -43,7 +43,7 @@ pub(super) fn reported(error: &rusqlite::Error) -> Error {
     let state = match code.code {
         ErrorCode::ConstraintViolation => {
             let mut known = CONSTRAINTS.iter();
-            let found = known.find(|(known, _)| *known == code.extended_code);
+            let found = known.find(|(known, _)| *known == code.extended_code.get());
             found.map_or(SqlState::INTEGRITY_CONSTRAINT_VIOLATION, |(_, state)| {
                 *state
             })

@@ -22,7 +22,7 @@ use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
 use rusqlite::params_from_iter;
-use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
+use rusqlite::types::ValueRef;
 
 use super::entry_tables::{self, EntryChanges};
 use super::in_place::redefine;
@@ -501,11 +501,7 @@ fn means_rowid(name: &str) -> bool {
 
 /// Formats a stored value as an SQL literal.
 fn literal(value: &Value) -> String {
-    match values::encode(value) {
-        ToSqlOutput::Borrowed(stored) => literal_of(stored),
-        ToSqlOutput::Owned(stored) => literal_of(ValueRef::from(&stored)),
-        _ => literal_of(ValueRef::from(&SqlValue::Null)),
-    }
+    literal_of(values::encode(value).as_stored())
 }
 
 fn literal_of(stored: ValueRef<'_>) -> String {

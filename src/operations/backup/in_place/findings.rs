@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
-use std::convert::Infallible;
 
 use pyql_catalog::consent::Finding;
 use pyql_catalog::generated::is_generated;
@@ -76,7 +75,7 @@ fn expressions(schema: &Schema) -> HashSet<StoredSql> {
         if sql.serial_sequence().is_none() {
             all.borrow_mut().insert(sql.clone());
         }
-        Ok::<_, Infallible>(sql.clone())
+        Ok::<_, !>(sql.clone())
     });
     all.into_inner()
 }

@@ -23,8 +23,7 @@ pub(super) struct Exporter(SdkTracerProvider);
 
 impl Exporter {
     pub(super) fn start() -> Result<Exporter, ExporterBuildError> {
-        // This fails if another part of the process has chosen a provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        pyql_base::tls::install_provider();
         let exporter = SpanExporter::builder().with_http().build()?;
         let provider = SdkTracerProvider::builder()
             .with_resource(resource())

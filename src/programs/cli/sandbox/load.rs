@@ -2,7 +2,6 @@
 //! After a node has stopped or come back, it checks that the database has every acknowledged write.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -101,7 +100,7 @@ impl Load {
     }
 
     /// Runs until it is dropped. Like a load balancer, it leaves out the nodes that are stopped.
-    pub(super) async fn run(mut self, processes: watch::Receiver<Processes>) -> Infallible {
+    pub(super) async fn run(mut self, processes: watch::Receiver<Processes>) -> ! {
         let mut checked = processes.borrow().clone();
         let mut is_prepared = false;
         let mut node = 0;

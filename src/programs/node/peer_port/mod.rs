@@ -4,7 +4,6 @@
 //! log and of the leader to its replicas, and what other nodes pass on to the
 //! leader: requests of REST clients and sessions of PostgreSQL clients.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -240,7 +239,7 @@ impl PeerServer {
                 Admission::begin(&self.connections.http, slot, request.extensions_mut());
             async move {
                 let answer = server.answer_request(request, caller).await;
-                Ok::<_, Infallible>(admission.finish(answer))
+                Ok::<_, !>(admission.finish(answer))
             }
         });
         let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);

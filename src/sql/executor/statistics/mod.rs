@@ -37,9 +37,6 @@ const VALUE_BYTES_MAX: usize = 256;
 const CACHE_BYTES: u64 = 16 << 20;
 const KEY_VALUE_BYTES: usize = 80;
 
-/// The number of tables for which the cache is laid out.
-const CACHE_TABLES: usize = 64;
-
 /// The maximum number of tables and of columns that one query has sampled.
 const TABLES_MAX: usize = 128;
 const COLUMNS_MAX: usize = 32;
@@ -93,11 +90,7 @@ impl Weighter<TableId, SampledTable> for SampleBytes {
 
 impl Samples {
     pub(crate) fn new() -> Samples {
-        Samples(Mutex::new(Cache::with_weighter(
-            CACHE_TABLES,
-            CACHE_BYTES,
-            SampleBytes,
-        )))
+        Samples(Mutex::new(Cache::with_weighter(CACHE_BYTES, SampleBytes)))
     }
 
     pub(crate) fn clear(&self) {

@@ -13,7 +13,7 @@ use pyql_types::name::quote;
 use pyql_types::overlay::{INDEXES_MAX, KeyRange};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value};
-use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue};
+use rusqlite::types::ToSql;
 use rusqlite::{Connection, Statement, params_from_iter};
 
 /// The size in bytes at which a view ends a page of rows.
@@ -237,7 +237,7 @@ impl ScratchLayout {
     ) -> Result<Vec<Row>> {
         let columns = self.columns();
         let key = self.names(self.key.iter().copied());
-        let mut bound: Vec<ToSqlOutput<'_>> = Vec::new();
+        let mut bound: Vec<values::Encoded<'_>> = Vec::new();
         let mut conditions = String::from("_pyql_live");
         for (position, value) in equal {
             bound.push(values::encode(value));
@@ -247,7 +247,7 @@ impl ScratchLayout {
             // With two lower bounds, SQLite might begin each page at the start of the range.
             let bounds = [">=", "<="].into_iter().zip(range);
             for (operator, end) in bounds.skip(usize::from(after.is_some())) {
-                bound.push(end.into());
+                bound.push(values::Encoded::integer(end));
                 conditions += &format!(" AND {} {operator} ?{}", self.name(*first), bound.len());
             }
         }
@@ -270,7 +270,7 @@ impl ScratchLayout {
         }
         let mut sql = format!("SELECT {columns} FROM {latest} WHERE {conditions}");
         if number != u64::MAX {
-            bound.push(ToSqlOutput::Owned(SqlValue::Integer(number as i64)));
+            bound.push(values::Encoded::integer(number as i64));
             let n = bound.len();
             sql.push_str(&format!(
                 " AND _pyql_number <= ?{n} UNION ALL SELECT {columns} FROM {older} \
@@ -301,13 +301,13 @@ impl ScratchLayout {
     }
 }
 
-fn marks(live: bool, number: u64) -> [ToSqlOutput<'static>; 2] {
-    [i64::from(live), number as i64].map(|mark| ToSqlOutput::Owned(SqlValue::Integer(mark)))
+fn marks(live: bool, number: u64) -> [values::Encoded<'static>; 2] {
+    [i64::from(live), number as i64].map(values::Encoded::integer)
 }
 
 pub(super) fn bind<'a>(
     statement: &mut Statement<'_>,
-    bound: impl Iterator<Item = ToSqlOutput<'a>>,
+    bound: impl Iterator<Item = values::Encoded<'a>>,
 ) -> Result<()> {
     for (value, position) in bound.zip(1..) {
         statement

@@ -27,7 +27,6 @@ use pyql_types::id::TableId;
 use pyql_types::overlay::{KeyRange, SpilledRows};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value, encode};
-use rusqlite::types::{ToSqlOutput, Value as SqlValue};
 use rusqlite::{Connection, params_from_iter};
 
 use appended::{AppendedRows, CREATE_BLOCKS};
@@ -244,9 +243,9 @@ impl Scratch {
         let layout = self.layout(table)?;
         let writer = self.file.lock()?;
         if previous {
-            let number = SqlValue::Integer(number as i64);
+            let number = values::Encoded::integer(number as i64);
             let parameters = key.iter().map(values::encode);
-            let parameters = parameters.chain([ToSqlOutput::Owned(number)]);
+            let parameters = parameters.chain([number]);
             let mut statement = writer.prepare_cached(&layout.supersede);
             let statement = statement.as_mut().map_err(|error| broken_ref(error))?;
             statement
@@ -448,7 +447,7 @@ impl SpilledRows for ScratchView {
         };
         self.file.read(|connection| {
             let mut statement = connection.prepare_cached(&layout.holds).map_err(broken)?;
-            let number = ToSqlOutput::Owned(SqlValue::Integer(self.number as i64));
+            let number = values::Encoded::integer(self.number as i64);
             let parameters = key.iter().map(values::encode).chain([number]);
             statement
                 .exists(params_from_iter(parameters))
