@@ -8,7 +8,7 @@ use tokio_postgres::{Client, NoTls};
 use super::copies::doctor;
 use super::direct::Direct;
 use super::proxies::Three;
-use super::proxy::{NAMES, Server, directly, insert, superuser, traces, try_directly};
+use super::proxy::{NAMES, Server, directly, insert, superuser, traces};
 use super::{Kind, failure, output, refused};
 use crate::harness::proxied::{Proxied, connect, proxy_command, release_command};
 use crate::harness::query::{answer, becomes, run};
@@ -184,16 +184,9 @@ async fn released_alone(mut proxy: Proxied, [shop, copy, crm, crm_copy]: [String
     proxy.restart().await;
     let client = app(&proxy, "crm").await;
     run(&client, &insert("e")).await;
-    becomes(
-        &client,
-        "SELECT DISTINCT state FROM pyql.replicas",
-        "in_sync",
-    )
-    .await;
-    eventually("the mirror has the rows", async || {
-        try_directly(&crm_copy, NAMES).await.as_deref() == Ok("crm b c d e")
-    })
-    .await;
+    let states = "SELECT state, behind FROM pyql.replicas WHERE cluster = 'crm'";
+    becomes(&client, states, "in_sync 0 in_sync 0").await;
+    assert_eq!(directly(&crm_copy, NAMES).await, "crm b c d e");
 
     proxy.release(&[&data]).expect("all are released");
     for (url, names) in [(&shop, "a b c"), (&copy, "a b c"), (&crm, "crm b c d e")] {
