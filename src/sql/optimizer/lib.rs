@@ -42,7 +42,7 @@ pub use entries::matching::is_implied;
 pub use explain::explain;
 use plan::{Methods, Optimized, TableParts};
 pub use rewrite::outer_joins::reduce_outer_joins;
-pub use rewrite::pushed_terms::add_term;
+pub use rewrite::pushed_terms::{add_term, filters_groups};
 use statistics::Statistics;
 use values::KnownValues;
 
@@ -95,6 +95,17 @@ pub fn optimize(
         parameters: values.into_parameters(),
         ..cheapest
     })
+}
+
+/// Returns a query without a plan, with its computed terms in the subqueries that they filter. `None`
+/// if it is too large.
+pub fn with_terms_in_subqueries(query: &Query) -> Option<Query> {
+    let mut query = copy_if_small(query)?;
+    if !has_effects(&query) && !has_recursion(&query) {
+        rewrite::structure(&mut query);
+    }
+    rewrite::pushed_terms::push_computed(&mut query);
+    Some(query)
 }
 
 fn copy_if_small(query: &Query) -> Option<Query> {

@@ -5,6 +5,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, Distinct, From, Query};
 use pyql_expression::visit;
+use pyql_optimizer::filters_groups;
 use pyql_optimizer::join::{all_terms, leaves};
 use pyql_optimizer::native::native_cast;
 use pyql_optimizer::terms::relations;
@@ -36,6 +37,11 @@ pub(super) fn depends_on_order(query: &Query) -> bool {
 pub(super) fn needs_pushdown(query: &Query) -> bool {
     any_inner(query, accepts_only_copies)
         && (filters_subquery(query) || any_inner(query, filters_subquery))
+}
+
+/// Whether a computed term may be written above the groups or the subquery whose rows it filters.
+pub(super) fn has_late_terms(query: &Query) -> bool {
+    needs_pushdown(query) || filters_groups(query) || any_inner(query, filters_groups)
 }
 
 /// Whether the terms around a subquery can reach its rows, but not by merging the two queries.

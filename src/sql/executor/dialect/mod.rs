@@ -333,6 +333,11 @@ fn render_as(
 ) -> Result<(Rendered, HashedColumns)> {
     let moved = volatility::with_commons_in_readers(query);
     let query = moved.as_ref().unwrap_or(query);
+    // The optimizer has moved the terms of a query that has plans.
+    let pushed = (form.plans.is_none() && guards::has_late_terms(query))
+        .then(|| pyql_optimizer::with_terms_in_subqueries(query))
+        .flatten();
+    let query = pushed.as_ref().unwrap_or(query);
     let is_volatile = visit::is_volatile_query(query);
     let changes_settings = is_volatile && any_within(query, &mut changes_setting);
     let common_uses = walk::common_uses(query);

@@ -1,49 +1,106 @@
-//! Moves comparisons with known values into grouped subqueries and unions in FROM.
+//! Moves terms into the subqueries in FROM that they filter, and from HAVING into WHERE.
 //!
-//! SQLite would move them too, but the joins inside could then not be planned.
+//! SQLite moves plain comparisons too, but the joins inside could then not be planned. It moves no
+//! computed term past GROUP BY, DISTINCT, a window or a UNION, unless the term is on texts. PostgreSQL
+//! does, and queries rely on that: the other columns are not computed for the rows that the term excludes.
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
+use pyql_parser::keywords::{JoinKind, SetOperator};
 
 use super::disjunctions::tested_relation;
 use crate::join::{leaves, null_extended};
-use crate::planning::has_part;
-use crate::terms::{all_of, conjuncts};
+use crate::terms::{Comparison, all_of, conjuncts, mentioned, relations};
 use crate::unions::{operands, select_of};
 use crate::values::KnownValues;
 
 /// The maximum number of expression nodes that moving one term may copy.
 const COPIED_PARTS_MAX: usize = 256;
 
-/// Rewrites a query at all depths.
+/// Whether a term on a subquery is a reason to move all terms that the subquery accepts.
+type Reason<'a> = &'a dyn Fn(&Query, &Expression) -> bool;
+
+/// Moves the terms that the plans of subqueries need, and the computed terms, at all depths.
 pub(crate) fn push(query: &mut Query, values: &KnownValues<'_>) {
+    push_for(query, &|subquery, term| {
+        tested_relation(term, values).is_some() && has_join(subquery)
+            || is_left_outside(subquery, term)
+    });
+}
+
+/// Moves the computed terms at all depths.
+pub(crate) fn push_computed(query: &mut Query) {
+    push_for(query, &is_left_outside);
+}
+
+/// Whether HAVING has a computed term that belongs into WHERE.
+pub fn filters_groups(query: &Query) -> bool {
+    select_of(query).is_some_and(|select| {
+        let mut terms = select.having.iter().flat_map(conjuncts);
+        terms.any(|term| is_on_keys(select, term) && is_computed(term))
+    })
+}
+
+fn push_for(query: &mut Query, reason: Reason<'_>) {
+    let moves_having = filters_groups(query);
     if let Body::Select(select) = &mut query.body {
+        if moves_having {
+            let terms = select.having.iter().flat_map(conjuncts).cloned();
+            let (moved, kept): (Vec<_>, Vec<_>) = terms.partition(|term| is_on_keys(select, term));
+            select.having = (!kept.is_empty()).then(|| all_of(kept));
+            select.filter = Some(all_of(select.filter.take().into_iter().chain(moved)));
+        }
         let extended = null_extended(&select.from);
         for item in &mut select.from {
-            visit::each_item_mut(item, &mut |item| {
-                if let From::Subquery {
-                    relation, query, ..
-                } = item
-                    && !extended.contains(relation)
-                    && has_join(query)
-                {
-                    let terms = select.filter.iter().flat_map(conjuncts).cloned();
-                    let (moved, kept): (Vec<_>, Vec<_>) = terms.partition(|term| {
-                        let all = operands(query);
-                        tested_relation(term, values) == Some(*relation)
-                            && all.len() * visit::size(term) <= COPIED_PARTS_MAX
-                            && all.iter().all(|operand| accepts(operand, term))
-                    });
-                    select.filter = (!kept.is_empty()).then(|| all_of(kept));
-                    moved
-                        .iter()
-                        .for_each(|term| add_term(query, *relation, term));
+            visit::each_item_mut(item, &mut |item| match item {
+                From::Join {
+                    kind: JoinKind::Inner | JoinKind::Left,
+                    right,
+                    on: Some(on),
+                    ..
+                } => {
+                    if let Some(kept) = move_terms(on, right, reason) {
+                        *on = all_of(kept);
+                    }
                 }
+                From::Subquery { relation, .. } if !extended.contains(relation) => {
+                    if let Some(filter) = &select.filter
+                        && let Some(kept) = move_terms(filter, item, reason)
+                    {
+                        select.filter = (!kept.is_empty()).then(|| all_of(kept));
+                    }
+                }
+                _ => {}
             });
         }
     }
-    visit::subqueries_mut(query, &mut |subquery| push(subquery, values));
+    visit::subqueries_mut(query, &mut |subquery| push_for(subquery, reason));
+}
+
+/// Adds terms of a condition to a subquery. Returns the other terms, or `None` if none has moved.
+fn move_terms(
+    condition: &Expression,
+    item: &mut From,
+    reason: Reason<'_>,
+) -> Option<Vec<Expression>> {
+    let From::Subquery {
+        relation, query, ..
+    } = item
+    else {
+        return None;
+    };
+    let (moved, kept): (Vec<_>, Vec<_>) = conjuncts(condition).into_iter().partition(|term| {
+        relations(term).is_some_and(|used| used.into_iter().eq([*relation]))
+            && copied_parts(query, term).is_some_and(|parts| parts <= COPIED_PARTS_MAX)
+    });
+    if !moved.iter().any(|term| reason(query, term)) || visit::is_volatile_query(query) {
+        return None;
+    }
+    for term in moved {
+        add_term(query, *relation, term);
+    }
+    Some(kept.into_iter().cloned().collect())
 }
 
 fn has_join(query: &Query) -> bool {
@@ -56,29 +113,104 @@ fn has_join(query: &Query) -> bool {
         })
 }
 
-/// Whether a term on one column of a subquery means the same in its WHERE. OFFSET also marks a
-/// security barrier.
-fn accepts(query: &Query, term: &Expression) -> bool {
-    let Some(select) = select_of(query) else {
-        return false;
+/// Whether SQLite may apply a term only to the result of a subquery.
+fn is_left_outside(subquery: &Query, term: &Expression) -> bool {
+    is_computed(term) && combines_rows(subquery)
+}
+
+/// Whether a query, or a subquery in its FROM, treats equal rows as one or as a group.
+fn combines_rows(query: &Query) -> bool {
+    operands(query).into_iter().any(|operand| {
+        select_of(operand).is_none_or(|select| {
+            !keys_of(operand, select).is_empty()
+                || select.distinct == Distinct::Rows
+                || leaves(&select.from).into_iter().any(
+                    |item| matches!(item, From::Subquery { query, .. } if combines_rows(query)),
+                )
+        })
+    })
+}
+
+/// Whether a term does more with its columns than to compare them.
+fn is_computed(term: &Expression) -> bool {
+    visit::any(term, &mut |part| match part.kind {
+        ExpressionKind::Column { .. }
+        | ExpressionKind::And(_)
+        | ExpressionKind::Or(_)
+        | ExpressionKind::Not(_)
+        | ExpressionKind::IsNull { .. }
+        | ExpressionKind::InList { .. } => false,
+        _ => Comparison::native(part).next().is_none() && !mentioned(part).is_empty(),
+    })
+}
+
+/// Whether a term of HAVING has the same value for all rows of a group.
+fn is_on_keys(select: &Select, term: &Expression) -> bool {
+    !select.group_by.is_empty() && is_of_one_row(term)
+}
+
+/// Whether an expression can be computed in WHERE.
+fn is_of_one_row(value: &Expression) -> bool {
+    relations(value).is_some()
+        && !visit::contains_aggregate(value)
+        && !visit::any(value, &mut |part| {
+            part.is_window()
+                || part.is_set_call()
+                || matches!(part.kind, ExpressionKind::Grouping(_))
+        })
+}
+
+/// The lists of GROUP BY, DISTINCT ON and each PARTITION BY. A term on values that are in all of them
+/// keeps or drops whole groups.
+fn keys_of<'q>(query: &'q Query, select: &'q Select) -> Vec<&'q [Expression]> {
+    fn partitions<'q>(part: &'q Expression, keys: &mut Vec<&'q [Expression]>) {
+        if let ExpressionKind::Window(window) = &part.kind {
+            keys.push(&window.partition_by);
+        }
+        visit::children(part, &mut |child| partitions(child, keys));
+    }
+    let mut keys = Vec::new();
+    if select.grouped {
+        keys.push(&select.group_by[..]);
+    }
+    if let Distinct::On(on) = &select.distinct {
+        keys.push(on);
+    }
+    visit::own_expressions(query, &mut |expression| partitions(expression, &mut keys));
+    keys
+}
+
+/// The number of expression nodes that a term on the columns of a subquery takes in its WHERE. `None`
+/// if the term would mean something else there. OFFSET also marks a security barrier.
+fn copied_parts(query: &Query, term: &Expression) -> Option<usize> {
+    let select = match &query.body {
+        _ if query.limit.is_some() || query.offset.is_some() => return None,
+        Body::SetOperation {
+            operator: SetOperator::Union | SetOperator::Intersect,
+            left,
+            right,
+            ..
+        } => return Some(copied_parts(left, term)? + copied_parts(right, term)?),
+        Body::SetOperation { .. } | Body::Values(_) => return None,
+        Body::Select(select) => select,
     };
-    let mut is_late = |part: &Expression| {
+    // Without GROUP BY, aggregates return a row even if WHERE keeps none.
+    if select.grouped && select.group_by.is_empty() {
+        return None;
+    }
+    let keys = keys_of(query, select);
+    let mut parts = visit::size(term);
+    let is_late = visit::any(term, &mut |part| {
         let ExpressionKind::Column { column, .. } = part.kind else {
             return false;
         };
         let value = &select.projection[column];
-        value.ty != part.ty
-            || match value.kind {
-                ExpressionKind::Column { .. } => select.grouped && !select.group_by.contains(value),
-                ExpressionKind::Constant(_) => select.grouped && select.group_by.is_empty(),
-                _ => true,
-            }
-    };
-    query.limit.is_none()
-        && query.offset.is_none()
-        && !matches!(select.distinct, Distinct::On(_))
-        && !has_part(query, Expression::is_window)
-        && !visit::any(term, &mut is_late)
+        parts += visit::size(value) - 1;
+        let is_key = matches!(value.kind, ExpressionKind::Constant(_))
+            || keys.iter().all(|keys| keys.contains(value));
+        value.ty != part.ty || !is_key || !is_of_one_row(value)
+    });
+    (!is_late).then_some(parts)
 }
 
 /// Adds a term on the columns of a subquery to its WHERE, or to that of each operand.
