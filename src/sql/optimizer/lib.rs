@@ -42,7 +42,7 @@ pub use entries::matching::is_implied;
 pub use explain::explain;
 use plan::{Methods, Optimized, TableParts};
 pub use rewrite::outer_joins::reduce_outer_joins;
-pub use rewrite::pushed_terms::{add_term, filters_groups};
+pub use rewrite::pushed_terms::{add_term, filtered_relation, filters_groups, needs_moving};
 use statistics::Statistics;
 use values::KnownValues;
 

@@ -5,10 +5,10 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, Distinct, From, Query};
 use pyql_expression::visit;
-use pyql_optimizer::filters_groups;
 use pyql_optimizer::join::{all_terms, leaves};
 use pyql_optimizer::native::native_cast;
 use pyql_optimizer::terms::relations;
+use pyql_optimizer::{filtered_relation, filters_groups, needs_moving};
 use pyql_parser::keywords::SetOperator;
 use pyql_types::{Type, Value};
 
@@ -39,9 +39,25 @@ pub(super) fn needs_pushdown(query: &Query) -> bool {
         && (filters_subquery(query) || any_inner(query, filters_subquery))
 }
 
-/// Whether a computed term may be written above the groups or the subquery whose rows it filters.
+/// Whether SQLite may leave a term above the groups or the subquery whose rows it filters.
 pub(super) fn has_late_terms(query: &Query) -> bool {
-    needs_pushdown(query) || filters_groups(query) || any_inner(query, filters_groups)
+    let anywhere = |test: fn(&Query) -> bool| test(query) || any_inner(query, test);
+    anywhere(filters_groups) || any_inner(query, accepts_only_copies) && anywhere(has_term_to_move)
+}
+
+/// Whether a query has a term on one subquery or CTE of its FROM that SQLite may not move.
+fn has_term_to_move(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else {
+        return false;
+    };
+    let terms = all_terms(select)
+        .into_iter()
+        .filter(|term| needs_moving(term));
+    let filtered: Vec<_> = terms.filter_map(filtered_relation).collect();
+    leaves(&select.from).into_iter().any(|item| {
+        matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
+            if filtered.contains(relation))
+    })
 }
 
 /// Whether the terms around a subquery can reach its rows, but not by merging the two queries.

@@ -11,12 +11,16 @@ use pyql_parser::keywords::{JoinKind, SetOperator};
 
 use super::disjunctions::tested_relation;
 use crate::join::{leaves, null_extended};
+use crate::native::has_collation;
 use crate::terms::{Comparison, all_of, conjuncts, mentioned, relations};
 use crate::unions::{operands, select_of};
 use crate::values::KnownValues;
 
 /// The maximum number of expression nodes that moving one term may copy.
 const COPIED_PARTS_MAX: usize = 256;
+
+/// The maximum number of relations in a subquery of a moved term.
+const COPIED_RELATIONS_MAX: usize = 4;
 
 /// Whether a term on a subquery is a reason to move all terms that the subquery accepts.
 type Reason<'a> = &'a dyn Fn(&Query, &Expression) -> bool;
@@ -38,7 +42,7 @@ pub(crate) fn push_computed(query: &mut Query) {
 pub fn filters_groups(query: &Query) -> bool {
     select_of(query).is_some_and(|select| {
         let mut terms = select.having.iter().flat_map(conjuncts);
-        terms.any(|term| is_on_keys(select, term) && is_computed(term))
+        terms.any(|term| is_on_keys(select, term) && needs_moving(term))
     })
 }
 
@@ -51,56 +55,85 @@ fn push_for(query: &mut Query, reason: Reason<'_>) {
             select.having = (!kept.is_empty()).then(|| all_of(kept));
             select.filter = Some(all_of(select.filter.take().into_iter().chain(moved)));
         }
-        let extended = null_extended(&select.from);
         for item in &mut select.from {
             visit::each_item_mut(item, &mut |item| match item {
                 From::Join {
-                    kind: JoinKind::Inner | JoinKind::Left,
+                    kind: JoinKind::Inner,
+                    left,
                     right,
                     on: Some(on),
                     ..
                 } => {
-                    if let Some(kept) = move_terms(on, right, reason) {
-                        *on = all_of(kept);
-                    }
+                    offer(on, left, reason);
+                    offer(on, right, reason);
                 }
-                From::Subquery { relation, .. } if !extended.contains(relation) => {
-                    if let Some(filter) = &select.filter
-                        && let Some(kept) = move_terms(filter, item, reason)
-                    {
-                        select.filter = (!kept.is_empty()).then(|| all_of(kept));
-                    }
-                }
+                From::Join {
+                    kind: JoinKind::Left,
+                    right,
+                    on: Some(on),
+                    ..
+                } => offer(on, right, reason),
                 _ => {}
             });
+            if let Some(filter) = &mut select.filter {
+                offer(filter, item, reason);
+            }
         }
+        select.filter.take_if(|filter| conjuncts(filter).is_empty());
     }
     visit::subqueries_mut(query, &mut |subquery| push_for(subquery, reason));
 }
 
-/// Adds terms of a condition to a subquery. Returns the other terms, or `None` if none has moved.
+/// Moves terms of a condition into the subqueries of an item that no outer join extends with NULLs.
+fn offer(condition: &mut Expression, item: &mut From, reason: Reason<'_>) {
+    let extended = null_extended([&*item]);
+    visit::each_item_mut(item, &mut |item| {
+        if let From::Subquery {
+            relation, query, ..
+        } = item
+            && !extended.contains(relation)
+        {
+            move_terms(condition, (*relation, query), reason);
+        }
+    });
+}
+
 fn move_terms(
-    condition: &Expression,
-    item: &mut From,
+    condition: &mut Expression,
+    (relation, query): (RelationId, &mut Query),
     reason: Reason<'_>,
-) -> Option<Vec<Expression>> {
-    let From::Subquery {
-        relation, query, ..
-    } = item
-    else {
-        return None;
-    };
-    let (moved, kept): (Vec<_>, Vec<_>) = conjuncts(condition).into_iter().partition(|term| {
-        relations(term).is_some_and(|used| used.into_iter().eq([*relation]))
+) {
+    let (moved, mut kept): (Vec<_>, Vec<_>) = conjuncts(condition).into_iter().partition(|term| {
+        filtered_relation(term) == Some(relation)
             && copied_parts(query, term).is_some_and(|parts| parts <= COPIED_PARTS_MAX)
     });
     if !moved.iter().any(|term| reason(query, term)) || visit::is_volatile_query(query) {
-        return None;
+        return;
+    }
+    if !has_join(query) {
+        // Comparisons also stay, since they imply others for the items that are joined to this one.
+        kept.extend(moved.iter().filter(|term| !is_computed(term)));
     }
     for term in moved {
-        add_term(query, *relation, term);
+        add_term(query, relation, term);
     }
-    Some(kept.into_iter().cloned().collect())
+    *condition = all_of(kept.into_iter().cloned());
+}
+
+/// The only relation of a term, if the term can be copied.
+pub fn filtered_relation(term: &Expression) -> Option<RelationId> {
+    let mut found = None;
+    let is_tied = visit::any(term, &mut |part| match part.kind {
+        ExpressionKind::Column { relation, .. } => *found.get_or_insert(relation) != relation,
+        _ => visit::subquery(part).is_some_and(|query| {
+            visit::depends_on_outside(query)
+                || visit::relations_within(query).len() > COPIED_RELATIONS_MAX
+        }),
+    });
+    if is_tied || visit::is_volatile(term) {
+        return None;
+    }
+    found
 }
 
 fn has_join(query: &Query) -> bool {
@@ -115,7 +148,12 @@ fn has_join(query: &Query) -> bool {
 
 /// Whether SQLite may apply a term only to the result of a subquery.
 fn is_left_outside(subquery: &Query, term: &Expression) -> bool {
-    is_computed(term) && combines_rows(subquery)
+    needs_moving(term) && combines_rows(subquery)
+}
+
+/// Whether a term is computed or uses a collation, so that SQLite may not move it.
+pub fn needs_moving(term: &Expression) -> bool {
+    is_computed(term) || visit::any(term, &mut |part| has_collation(&part.ty))
 }
 
 /// Whether a query, or a subquery in its FROM, treats equal rows as one or as a group.
@@ -140,6 +178,7 @@ fn is_computed(term: &Expression) -> bool {
         | ExpressionKind::Not(_)
         | ExpressionKind::IsNull { .. }
         | ExpressionKind::InList { .. } => false,
+        _ if visit::subquery(part).is_some() => true,
         _ => Comparison::native(part).next().is_none() && !mentioned(part).is_empty(),
     })
 }
