@@ -330,7 +330,7 @@ impl<'a> Generator<'a> {
                 "ALTER TABLE {of} ALTER {} DROP EXPRESSION IF EXISTS",
                 column()?
             ),
-            Part::NotNull(..) => format!("ALTER TABLE {of} ALTER {} DROP NOT NULL", column()?),
+            Part::NotNull(_, id) => inheritance::drop_not_null(table, table.column(id)?, schema),
             Part::Default(..) => format!("ALTER TABLE ONLY {of} ALTER {} DROP DEFAULT", column()?),
             Part::Check(_, id) | Part::Index(_, id) | Part::ForeignKey(_, id) => {
                 table::drop_part(table, id)

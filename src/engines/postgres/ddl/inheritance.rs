@@ -164,6 +164,23 @@ pub(super) fn set_not_null(only: &str, table: &Table, column: &Column, schema: &
     ))
 }
 
+/// Drops NOT NULL in a table and its attached partitions. PostgreSQL 18 would keep it in a partition
+/// that has got it before its parent.
+pub(super) fn drop_not_null(table: &Table, column: &Column, schema: &Schema) -> String {
+    let own = not_null("", table, column, false);
+    if !schema.is_partitioned(table.id) {
+        return own;
+    }
+    block(&format!(
+        "EXECUTE coalesce((SELECT pg_catalog.string_agg(\
+         pg_catalog.format('ALTER TABLE %s ALTER %I DROP NOT NULL', relid, {}), '; ' ORDER BY level) \
+         FROM pg_catalog.pg_partition_tree({}::regclass)), {});",
+        quote_literal(&column.name),
+        quote_literal(&table.qualified()),
+        quote_literal(&own)
+    ))
+}
+
 /// Sets or drops NOT NULL. It reaches the children only as far as they agree in `schema`.
 pub(super) fn put_not_null(
     table: &Table,
