@@ -17,6 +17,12 @@ LACKING = ("42601", "42883", "42704", "42703", "42P01", "0A000", "58P01", "42501
 # PostgreSQL 14 has no unlogged sequences, and answers this statement with "is not a table".
 PERSISTENCE = re.compile(r"ALTER SEQUENCE \S+ SET (UN)?LOGGED")
 
+# PostgreSQL 14 accepts these statements, which pyql refuses as later versions do: it opens a CONSTANT
+# cursor variable, and drops a column that a view reads from a function's result, which breaks the view.
+ONLY_IN_14 = re.compile(
+    r"DO \$\$DECLARE c CONSTANT refcursor; BEGIN OPEN|ALTER (TABLE crate|TYPE size) DROP "
+)
+
 
 def is_on_other_server(name):
     return name.split("/")[0] in ("14", "15", "18")
@@ -32,6 +38,8 @@ class ComparisonOnOtherServer(Comparison):
         if not CONTROL.match(step.sql) and self.twin.session.status != TransactionStatus.INERROR:
             tried = self.twin.run(step, False)
             if tried.state in LACKING or tried.state == "42809" and PERSISTENCE.match(step.sql):
+                return tried, None
+            if self.name.startswith("14/") and ONLY_IN_14.match(step.sql):
                 return tried, None
         expected, _, answer = self.run(step, self.replicas[int(key, 16) % len(self.replicas)])
         if self.is_refusal(expected, answer) or bool(expected.state) == bool(answer.state):
