@@ -93,7 +93,7 @@ SELECT name, setting, vartype FROM pg_catalog.pg_settings WHERE name = 'standard
 SELECT count(string_agg) FROM (SELECT string_agg(word, ',') FROM pg_catalog.pg_get_keywords() WHERE word <> ALL ('{a,abs}'::text[])) k;
 SELECT reltype FROM pg_catalog.pg_class WHERE 1 <> 1 LIMIT 1;
 SELECT t.typname, t.typtype, t.typcategory, c.relkind, format_type(nullif(t.typbasetype, 0), t.typtypmod), d.description FROM pg_catalog.pg_type t
-  LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem LEFT JOIN pg_catalog.pg_class c ON c.oid = t.typrelid LEFT JOIN pg_catalog.pg_description d ON t.oid = d.objoid
+  LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem LEFT JOIN pg_catalog.pg_class c ON c.oid = t.typrelid LEFT JOIN pg_catalog.pg_description d ON t.oid = d.objoid AND t.oid >= 16384
   WHERE (c.relkind IS NULL OR c.relkind = 'c') AND (e.typcategory IS NULL OR e.typcategory <> 'C') AND (t.typnamespace::regnamespace::text IN :own OR t.typname IN ('int4', 'trigger')) ORDER BY 1;
 -- Its navigator.
 SELECT pg_encoding_to_char(contoencoding) FROM pg_catalog.pg_conversion WHERE contoencoding IN (6, 8, 35) GROUP BY contoencoding ORDER BY 1;
