@@ -17,6 +17,8 @@ use pyql_types::packed::vector::Vector;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, ordered};
 
+use super::KeyPart;
+
 /// The maximum number of bytes in a B-tree entry of PostgreSQL.
 pub const ENTRY_BYTES_MAX: usize = 2704;
 
@@ -63,11 +65,10 @@ impl EntryLimit {
     fn check<'a>(
         &self,
         index: &str,
-        values: impl Iterator<Item = &'a Value> + Clone,
-        is_compressed: bool,
+        values: impl Iterator<Item = (&'a Value, Layout)> + Clone,
     ) -> Result<()> {
-        let mut bytes = entry_bytes(values.clone());
-        if bytes > ENTRY_BYTES_MAX && is_compressed && !self.has_mysql.load(Ordering::Relaxed) {
+        let mut bytes = entry_bytes(values.clone().map(|(value, _)| value));
+        if bytes > ENTRY_BYTES_MAX && !self.has_mysql.load(Ordering::Relaxed) {
             bytes = bytes_in_postgres(values);
         }
         if bytes <= ENTRY_BYTES_MAX {
@@ -82,12 +83,68 @@ impl EntryLimit {
     }
 }
 
+/// How PostgreSQL stores the values of one column of an index.
+#[derive(Clone, Copy)]
+enum Layout {
+    /// In this many bytes, which begin at a multiple of `alignment`.
+    Fixed { bytes: usize, alignment: usize },
+    /// After their length, as with STORAGE PLAIN or EXTERNAL.
+    Uncompressed,
+    /// Like `Uncompressed`, but long values are compressed.
+    Compressed,
+}
+
+impl Layout {
+    /// `storage` is the letter of `pg_attribute.attstorage`, if the user has set it.
+    fn of(ty: &Type, storage: Option<char>) -> Layout {
+        match (usize::try_from(ty.length()), storage) {
+            (Ok(bytes), _) if *ty == Type::Uuid => Layout::Fixed {
+                bytes,
+                alignment: 1,
+            },
+            (Ok(bytes), _) => Layout::Fixed {
+                bytes,
+                alignment: bytes.next_power_of_two().min(WORD),
+            },
+            (_, Some('p' | 'e')) => Layout::Uncompressed,
+            _ => Layout::Compressed,
+        }
+    }
+
+    /// Where a value ends that is stored after `start` bytes. The size is exact for fixed sizes and
+    /// for uncompressed texts and bytes, and an estimate otherwise.
+    fn end_of(self, value: &Value, start: usize) -> usize {
+        const LENGTH_BYTES: usize = 4;
+        const SHORT_BYTES_MAX: usize = 126;
+        let content: &[u8] = match (value, self) {
+            (Value::Null, _) => return start,
+            (_, Layout::Fixed { bytes, alignment }) => {
+                return start.next_multiple_of(alignment) + bytes;
+            }
+            (Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text), _) => {
+                text.as_bytes()
+            }
+            (Value::Bytes(bytes), _) => bytes,
+            (other, _) => return start + size(other),
+        };
+        if content.len() <= SHORT_BYTES_MAX {
+            return start + 1 + content.len();
+        }
+        let compressed = match self {
+            Layout::Compressed => compressed_bytes(content),
+            _ => None,
+        };
+        let stored = compressed.map_or(content.len(), |bytes| LENGTH_BYTES + bytes);
+        start.next_multiple_of(LENGTH_BYTES) + LENGTH_BYTES + stored
+    }
+}
+
 /// The indexes of a table whose entries may be too large.
 pub(super) struct EntrySizes {
     indexes: Vec<(String, Vec<usize>)>,
     limit: Arc<EntryLimit>,
-    /// Whether no indexed column has the storage PLAIN or EXTERNAL, which PostgreSQL does not compress.
-    is_compressed: bool,
+    /// The layout of each column of the table.
+    layouts: Vec<Layout>,
 }
 
 impl EntrySizes {
@@ -108,9 +165,10 @@ impl EntrySizes {
         });
         let varies = |position: &usize| has_any_length(&table.columns[*position].ty);
         let indexes: Vec<_> = declared.into_iter().chain(others).collect();
-        let is_compressed = indexes.iter().flat_map(|index| &index.1).all(|position| {
-            let column = CommentTarget::Column(table.id, table.columns[*position].id);
-            !matches!(schema.properties_of(column).storage, Some('p' | 'e'))
+        let layouts = table.columns.iter().map(|column| {
+            let target = CommentTarget::Column(table.id, column.id);
+            let properties = schema.properties.get(&target);
+            Layout::of(&column.ty, properties.and_then(|set| set.storage))
         });
         EntrySizes {
             indexes: indexes
@@ -118,7 +176,7 @@ impl EntrySizes {
                 .filter(|(_, positions)| positions.iter().any(varies))
                 .collect(),
             limit,
-            is_compressed,
+            layouts: layouts.collect(),
         }
     }
 
@@ -140,19 +198,29 @@ impl EntrySizes {
             return Ok(());
         }
         for (name, positions) in &self.indexes {
-            let values = positions.iter().map(|position| &row[*position]);
-            self.limit.check(name, values, self.is_compressed)?;
+            let values = positions
+                .iter()
+                .map(|position| (&row[*position], self.layouts[*position]));
+            self.limit.check(name, values)?;
         }
         Ok(())
     }
 
     /// Like [`EntrySizes::check`] for the values of one index entry.
-    pub(super) fn check_values(&self, index: &str, values: &[Value]) -> Result<()> {
-        if self.applies() {
-            self.limit.check(index, values.iter(), self.is_compressed)
-        } else {
-            Ok(())
+    pub(super) fn check_values(
+        &self,
+        index: &str,
+        parts: &[KeyPart],
+        values: &[Value],
+    ) -> Result<()> {
+        if !self.applies() {
+            return Ok(());
         }
+        let layouts = parts.iter().map(|part| match part {
+            KeyPart::Column(position) => self.layouts[*position],
+            KeyPart::Expression(expression, ..) => Layout::of(&expression.ty, None),
+        });
+        self.limit.check(index, values.iter().zip(layouts))
     }
 }
 
@@ -165,20 +233,11 @@ fn entry_bytes<'a>(values: impl Iterator<Item = &'a Value>) -> usize {
     HEADER_BYTES + values.map(size).sum::<usize>()
 }
 
-/// The size of an entry with PostgreSQL's own layout and compression for texts and bytes.
-fn bytes_in_postgres<'a>(values: impl Iterator<Item = &'a Value> + Clone) -> usize {
-    const LENGTH_BYTES: usize = 4;
-    let has_nulls = values.clone().any(Value::is_null);
+/// The size of an entry as PostgreSQL's `index_form_tuple` lays it out.
+fn bytes_in_postgres<'a>(values: impl Iterator<Item = (&'a Value, Layout)> + Clone) -> usize {
+    let has_nulls = values.clone().any(|(value, _)| value.is_null());
     let header = if has_nulls { HEADER_BYTES } else { WORD };
-    let end = values.fold(header, |end, value| {
-        let bytes: &[u8] = match value {
-            Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text) => text.as_bytes(),
-            Value::Bytes(bytes) => bytes,
-            other => return end + size(other),
-        };
-        let stored = compressed_bytes(bytes).map_or(bytes.len(), |own| LENGTH_BYTES + own);
-        end.next_multiple_of(LENGTH_BYTES) + LENGTH_BYTES + stored
-    });
+    let end = values.fold(header, |start, (value, layout)| layout.end_of(value, start));
     end.next_multiple_of(WORD)
 }
 
@@ -262,7 +321,10 @@ mod tests {
         let text = |length| Value::text("x".repeat(length));
         let limit = EntryLimit::default();
         limit.set([EngineKind::Postgres, EngineKind::Mysql].into_iter());
-        let refused = |values: &[Value]| limit.check("i", values.iter(), true).is_err();
+        let refused = |values: &[Value]| {
+            let values = values.iter().map(|value| (value, Layout::Compressed));
+            limit.check("i", values).is_err()
+        };
         assert!(!refused(&[text(2600), Value::Int(1)]));
         assert!(refused(&[text(2700)]));
         assert!(refused(&[text(1400), text(1400)]));
@@ -273,11 +335,35 @@ mod tests {
             let pairs = (0..u16::MAX).flat_map(u16::to_be_bytes);
             Value::Bytes(pairs.skip(512).take(length).collect())
         };
+        let uncompressed = [(&text(2700), Layout::Uncompressed)];
+        assert!(limit.check("i", uncompressed.into_iter()).is_err());
         assert!(!refused(&[text(200_000)]));
         assert!(refused(&[text(300_000)]));
         assert!(!refused(&[numbers(2692)]));
         assert!(refused(&[numbers(2693)]));
-        assert!(limit.check("i", [text(2700)].iter(), false).is_err());
+    }
+
+    #[test]
+    fn largest_entries_are_those_of_postgresql() {
+        let limit = EntryLimit::default();
+        limit.set([EngineKind::Postgres].into_iter());
+        let longest_text_after = |ty: &Type, first: &Value| {
+            let layouts = [Layout::of(ty, None), Layout::of(&Type::Text, Some('e'))];
+            (2600..ENTRY_BYTES_MAX).rfind(|length| {
+                let values = [first.clone(), Value::text("x".repeat(*length))];
+                limit.check("i", values.iter().zip(layouts)).is_ok()
+            })
+        };
+        // The lengths are those that PostgreSQL 15 accepts.
+        for (ty, first, length) in [
+            (Type::Int4, Value::Int(1), 2688),
+            (Type::Int8, Value::Int(1), 2684),
+            (Type::Int4, Value::Null, 2684),
+            (Type::Uuid, Value::Uuid([0; 16]), 2676),
+            (Type::Text, Value::text("abc"), 2688),
+        ] {
+            assert_eq!(longest_text_after(&ty, &first), Some(length), "{first:?}");
+        }
     }
 
     #[test]

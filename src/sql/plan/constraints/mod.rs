@@ -430,7 +430,8 @@ impl Rules {
                 // Keys of columns alone were checked with the whole row.
                 let is_computed = |part: &KeyPart| matches!(part, KeyPart::Expression(..));
                 if unique.parts.iter().any(is_computed) {
-                    self.sizes.check_values(&unique.name, &values)?;
+                    self.sizes
+                        .check_values(&unique.name, &unique.parts, &values)?;
                 }
                 let hash = |values: &[Value]| LockKey::of(self.table.id, unique.id, values);
                 let identity = hash(&values);
