@@ -3,7 +3,7 @@
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
-use pyql_expression::query::{Body, Distinct, From, Query};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_optimizer::join::{all_terms, leaves};
 use pyql_optimizer::native::native_cast;
@@ -47,16 +47,8 @@ pub(super) fn has_late_terms(query: &Query) -> bool {
 
 /// Whether a query has a term on one subquery or CTE of its FROM that SQLite may not move.
 fn has_term_to_move(query: &Query) -> bool {
-    let Body::Select(select) = &query.body else {
-        return false;
-    };
-    let terms = all_terms(select)
-        .into_iter()
-        .filter(|term| needs_moving(term));
-    let filtered: Vec<_> = terms.filter_map(filtered_relation).collect();
-    leaves(&select.from).into_iter().any(|item| {
-        matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
-            if filtered.contains(relation))
+    has_term_on_subquery(query, |term| {
+        needs_moving(term).then(|| filtered_relation(term))?
     })
 }
 
@@ -85,17 +77,25 @@ fn accepts_only_copies(query: &Query) -> bool {
 
 /// Whether a query has a computed term that uses only one subquery or CTE of its FROM.
 fn filters_subquery(query: &Query) -> bool {
+    has_term_on_subquery(query, |term| {
+        let used = may_fail(term).then(|| relations(term))??;
+        match Vec::from_iter(used)[..] {
+            [only] => Some(only),
+            _ => None,
+        }
+    })
+}
+
+/// Whether `relation_of` returns a subquery or CTE of a query's FROM for one of its terms.
+fn has_term_on_subquery(query: &Query, relation_of: fn(&Expression) -> Option<RelationId>) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    let computed = all_terms(select).into_iter().filter(|term| may_fail(term));
-    let used: Vec<_> = computed
-        .filter_map(relations)
-        .filter(|used| used.len() == 1)
-        .collect();
+    let terms = all_terms(select);
+    let filtered: Vec<_> = terms.iter().filter_map(|term| relation_of(term)).collect();
     leaves(&select.from).into_iter().any(|item| {
         matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
-            if used.iter().any(|relations| relations.contains(relation)))
+            if filtered.contains(relation))
     })
 }
 
