@@ -101,7 +101,7 @@ const CHANGES: &[Definition] = &[
     }),
     scalar!("json_strip_nulls", fn(json) -> json, |json| {
         let mut out = String::new();
-        strip_nulls(text(json)?, &mut out);
+        strip_nulls(text(json)?, &mut out)?;
         Ok(Value::Json(out.into()))
     }),
 ];
@@ -331,9 +331,9 @@ fn set_at_path(arguments: &[Value], how: Placement) -> Result<Value> {
     Ok(jsonb(&changed))
 }
 
-/// Removes object members that are null. The order and the texts of a json
-/// value are preserved, but not its blanks.
-fn strip_nulls(part: &str, out: &mut String) {
+/// Removes object members that are null. The order and the numbers of a json
+/// value are preserved, but not its blanks or the escapes in its strings.
+fn strip_nulls(part: &str, out: &mut String) -> Result<()> {
     let mut first = true;
     let mut separate = |out: &mut String| {
         if !std::mem::take(&mut first) {
@@ -350,7 +350,7 @@ fn strip_nulls(part: &str, out: &mut String) {
                 separate(out);
                 json::quote(&key, out);
                 out.push(':');
-                strip_nulls(value, out);
+                strip_nulls(value, out)?;
             }
             out.push('}');
         }
@@ -358,12 +358,14 @@ fn strip_nulls(part: &str, out: &mut String) {
             out.push('[');
             for value in navigate::elements(part) {
                 separate(out);
-                strip_nulls(value, out);
+                strip_nulls(value, out)?;
             }
             out.push(']');
         }
+        JsonKind::String => json::parse(part)?.write(out),
         _ => out.push_str(part.trim()),
     }
+    Ok(())
 }
 
 fn invalid(message: String) -> Error {
