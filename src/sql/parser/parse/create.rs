@@ -313,7 +313,7 @@ impl Parser<'_> {
         if !self.take_mark("(") {
             return Ok(Vec::new());
         }
-        let options = self.sequence_options()?;
+        let options = self.new_identity_options()?;
         self.expect_mark(")")?;
         Ok(options)
     }

@@ -11,10 +11,25 @@ use crate::syntax::SequenceOption;
 impl Parser<'_> {
     /// Parses the options of CREATE or ALTER SEQUENCE, in any order.
     pub(super) fn sequence_options(&mut self) -> Result<Vec<SequenceOption>> {
+        self.distinct_options(Self::sequence_option)
+    }
+
+    /// Parses the options of a new identity column, which may also say whether its sequence is logged.
+    pub(super) fn new_identity_options(&mut self) -> Result<Vec<SequenceOption>> {
+        self.distinct_options(|parser| match parser.take_one_of(&["logged", "unlogged"]) {
+            Some(word) => Ok(Some(SequenceOption::Unlogged(word == "unlogged"))),
+            None => parser.sequence_option(),
+        })
+    }
+
+    fn distinct_options(
+        &mut self,
+        next: fn(&mut Self) -> Result<Option<SequenceOption>>,
+    ) -> Result<Vec<SequenceOption>> {
         let mut options: Vec<SequenceOption> = Vec::new();
         loop {
             let location = self.location();
-            let Some(option) = self.sequence_option()? else {
+            let Some(option) = next(self)? else {
                 return Ok(options);
             };
             if options
