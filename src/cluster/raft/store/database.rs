@@ -1,7 +1,7 @@
 //! The SQLite database of the log: tables, statements and checks at opening.
 //!
 //! It uses WAL with `synchronous=FULL`: a commit is on disk when it returns.
-//! The writer does not run checkpoints; see [`super::writer`].
+//! SQLite does not run checkpoints by itself; see [`super::checkpoint`].
 //!
 //! It holds the logs of all groups of which the node is a member. Each has a [`Slot`].
 

@@ -10,6 +10,7 @@
 //! Not handled: a disk that ignores fsync, and manual changes to the database
 //! file.
 
+mod checkpoint;
 mod database;
 mod file;
 mod integrity;

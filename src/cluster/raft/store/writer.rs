@@ -14,7 +14,8 @@ use pyql_base::runtime::{DirectoryLock, Instant, Next, Runtime, Worker};
 use rusqlite::Connection;
 use tokio::sync::{oneshot, watch};
 
-use super::database::{self, Checkpoint, FileChanges, MetaKey, Slot, StoreChange};
+use super::checkpoint::{Checkpointer, DISK_SHORT};
+use super::database::{self, FileChanges, MetaKey, Slot, StoreChange};
 use super::tail::Tail;
 use crate::disk_space::DiskSpace;
 use crate::raft::{Group, LogId};
@@ -41,20 +42,6 @@ const CHECKPOINT_BYTES: u64 = 4 << 20;
 
 /// Each job adds at least one page to the WAL, however small it is.
 const PAGE_BYTES: u64 = 4096;
-
-/// A WAL larger than this is restarted, although the writer has to wait for it.
-/// Otherwise it could grow without limit under constant load.
-const RESTART_BYTES: u64 = 8 << 20;
-
-/// While the disk has fewer free bytes than this, the WAL is truncated. The file then keeps its free
-/// pages, since releasing them moves others through the WAL.
-const DISK_SHORT: u64 = 64 << 20;
-
-/// The size below which a WAL is not truncated, since about as much is preallocated.
-const CUT_BYTES_MIN: u64 = 3 << 20;
-
-/// The interval between checks of the free space.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Changes that are written in the same transaction.
 pub(super) struct WriteJob {
@@ -126,7 +113,7 @@ pub(super) fn start(
     state: Arc<WriterState>,
     lock: DirectoryLock,
 ) -> Result<Worker<WriteJob>, String> {
-    let checkpointer = start_checkpointer(runtime, path)?;
+    let checkpointer = Checkpointer::start(runtime, path)?;
     let mut writer = LogWriter {
         surplus_pages: surplus_pages(&connection),
         connection,
@@ -144,7 +131,7 @@ struct LogWriter {
     connection: Connection,
     runtime: Runtime,
     state: Arc<WriterState>,
-    checkpointer: Worker<()>,
+    checkpointer: Checkpointer,
     /// The bytes written since the last checkpoint was requested.
     since_checkpoint: u64,
     /// The free pages that are to be released once all deletions are done, while no job waits.
@@ -206,6 +193,8 @@ impl LogWriter {
         Some((*slot, all.start..all.end.min(all.start + REMOVE_AT_ONCE)))
     }
 
+    /// While the disk is nearly full, the file keeps its free pages, since releasing them moves
+    /// others through the WAL.
     fn next_release(&self) -> u64 {
         let is_short = || {
             self.state
@@ -295,8 +284,7 @@ impl LogWriter {
         let has_shrunk = released_pages > 0 && self.surplus_pages == 0;
         if self.since_checkpoint >= CHECKPOINT_BYTES || has_shrunk {
             self.since_checkpoint = 0;
-            // This fails only if the checkpointer has ended.
-            let _ = self.checkpointer.send(());
+            self.checkpointer.request();
         }
         Ok(())
     }
@@ -316,42 +304,4 @@ fn size(change: &StoreChange) -> u64 {
         StoreChange::Snapshot { meta, state } => (meta.len() + state.len()) as u64,
         StoreChange::Truncate { .. } | StoreChange::Forget | StoreChange::LastMember(_) => 0,
     }
-}
-
-/// Starts the thread that copies the WAL into the database file, beside the
-/// writer. It truncates the WAL while the disk is nearly full.
-fn start_checkpointer(runtime: &Runtime, path: PathBuf) -> Result<Worker<()>, String> {
-    let connection = database::connect_existing(&path)?;
-    let wal = path.with_extension("db-wal");
-    let disk = runtime.disk();
-    let run = move |asked: Vec<()>| {
-        let bytes = disk.length(&wal).unwrap_or(0);
-        let free = disk.available(&path);
-        let short = free.is_some_and(|free| free < DISK_SHORT) && bytes > CUT_BYTES_MIN;
-        let done = match asked.is_empty() {
-            _ if short => database::checkpoint(&connection, Checkpoint::Truncate),
-            true => Ok(()),
-            false => {
-                let passive = database::checkpoint(&connection, Checkpoint::Passive);
-                let restart = || database::checkpoint(&connection, Checkpoint::Restart);
-                passive.and_then(|()| {
-                    if bytes > RESTART_BYTES {
-                        restart()
-                    } else {
-                        Ok(())
-                    }
-                })
-            }
-        };
-        if let Err(error) = done {
-            tracing::warn!(%error, "the log's WAL could not be copied to the database file");
-        }
-        Next::JobOrTimeout(CHECK_INTERVAL)
-    };
-    let started = runtime.worker("pyql-log-wal", run);
-    let started =
-        started.map_err(|error| format!("the log's checkpointer cannot start: {error}"))?;
-    // Its interval starts with the first job.
-    let _ = started.send(());
-    Ok(started)
 }

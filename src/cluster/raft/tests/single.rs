@@ -315,7 +315,8 @@ fn the_wal_is_copied_and_its_size_stays_limited() {
             let wal = std::fs::metadata(path.join("log.db-wal")).expect("it is there");
             longest = wal.len().max(longest);
         }
-        assert!(longest < 100 << 20, "{longest}");
+        // The size is checked against its limit of 64 MiB after every 4 MiB.
+        assert!(longest < 72 << 20, "{longest}");
         assert_eq!(numbers(&log).await, (0..120).collect::<Vec<_>>());
         logs.shutdown().await;
     });
