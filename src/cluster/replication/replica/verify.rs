@@ -75,6 +75,8 @@ struct VerificationRound {
     found: Vec<(DivergentReplica, HashSubject)>,
     /// When the first damage was found.
     found_at: Option<Instant>,
+    /// When the round began, in microseconds since 1970.
+    began_at: i64,
     /// Whether a chunk could not be compared.
     incomplete: bool,
     /// Whether a repair or an operator waits for the result.
@@ -279,6 +281,7 @@ impl Verifier<'_> {
 
     async fn compare_all(self, round: &mut VerificationRound) {
         let replicas = self.replicas;
+        round.began_at = replicas.runtime.unix_micros();
         let tables: Vec<TableId> = match replicas.definition() {
             Some(definition) => definition.schema.tables.keys().copied().collect(),
             None => return,
@@ -457,7 +460,9 @@ impl Verifier<'_> {
             if round.has_found(&loser) {
                 continue;
             }
-            if let Some(handle) = replicas.handle(loser.replica) {
+            if let Some(handle) = replicas.handle(loser.replica)
+                && !self.was_taken_out_by_other(&loser, round)
+            {
                 handle.damaged.store(true, Ordering::Relaxed);
                 // The replica gives up its lease now, or the lease expires
                 // soon.
@@ -481,6 +486,9 @@ impl Verifier<'_> {
             let Some(handle) = self.replicas.handle(loser.replica) else {
                 continue;
             };
+            if self.was_taken_out_by_other(loser, round) {
+                continue;
+            }
             handle.update(|status| status.must_copy = true);
             let reason = self.reason(loser, *subject);
             // An unreadable file does not count as a divergence.
@@ -488,6 +496,16 @@ impl Verifier<'_> {
                 .in_sync_set()
                 .start_taking_out(loser.replica, &reason, loser.readable);
         }
+    }
+
+    /// Whether another comparison has taken the replica out during this round. The same damage
+    /// would otherwise cause a second copy, and count twice towards the quarantine.
+    fn was_taken_out_by_other(self, loser: &DivergentReplica, round: &VerificationRound) -> bool {
+        self.replicas.replica(loser.replica).is_some_and(|replica| {
+            let serves_same_rows = replica.state == ReplicaState::InSync
+                && replica.incarnation == Some(loser.incarnation);
+            !serves_same_rows && replica.diverged_at.last() >= Some(&round.began_at)
+        })
     }
 
     fn reason(self, loser: &DivergentReplica, subject: HashSubject) -> String {
