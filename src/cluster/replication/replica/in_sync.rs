@@ -50,10 +50,12 @@ impl InSyncSet<'_> {
             let replicas = self.replicas.clone();
             let reason = reason.to_owned();
             self.replicas.tasks.spawn("take out", async move {
-                replicas
-                    .in_sync_set()
-                    .take_out(&handle, reason, has_diverged)
-                    .await;
+                let set = replicas.in_sync_set();
+                // A slow comparison may report a replica that only an operator may bring back.
+                if set.decided_state_of(id).await == Some(ReplicaState::Quarantined) {
+                    return handle.update(|status| status.leaving = None);
+                }
+                set.take_out(&handle, reason, has_diverged).await;
             });
         }
     }
@@ -178,6 +180,16 @@ impl InSyncSet<'_> {
         lost + 1 >= DIVERGENCES_MAX
     }
 
+    fn state_of(self, id: ReplicaId) -> Option<ReplicaState> {
+        self.replicas.replica(id).map(|replica| replica.state)
+    }
+
+    /// The state of a replica once the log has any decision that is under way.
+    async fn decided_state_of(self, id: ReplicaId) -> Option<ReplicaState> {
+        let _deciding = self.replicas.deciding.lock().await;
+        self.state_of(id)
+    }
+
     fn is_retiring(self, id: ReplicaId) -> bool {
         let definition = self.replicas.definition();
         let found = definition.zip(self.replicas.replica(id));
@@ -188,10 +200,7 @@ impl InSyncSet<'_> {
     /// lease. Until then it must stay in the catalog, so that any leader's writes wait for it.
     pub fn withdraw(self, id: ReplicaId) -> bool {
         let replicas = self.replicas;
-        if replicas
-            .replica(id)
-            .is_some_and(|replica| replica.state == ReplicaState::InSync)
-        {
+        if self.state_of(id) == Some(ReplicaState::InSync) {
             self.start_taking_out(id, "the database leaves its node", false);
             return false;
         }
@@ -275,12 +284,7 @@ impl InSyncSet<'_> {
     pub async fn request_repair(self, replica: ReplicaId, copy: bool) -> Result<()> {
         let replicas = self.replicas;
         let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, "the replica does not exist");
-        let definition = replicas.definition().ok_or_else(unknown)?;
-        let state = definition
-            .replicas
-            .get(&replica)
-            .map(|replica| replica.state)
-            .ok_or_else(unknown)?;
+        let state = self.state_of(replica).ok_or_else(unknown)?;
         let handle = replicas.handle(replica).ok_or_else(unknown)?;
         if state == ReplicaState::Followed || copy && replicas.is_protected(&handle) {
             let error = Error::new(
@@ -293,46 +297,45 @@ impl InSyncSet<'_> {
         if copy {
             handle.update(|status| status.must_copy = true);
         }
-        match state {
-            ReplicaState::InSync => {
-                if copy {
-                    // This replica may have the correct rows while another one
-                    // is damaged.
-                    let compared = replicas.verifier().verify_now();
-                    let _ = replicas.runtime.timeout(COMPARE_MAX, compared).await;
-                }
-                if self.take_out(&handle, reason, false).await {
-                    return Ok(());
-                }
+        if self.decided_state_of(replica).await == Some(ReplicaState::InSync) {
+            if copy {
+                // This replica may have the correct rows while another one
+                // is damaged.
+                let compared = replicas.verifier().verify_now();
+                let _ = replicas.runtime.timeout(COMPARE_MAX, compared).await;
+            }
+            if !self.take_out(&handle, reason.clone(), false).await {
                 handle.update(|status| status.must_copy = false);
-                Err(Error::new(
+                return Err(Error::new(
                     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                     "the replica is the last one in sync",
-                ))
+                ));
             }
-            ReplicaState::Quarantined => {
-                // The log may have grown past the replica's index since it was found to be ahead.
-                if let Some(Soundness::Ahead(_)) =
-                    replicas.replica(replica).map(|own| own.soundness)
-                {
-                    handle.update(|status| {
-                        (status.ahead_of, status.is_given_up) = (None, true);
-                        (status.ahead, status.must_copy, status.save_differences) =
-                            (true, true, true);
-                    });
-                }
-                let command = Command::Replica {
-                    cluster: replicas.cluster,
-                    replica,
-                    state: ReplicaState::OutOfSync,
-                    incarnation: None,
-                    diverged_at: None,
-                    reason: Some(reason),
-                    soundness: Soundness::Unknown,
-                };
-                replicas.log.propose(command).await?.answer.check()
-            }
-            _ => Ok(()),
         }
+        if self.state_of(replica) == Some(ReplicaState::Quarantined) {
+            self.lift_quarantine(&handle, reason).await?;
+        }
+        Ok(())
+    }
+
+    async fn lift_quarantine(self, handle: &ReplicaHandle, reason: String) -> Result<()> {
+        let replicas = self.replicas;
+        // The log may have grown past the replica's index since it was found to be ahead.
+        if let Some(Soundness::Ahead(_)) = replicas.replica(handle.id).map(|own| own.soundness) {
+            handle.update(|status| {
+                (status.ahead_of, status.is_given_up) = (None, true);
+                (status.ahead, status.must_copy, status.save_differences) = (true, true, true);
+            });
+        }
+        let command = Command::Replica {
+            cluster: replicas.cluster,
+            replica: handle.id,
+            state: ReplicaState::OutOfSync,
+            incarnation: None,
+            diverged_at: None,
+            reason: Some(reason),
+            soundness: Soundness::Unknown,
+        };
+        replicas.log.propose(command).await?.answer.check()
     }
 }

@@ -116,8 +116,8 @@ pub struct Replicas {
     pub verification: Verification,
     /// Whether clients use the data cluster.
     pub idle: IdleState,
-    /// Held from the decision to skip a transaction, or to put a replica back in sync, until
-    /// the log has it. Each of the two depends on the other.
+    /// Held from the decision to skip a transaction, to put a replica back in sync, or to leave a
+    /// source to its owner, until the log has it. Other decisions depend on the result.
     deciding: tokio::sync::Mutex<()>,
     adoption: adoption::Adoption,
     source_progress: source_first::SourceProgress,

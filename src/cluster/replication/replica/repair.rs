@@ -69,15 +69,16 @@ impl Repair<'_> {
     /// once.
     pub(super) async fn step(self, replica: &Replica) -> bool {
         self.replicas.in_sync_set().log_doubt(replica.id).await;
+        let may_overwrite = self.handle.status().may_overwrite;
         let step = match replica.state {
-            ReplicaState::CatchingUp => self.catch_up(replica).await,
+            ReplicaState::CatchingUp if !may_overwrite => self.catch_up(replica).await,
             _ => self.start_repair().await,
         };
         let fault = match step {
             Ok(more) => return more,
             Err(fault) => fault,
         };
-        let is_up_to_owner = self.end_failed_repair(&fault);
+        let is_up_to_owner = self.end_failed_repair(&fault, may_overwrite);
         if is_up_to_owner {
             self.await_owner(&fault.to_string()).await;
         } else {
@@ -142,7 +143,10 @@ impl Repair<'_> {
         } else if replicas.is_protected(handle) {
             self.position_to_replay().await?
         } else {
-            self.position_after_any_copy().await?
+            let position = self.position_after_any_copy().await?;
+            // The permission also ends if there was nothing to copy from.
+            handle.update(|status| status.may_overwrite = false);
+            position
         };
         // Reports from before the repair must not count against the repaired replica.
         replicas
@@ -201,8 +205,9 @@ impl Repair<'_> {
         }
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
-        let must_copy =
-            status.must_copy || position.is_damaged && self.replicas.readers().has_intact();
+        let must_copy = status.must_copy
+            || status.may_overwrite
+            || position.is_damaged && self.replicas.readers().has_intact();
         let trusted = !must_copy || !status.ahead && is_alone;
         let lacks_much = || {
             self.sender
@@ -466,9 +471,10 @@ impl Repair<'_> {
             replicas, handle, ..
         } = self;
         let _deciding = replicas.deciding.lock().await;
-        // A skip may have been logged since the last delivery, or a source's direct changes accepted.
-        // The lock prevents both until the replica is in sync.
+        // Since the last delivery, a skip may have been logged, a source's direct changes accepted,
+        // or a copy requested. The lock makes them wait until the replica is in sync.
         let back = !self.sender.positions().may_contain_skipped(position)
+            && !handle.status().may_overwrite
             && (handle.status().row_check != RowCheck::Due || self.needs_no_comparison())
             && self.sender.log_in_sync(position).await;
         if back {
@@ -582,12 +588,12 @@ impl Repair<'_> {
         });
     }
 
-    /// Ends the owner's permission for a copy, which has one attempt. Returns whether the failure of a
-    /// repair leaves a source to its owner.
-    fn end_failed_repair(self, fault: &Fault) -> bool {
-        let was_allowed = self
-            .handle
-            .update(|status| std::mem::take(&mut status.may_overwrite));
+    /// Ends the owner's permission for a copy, which has one attempt, if the failed step began with
+    /// that permission. Returns whether the failure leaves a source to its owner.
+    fn end_failed_repair(self, fault: &Fault, was_allowed: bool) -> bool {
+        if was_allowed {
+            self.handle.update(|status| status.may_overwrite = false);
+        }
         self.replicas.is_source(self.handle.id)
             && (was_allowed || matches!(fault, Fault::Tampered(_)))
     }
@@ -637,7 +643,12 @@ impl Repair<'_> {
     /// its managed tables has yet to be tried.
     pub(super) async fn await_owner(self, reason: &str) {
         let handle = self.handle;
+        let _deciding = self.replicas.deciding.lock().await;
         let status = handle.status();
+        // The owner has decided while the failed step ran.
+        if status.may_overwrite {
+            return;
+        }
         if self.copies_managed()
             && status.copying_after.is_none()
             && status.failed_copies < MANAGED_COPIES_MAX

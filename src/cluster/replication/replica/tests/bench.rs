@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Schema, Table};
+use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaLocation};
 use pyql_endpoint::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress,
@@ -55,6 +56,8 @@ pub(super) struct InjectedFaults {
     pub(super) other_rows: bool,
     /// Its tables cannot be read.
     pub(super) unreadable: bool,
+    /// Another program has written to it, which it reports after `slow`. A copy ends this fault.
+    pub(super) edited: bool,
     /// It is never at the same index as the others.
     pub(super) elsewhere: bool,
     /// It does not confirm that it has given up its lease.
@@ -174,6 +177,10 @@ impl ApplyEndpoint for Fake {
         if faults.silent || faults.mute {
             std::future::pending::<()>().await;
         }
+        if faults.edited {
+            self.runtime.sleep(faults.slow).await;
+            return Err(Fault::Tampered("it was edited".to_owned()));
+        }
         Ok(self.position.lock().clone())
     }
 
@@ -273,6 +280,7 @@ impl CopyEndpoint for Fake {
             .to_str()
             .and_then(|rows| rows.parse().ok());
         *self.rows.lock() = rows.expect("the copy is a fake's");
+        self.faults.lock().edited = false;
         Ok(position.clone())
     }
 
@@ -553,6 +561,27 @@ impl Bench {
         };
         let made = self.change(vec![SchemaChange::CreateTable(table)]).await;
         assert!(made.result.is_ok());
+    }
+
+    /// Makes a replica the serving source of the data cluster.
+    pub(super) async fn make_source(&mut self, id: ReplicaId) {
+        let source = Source {
+            database: self.replicas.replica(id).expect("it exists").endpoint,
+            phase: Phase::Serving,
+            number: 1,
+            location: String::new(),
+            has_stream: false,
+            chosen: Vec::new(),
+            automatic: None,
+            imported: Default::default(),
+            progress_table: None,
+            verification: None,
+            is_restoring: false,
+            carried: Default::default(),
+            share: Default::default(),
+        };
+        let change = SchemaChange::Source(Some(Arc::new(source)));
+        assert!(self.change(vec![change]).await.result.is_ok());
     }
 
     pub(super) fn states(&self) -> Vec<ReplicaState> {

@@ -560,6 +560,78 @@ fn damage_does_not_spread_by_a_copy() {
     });
 }
 
+/// The background comparison may run beside the comparison of a copy, and end much later.
+#[test]
+fn damage_that_two_comparisons_find_counts_once() {
+    simulate(3, async |bench| {
+        bench.make_table().await;
+        damage(bench, &[2]);
+        let verifier = bench.replicas.verifier();
+        let handle = &bench.replicas.handles()[2];
+        let mut slow_round = std::pin::pin!(verifier.verify());
+        while !handle.damaged.load(Ordering::Relaxed) {
+            let step = bench
+                .runtime
+                .timeout(Duration::from_millis(1), &mut slow_round);
+            assert!(step.await.is_err(), "the round has ended too early");
+        }
+
+        verifier.verify_now().await;
+        bench.settle().await;
+        bench.await_all_in_sync().await;
+        slow_round.await;
+
+        assert_eq!(rows_after_healing(bench).await, [0, 0, 0]);
+        let repaired = bench.replicas.replica(handle.id);
+        assert_eq!(repaired.expect("it exists").diverged_at.len(), 1);
+    });
+}
+
+/// Makes the last replica a source that another program has written to, and takes it out of sync.
+async fn edit_source(bench: &mut Bench, slow: Duration) -> Arc<ReplicaHandle> {
+    let source = bench.replicas.handles()[2].clone();
+    bench.make_source(source.id).await;
+    bench.fakes[2].inject(InjectedFaults {
+        edited: true,
+        slow,
+        ..InjectedFaults::default()
+    });
+    let set = bench.replicas.in_sync_set();
+    assert!(set.take_out(&source, "a test".to_owned(), false).await);
+    bench.runtime.sleep(Duration::from_millis(200)).await;
+    source
+}
+
+#[test]
+fn late_comparison_does_not_lift_a_quarantine() {
+    simulate(3, async |bench| {
+        let source = edit_source(bench, Duration::ZERO).await;
+        assert_eq!(bench.states()[2], ReplicaState::Quarantined);
+        let before = bench.replicas.replica(source.id);
+
+        let set = bench.replicas.in_sync_set();
+        set.start_taking_out(source.id, "its rows differ", false);
+        bench.settle().await;
+
+        assert_eq!(bench.replicas.replica(source.id), before);
+    });
+}
+
+#[test]
+fn repair_of_a_source_survives_the_failure_of_an_earlier_attempt() {
+    simulate(3, async |bench| {
+        let source = edit_source(bench, Duration::from_millis(400)).await;
+        assert_eq!(bench.states()[2], ReplicaState::OutOfSync);
+
+        source.update(|status| status.may_overwrite = true);
+        let requested = bench.replicas.in_sync_set().request_repair(source.id, true);
+        requested.await.expect("the owner may ask");
+
+        bench.await_all_in_sync().await;
+        assert!(bench.replicas.is_protected(&source));
+    });
+}
+
 /// Comparing thousands of small tables must not cause a high load either.
 #[test]
 fn comparing_pauses_after_every_table() {
