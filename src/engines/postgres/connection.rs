@@ -34,6 +34,11 @@ SET tcp_keepalives_idle = 5;
 SET tcp_keepalives_interval = 2;
 SET tcp_keepalives_count = 3;";
 
+/// Makes the server end a running statement when its connection is closed. Otherwise a cancelled query
+/// would go on, and the locks of a killed process would block its successor. It fails on PostgreSQL 13,
+/// and on Windows.
+pub(super) const WATCH_CLIENT: &str = "SET client_connection_check_interval = '200ms'";
+
 /// The transit time allowed for a short message, and the interval at which the server is asked
 /// about a late answer.
 const TRANSIT_MAX: Duration = Duration::from_secs(4);

@@ -32,7 +32,7 @@ use tokio_postgres::{Client, RowStream, Statement};
 use uuid::Uuid;
 
 use super::config::Config;
-use super::connection::Connection;
+use super::connection::{Connection, WATCH_CLIENT};
 use super::session::Session;
 use super::values::receive;
 use super::{existing, pooler};
@@ -153,9 +153,7 @@ impl PostgresDatabase {
         let limit = STATEMENT_LIMIT.as_millis();
         let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
         client.batch_execute(&settings).await.map_err(reported)?;
-        // Ends the query of a client that is gone. Version 13 does not have it.
-        let check = "SET client_connection_check_interval = '1s'";
-        let _ = client.batch_execute(check).await;
+        let _ = client.batch_execute(WATCH_CLIENT).await;
         Ok(connection)
     }
 

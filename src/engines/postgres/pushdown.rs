@@ -81,15 +81,7 @@ impl Session {
     pub(super) async fn become_reader(&mut self, applied: &str) -> Result<(), StorageError> {
         self.reader.applied = applied.into();
         self.statements = Statements::new(STATEMENTS_MAX);
-        self.run(SETTINGS).await?;
-        // Without it, the server notices a closed connection only when it sends rows.
-        let sql = "SET client_connection_check_interval = '1s'";
-        if self.version() >= 14
-            && let Err(error) = self.run(sql).await
-        {
-            tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
-        }
-        Ok(())
+        self.run(SETTINGS).await
     }
 
     /// What the translator must know of this connection's database.

@@ -22,7 +22,7 @@ use pyql_parser::parse::literal;
 use tokio_postgres::{Client, Row, SimpleQueryMessage, SimpleQueryStream, Statement};
 
 use super::config::Config;
-use super::connection::{KEEP_ALIVE, WatchedConnection};
+use super::connection::{KEEP_ALIVE, WATCH_CLIENT, WatchedConnection};
 use super::pushdown::ReaderState;
 use super::statements::Statements;
 use super::values::Parameter;
@@ -148,6 +148,11 @@ impl Session {
                 pyql_db_server::term::claim(&mut session, term, runtime).await?;
             }
             session.profile.version = version / 10_000;
+            if session.version() >= 14
+                && let Err(error) = session.run(WATCH_CLIENT).await
+            {
+                tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
+            }
             session.profile = super::profile::read(&mut session).await?;
             Ok(session)
         })

@@ -56,12 +56,8 @@ pub(super) async fn run(
                 .collect()
         }
     };
-    let mut settings =
+    let settings =
         format!("SET application_name = 'pyql maintenance'; SET lock_timeout = '{LOCK_WAIT_MAX}'");
-    if connection.session.version() >= 14 {
-        // The server then stops when the client has cancelled, and this connection is dropped.
-        settings += "; SET client_connection_check_interval = '500ms'";
-    }
     connection.run(&settings).await?;
     let messages = connection.session.connection.keep_messages();
     for sql in statements {
