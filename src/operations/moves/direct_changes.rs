@@ -58,7 +58,16 @@ impl Migration {
 
     /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
     pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
-        let Some((mut reimport, examined)) = self.examine_suspended(named).await? else {
+        let mut found = self.examine_suspended(named).await?;
+        // A restored source can lack schema changes. It has replayed them once it has applied the mark.
+        if let Some((reimport, _)) = &found
+            && named.is_some()
+            && reimport.suspension.schema < self.site.schema()?.version
+        {
+            Box::pin(self.log_direct_writes()).await?;
+            found = self.examine_suspended(named).await?;
+        }
+        let Some((mut reimport, examined)) = found else {
             return Ok(());
         };
         let logged = match examined {
