@@ -110,7 +110,11 @@ impl Move {
 
     /// Starts a MySQL server with more options.
     async fn with_options(kind: Kind, name: &'static str, script: &str, more: &[&str]) -> Move {
-        let bed = Testbed::start().await;
+        Move::on(Testbed::start().await, kind, name, script, more).await
+    }
+
+    /// Like [`Move::with_options`], with a node that is already running.
+    async fn on(bed: Testbed, kind: Kind, name: &'static str, script: &str, more: &[&str]) -> Move {
         match kind {
             Kind::Postgres => {
                 let role = "CREATE ROLE app LOGIN REPLICATION; GRANT SET ON PARAMETER session_replication_role TO app";

@@ -20,6 +20,8 @@ use crate::harness::tests;
 use crate::harness::wait::eventually;
 use crate::transparency::case_file::Engine;
 
+const SLEEPERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+
 /// Writes the next row, and reads all rows often enough to reach each replica.
 async fn write_and_read(client: &Client, rows: &mut usize) {
     run(client, &insert("x")).await;
@@ -203,7 +205,8 @@ async fn advises(client: &Client, text: &str) {
 }
 
 /// Replaying the log onto other rows can lose acknowledged writes, so the owner has to ask for it.
-async fn restored_and_changed() {
+/// The restored source also lacks `migration`.
+async fn restored_and_changed(migration: &str) {
     let mut server = Server::start(Kind::Postgres).await;
     let source = server.shop().await;
     let link = Proxy::to(port(&source)).await;
@@ -211,6 +214,7 @@ async fn restored_and_changed() {
     let client = proxy.client().await;
     server.postgres().save();
     becomes(&client, NAMES, "a").await;
+    run(&client, migration).await;
     for row in ["2, 'lost'", "3, 'replayed'"] {
         run(&client, &format!("INSERT INTO items VALUES ({row})")).await;
     }
@@ -417,6 +421,73 @@ async fn lead_copy_on_a_follower(proxy: &Proxied, directory: &std::path::Path) -
     nodes
 }
 
+/// Sends `sql`, which must write to `items`, and returns once the source is busy with refusing it.
+async fn start_slow_refusal(client: Client, source: &str, sql: String) -> JoinHandle<String> {
+    let check = "ALTER TABLE items ADD CHECK (pg_sleep(2) IS NULL) NOT VALID";
+    directly(source, check).await;
+    let running = tokio::spawn(async move { answer(&client, &sql).await });
+    eventually("the source has the write", async || {
+        running.is_finished() || directly(source, SLEEPERS).await == "1"
+    })
+    .await;
+    running
+}
+
+/// The proxy restarts while its log has a migration that drops sequences, which the source then refuses.
+async fn restart_during_a_refused_drop() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    let client = proxy.client().await;
+    let tables = "CREATE TABLE orders (id serial PRIMARY KEY); CREATE TABLE visits (n int)";
+    let writes = "INSERT INTO orders DEFAULT VALUES; INSERT INTO visits VALUES (1)";
+    run(&client, tables).await;
+    run(&client, writes).await;
+
+    let migration = format!("DROP TABLE orders, visits; {}", insert("refused"));
+    let running = start_slow_refusal(client, &source, migration).await;
+    proxy.restart().await;
+    running.abort();
+
+    let client = proxy.client().await;
+    becomes(&client, "SELECT id FROM orders", "1").await;
+    run(&client, writes).await;
+    assert_eq!(directly(&source, "SELECT count(*) FROM orders").await, "2");
+    assert_eq!(directly(&source, "SELECT count(*) FROM visits").await, "2");
+}
+
+/// The killed proxy leaves a running statement with locks in the source, which its successor needs.
+async fn restart_during_a_slow_refusal() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    let client = proxy.client().await;
+    run(&client, "CREATE TABLE visits AS SELECT 1 AS n").await;
+    proxy.await_sync().await;
+    // Only the first attempt takes long.
+    let check = "CREATE SEQUENCE attempts; ALTER TABLE items ADD CHECK \
+        (pg_sleep(CASE nextval('attempts') WHEN 1 THEN 60 ELSE 0 END) IS NULL) NOT VALID";
+    directly(&source, check).await;
+    let refused = format!("TRUNCATE visits; {}", insert("refused"));
+    let running = tokio::spawn(async move { answer(&client, &refused).await });
+    eventually("the source has the write", async || {
+        directly(&source, SLEEPERS).await == "1"
+    })
+    .await;
+    proxy.restart().await;
+    running.abort();
+
+    becomes(&proxy.client().await, "INSERT INTO visits VALUES (2)", "").await;
+    proxy.await_sync().await;
+    for url in [&source, &mirror] {
+        assert_eq!(
+            directly(url, "SELECT n FROM visits ORDER BY n").await,
+            "1 2"
+        );
+    }
+}
+
 /// The log has a write, which the source takes a while to refuse.
 async fn restore_during_a_refusal(on_follower: bool) {
     let server = Server::start(Kind::Postgres).await;
@@ -446,14 +517,7 @@ async fn restore_during_a_refusal(on_follower: bool) {
     };
     let printed = pyql(&["backup", "--cluster=app/shop", "--to"]);
     let backup = printed.lines().next().expect("its name is printed");
-    let check = "ALTER TABLE items ADD CHECK (pg_sleep(2) IS NULL) NOT VALID";
-    directly(&source, check).await;
-    let running = tokio::spawn(async move { answer(&client, &insert("refused")).await });
-    let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    eventually("the source has the write", async || {
-        running.is_finished() || directly(&source, sleeps).await == "1"
-    })
-    .await;
+    let running = start_slow_refusal(client, &source, insert("refused")).await;
     let now = answer(&admin, "SELECT clock_timestamp()").await;
     restore.extend(["--backup", backup, "--at", &now, "--from"]);
     pyql(&restore);
@@ -676,13 +740,16 @@ tests! {
     proxy_survives_a_cut_network_to_each_database: each_network_fails(Engine::Postgres, Engine::Postgres, &[Link::Cut]).await,
     proxy_survives_a_cut_network_to_each_of_two_engines: each_network_fails(Engine::MariaDb, Engine::Postgres, &[Link::Cut]).await,
     proxy_survives_a_lock_on_each_sqlite_file: each_file_is_locked().await,
-    restored_and_changed_source_waits_for_its_owner: restored_and_changed().await,
+    restored_and_changed_source_waits_for_its_owner: restored_and_changed("").await,
+    reimport_replays_the_migrations_that_a_restored_source_lacks: restored_and_changed("CREATE INDEX ON items (name)").await,
     source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
     direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
     mirror_that_has_lost_its_copy_is_copied_again: mirror_loses_its_copy().await,
     edited_mirror_and_source_are_repaired_on_mariadb: each_database_is_repaired(Engine::MariaDb).await,
     proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
+    statement_of_a_killed_proxy_does_not_block_its_successor: restart_during_a_slow_refusal().await,
+    refused_drop_keeps_sequences_across_a_restart: restart_during_a_refused_drop().await,
     restore_leaves_out_what_the_source_is_refusing: restore_during_a_refusal(false).await,
     restore_on_a_follower_leaves_out_what_the_source_is_refusing: restore_during_a_refusal(true).await,
     foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,

@@ -1,5 +1,7 @@
 //! A source decides first: what it refuses fails on all replicas, and for good.
 
+use std::path::Path;
+
 use futures::future::join_all;
 use pyql_fixtures::Postgres;
 use tokio_postgres::Client;
@@ -14,6 +16,7 @@ use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
 use crate::harness::testbed::Testbed;
 use crate::harness::tests;
+use crate::harness::wait::eventually;
 
 const TABLES: &str =
     "CREATE TABLE t (id int PRIMARY KEY, n int, k text); CREATE TABLE notes (n int);
@@ -264,17 +267,16 @@ async fn failover() {
     }
 }
 
+/// Starts a node that keeps its log, and has an archive in this directory.
+async fn archived(kind: Kind, directory: &Path) -> Move {
+    let flags = archive::flags(directory, &["--keep-log=1h"]);
+    let bed = Testbed::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    Move::on(bed, kind, "strict", TABLES, &[]).await
+}
+
 async fn recovery() {
     let directory = archive::directory();
-    let flags = archive::flags(directory.path(), &["--keep-log=1h"]);
-    let bed = Testbed::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    let mut moved = Move {
-        bed,
-        kind: Kind::File,
-        name: "strict",
-        agent: None,
-    };
-    moved.create("strict", TABLES).await;
+    let mut moved = archived(Kind::File, directory.path()).await;
     let client = serve(&mut moved).await;
     let tool = archive::tool(&directory, &moved.bed.node);
     let nodes = std::slice::from_ref(&moved.bed.node);
@@ -300,6 +302,62 @@ async fn recovery() {
         assert_eq!(
             answer(&moved.bed.client(copy).await, IDS).await,
             "1 2 5",
+            "{copy}"
+        );
+    }
+}
+
+/// Backs up and restores to a moment at which the log has `migration`, and the source is still refusing it.
+async fn recovery_during_a_refusal(migration: &str) {
+    let directory = archive::directory();
+    let mut moved = archived(Kind::Postgres, directory.path()).await;
+    let client = serve(&mut moved).await;
+    let writes = "INSERT INTO orders DEFAULT VALUES; INSERT INTO notes VALUES (1)";
+    run(&client, "CREATE TABLE orders (id serial PRIMARY KEY)").await;
+    let tool = archive::tool(&directory, &moved.bed.node);
+    let nodes = std::slice::from_ref(&moved.bed.node);
+    tool.run("backup --cluster strict --to before")
+        .expect("it is backed up");
+    archive::is_archived(nodes).await;
+    run(&client, writes).await;
+
+    let owner = moved.bed.database("strict").await;
+    let clock = moved.client().await;
+    run(
+        &owner,
+        "ALTER TABLE t ADD CHECK (pg_sleep(2) IS NULL) NOT VALID",
+    )
+    .await;
+    let refused = format!("{migration}; INSERT INTO t VALUES (4, 4, 'd')");
+    let refusing = tokio::spawn(async move { answer(&client, &refused).await });
+    let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    eventually("the source has the write", async || {
+        refusing.is_finished() || answer(&owner, sleeps).await == "1"
+    })
+    .await;
+    let now = answer(&clock, "SELECT clock_timestamp()").await;
+    tool.run("backup --cluster strict --to during")
+        .expect("it is backed up");
+    assert_eq!(refusing.await.expect("it ends"), "23514");
+    run(&clock, "INSERT INTO notes VALUES (2)").await;
+    archive::is_archived(nodes).await;
+
+    let from_archive = "archive restore --from store --key-file key --cluster strict";
+    for (copy, restore) in [
+        ("from_backup", "restore --from during --cluster".to_owned()),
+        (
+            "from_log",
+            format!("restore --from before --at '{now}' --cluster"),
+        ),
+        ("from_archive", format!("{from_archive} --at '{now}' --as")),
+    ] {
+        tool.run(&format!("{restore} {copy}"))
+            .expect("it is restored");
+        let restored = moved.bed.client(copy).await;
+        assert_eq!(answer(&restored, writes).await, "", "{copy}");
+        assert_eq!(
+            answer(&restored, "SELECT max(id) FROM orders").await,
+            "2",
             "{copy}"
         );
     }
@@ -344,6 +402,8 @@ tests! {
     error_of_any_class_fails_only_its_transaction: errors_of_any_class().await,
     refusal_survives_failover_and_replay: failover().await,
     refusal_survives_point_in_time_recovery: recovery().await,
+    recovery_during_a_refused_restart_keeps_sequences: recovery_during_a_refusal("TRUNCATE orders, notes RESTART IDENTITY").await,
+    recovery_during_a_refused_drop_keeps_sequences: recovery_during_a_refusal("DROP TABLE orders, notes").await,
     table_that_citus_distributes_refuses_the_join: distributed_table().await,
 }
 

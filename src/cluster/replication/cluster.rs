@@ -141,7 +141,8 @@ impl DataCluster {
     ) -> Arc<DataCluster> {
         let runtime = replicas.runtime.clone();
         let log = replicas.log.clone();
-        let allocator = Arc::new(SequenceAllocator::new(&definition.sequence_values));
+        let sequence_values = definition.sequence_values_with_dropped();
+        let allocator = Arc::new(SequenceAllocator::new(&sequence_values));
         let id = definition.id;
         let is_system = log.cluster_id().is_none();
         let locks = Arc::<LockManager>::default();

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Sequence};
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_engine::sequences::later;
 use pyql_expression::sequences::Sequences;
 use pyql_types::id::{ObjectId, TransactionId};
@@ -41,7 +41,7 @@ struct Restart {
 
 impl SequenceAllocator {
     /// Continues from the values that the log has.
-    pub fn new(values: &pyql_catalog::SequenceValues) -> SequenceAllocator {
+    pub fn new(values: &SequenceValues) -> SequenceAllocator {
         SequenceAllocator {
             state: Mutex::new(AllocatorState {
                 values: values.iter().map(|(id, value)| (*id, *value)).collect(),
@@ -173,6 +173,15 @@ impl SequenceAllocator {
             state.values.insert(sequence.id, position);
             state.dirty.insert(sequence.id);
         }
+    }
+
+    /// The positions that sequences have, and those to which they return if the undecided restarts fail.
+    pub fn possible_positions(&self) -> Vec<(ObjectId, SequenceValue)> {
+        let state = self.state.lock();
+        let restarts = state.undecided.values().flatten();
+        let earlier = restarts.filter_map(|restart| Some((restart.sequence, restart.from?)));
+        let current = state.values.iter().map(|(id, position)| (*id, *position));
+        current.chain(earlier).collect()
     }
 
     /// Forgets the sequences that a schema does not have.

@@ -549,6 +549,17 @@ impl ClusterState {
         }
     }
 
+    /// The positions of all sequences, including those that the last schema change has dropped,
+    /// which come back if a replica refuses that change.
+    pub fn sequence_values_with_dropped(&self) -> SequenceValues {
+        let Some(undo) = &self.undo else {
+            return self.sequence_values.clone();
+        };
+        let mut values = undo.sequence_values.clone();
+        values.add_all(&self.sequence_values);
+        values
+    }
+
     /// Whether a replica is on a node to which the data cluster is no longer assigned.
     pub fn is_retiring(&self, location: &ReplicaLocation) -> bool {
         matches!(location, ReplicaLocation::Embedded(node) if self.assignment.on(*node).is_none())

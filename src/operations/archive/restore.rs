@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_backup::format::Head;
 use pyql_backup::replay::{Replay, schema_of};
+use pyql_backup::sequences::ReplayedSequences;
 use pyql_backup::snapshot::{CopyFile, Snapshot};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -15,7 +17,7 @@ use pyql_types::write::Write;
 use crate::archive::Archive;
 use crate::layout::File;
 use crate::plan::RestorePlan;
-use crate::records::{Backup, Content, Entry, Segment, check_format};
+use crate::records::{Content, Entry, Segment, check_format};
 use crate::segment_chain::SegmentChain;
 
 /// Is told a phase, and how many of its files are done.
@@ -62,16 +64,14 @@ pub async fn build_snapshot(
         end: plan.end,
         directory,
         file,
-        backup,
+        head: backup.head,
+        sequences: ReplayedSequences::new(backup.sequence_values),
     };
     restoring.follow(&plan.chain, progress).await?;
     let Restoring {
         file,
-        backup: Backup {
-            head,
-            sequence_values,
-            ..
-        },
+        head,
+        sequences,
         ..
     } = restoring;
     let path = file.path().to_owned();
@@ -79,8 +79,8 @@ pub async fn build_snapshot(
     Ok(Snapshot {
         file,
         head,
+        sequence_values: sequences.finish(&schema),
         schema,
-        sequence_values,
     })
 }
 
@@ -90,8 +90,9 @@ struct Restoring<'a> {
     end: Index,
     directory: &'a Path,
     file: CopyFile,
-    /// Its head and sequences move on with the file.
-    backup: Backup,
+    /// The head and the sequences of the backup move on with the file.
+    head: Head,
+    sequences: ReplayedSequences,
 }
 
 impl Restoring<'_> {
@@ -114,7 +115,7 @@ impl Restoring<'_> {
                 .get(&folder, File::Segment { after, upto })
                 .await?;
             check_format(format)?;
-            let head = &mut self.backup.head;
+            let head = &mut self.head;
             head.format = head.format.max(format);
             entries.retain(|entry| entry.index > head.index && entry.index <= self.end);
             let mut deliveries = Vec::new();
@@ -131,13 +132,10 @@ impl Restoring<'_> {
 
     /// Moves the head past an entry, and returns what is to be applied to the file.
     async fn advance(&mut self, folder: &str, entry: Entry) -> Result<Option<Delivery>> {
-        let Backup {
-            head,
-            sequence_values,
-            ..
-        } = &mut self.backup;
+        let head = &mut self.head;
         (head.index, head.time) = (entry.index, entry.time.unwrap_or(head.time));
-        sequence_values.extend(entry.sequence_values().iter().copied());
+        let has_refusal = entry.reverted || !entry.skip.is_empty();
+        self.sequences.advance(entry.sequence_values(), has_refusal);
         if entry.is_void() {
             return Ok(None);
         }

@@ -128,20 +128,27 @@ impl History {
         Ok(history)
     }
 
-    /// Converts a log entry to the delivery that a replica applies.
-    pub(super) fn delivery(&self, log: &Log, mut entry: LogEntry) -> Option<Delivery> {
+    /// Marks the transactions of an entry that a later entry has skipped.
+    pub(super) fn mark_skipped(&self, entry: &mut LogEntry) {
         let is_skipped = |id| self.skipped.contains(&(entry.index, id));
-        match entry.command.as_deref()? {
-            Command::Schema(change) => entry.reverted |= is_skipped(change.id),
-            Command::Batch(batch) => {
-                let ids = || batch.transactions.iter().map(|transaction| transaction.id);
-                entry.skip.extend(ids().filter(|id| is_skipped(*id)));
-                // Such a batch may be for another version of the schema.
-                if ids().all(|id| entry.skip.contains(&id)) {
-                    return None;
-                }
+        match entry.command.as_deref() {
+            Some(Command::Schema(change)) => entry.reverted |= is_skipped(change.id),
+            Some(Command::Batch(batch)) => {
+                let ids = batch.transactions.iter().map(|transaction| transaction.id);
+                entry.skip.extend(ids.filter(|id| is_skipped(*id)));
             }
             _ => {}
+        }
+    }
+
+    /// Converts a marked entry to the delivery that a replica applies.
+    pub(super) fn delivery(&self, log: &Log, entry: LogEntry) -> Option<Delivery> {
+        if let Command::Batch(batch) = entry.command.as_deref()? {
+            let mut ids = batch.transactions.iter().map(|transaction| transaction.id);
+            // Such a batch may be for another version of the schema.
+            if ids.all(|id| entry.skip.contains(&id)) {
+                return None;
+            }
         }
         delivery(log, self.cluster, entry)
     }
@@ -215,6 +222,11 @@ pub(super) fn sequence_values(
         Command::Schema(change) if change.cluster == cluster => Some(&change.sequence_values),
         _ => None,
     }
+}
+
+/// Whether a transaction of the entry has no effect.
+pub(super) fn has_refusal(entry: &LogEntry) -> bool {
+    entry.reverted || !entry.skip.is_empty()
 }
 
 fn unreachable(reason: impl std::fmt::Display) -> Error {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_catalog::SequenceValues;
 use pyql_manager::restoring::restores_in;
 use pyql_manager::retention::LogHold;
 
@@ -20,6 +19,7 @@ use super::privileges::{RestoreTarget, check_new_owner, with_own_roles};
 use super::reader::BackupReader;
 use super::refusals::wait_for_refusals;
 use super::row_source::RowSource;
+use super::sequences::ReplayedSequences;
 use super::stage::Stage;
 
 type SharedStage = Arc<Mutex<Stage>>;
@@ -155,13 +155,14 @@ async fn add(job: &Job, restore: &Restore, stage: &SharedStage, bytes: Vec<u8>) 
 async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<StagedRestore> {
     let own = stage.clone();
     job.work(move || own.lock().complete()).await?;
-    let (head, mut definitions) = {
+    let (head, definitions) = {
         let stage = stage.lock();
         (stage.reader.head.clone(), stage.definitions()?.clone())
     };
+    let mut sequences = ReplayedSequences::new(definitions.sequence_values.clone());
     if restore.at.is_some() {
         let at = PointInTime::new(restore.at, restore.occurrence);
-        replay(job, stage, (&head, at), &mut definitions.sequence_values).await?;
+        replay(job, stage, (&head, at), &mut sequences).await?;
     }
     let stage = stage.clone();
     let system = job.services.system().schema().clone();
@@ -176,6 +177,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
         StagedRestore::new(
             RowSource::of_file(source, None),
             Definitions {
+                sequence_values: sequences.finish(&schema),
                 schema,
                 ..definitions
             },
@@ -189,7 +191,7 @@ async fn replay(
     job: &Job,
     stage: &SharedStage,
     (head, at): (&Head, PointInTime),
-    sequence_values: &mut SequenceValues,
+    sequences: &mut ReplayedSequences,
 ) -> Result<()> {
     let told = job.begin("applying the log", "entries");
     let log = &history::source_log(&job.services.group.parts.logs, head).await?;
@@ -197,13 +199,14 @@ async fn replay(
     let history = History::find(log, head, at).await?;
     let had_source = log.with_cluster(|cluster| cluster.schema.source.is_some()) == Some(true);
     let mut after = head.index;
-    while let entries = history::page(log, after, history.end).await?
+    while let mut entries = history::page(log, after, history.end).await?
         && let Some(last) = entries.last().map(|entry| entry.index)
     {
-        let moved = entries
-            .iter()
-            .filter_map(|entry| history::sequence_values(entry, head.cluster));
-        sequence_values.extend(moved.flatten().copied());
+        for entry in &mut entries {
+            history.mark_skipped(entry);
+            let moved = history::sequence_values(entry, head.cluster).unwrap_or_default();
+            sequences.advance(moved, history::has_refusal(entry));
+        }
         let deliveries = entries
             .into_iter()
             .filter_map(|entry| history.delivery(log, entry));

@@ -45,6 +45,7 @@ pub mod replay;
 mod row_source;
 mod rows;
 mod salvage;
+pub mod sequences;
 pub mod snapshot;
 mod stage;
 mod transaction;
@@ -141,10 +142,10 @@ impl Backups {
         drop(jobs);
         let own = job.clone();
         let slot = JobSlot(self.jobs.clone(), key);
+        let lead = services.group.pin_leadership();
         services.group.spawn("backup or restore", async move {
             let _slot = slot;
             let work = async {
-                let lead = own.services.group.pin_leadership();
                 match &own.request {
                     JobRequest::Backup { cluster } => {
                         export::run(&own, cluster, lead, &mut calls).await

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::format::Head;
 use super::row_source::RowSource;
 use super::rows::failed;
+use super::sequences::ReplayedSequences;
 use super::{history, lacks};
 
 /// The timeout for the replicas in sync to apply an entry.
@@ -101,19 +102,21 @@ pub(super) async fn take_or_pin(
     let catalog = &request.services.catalog();
     let entry = cluster.entry()?;
     let before = state.cluster.as_ref().ok_or_else(dropped)?;
+    // The positions of sequences are not in the replicas. The log may have a restart that is refused.
+    let mut sequences = ReplayedSequences::new(before.sequence_values_with_dropped());
+    sequences.advance(&cluster.allocator.possible_positions(), true);
     // Replicas that were just opened pass the fencing entry only after their checks.
     let fencing_index = cluster.log.fencing_index().unwrap_or_default();
     wait_until_stable(cluster, before.last_write.max(fencing_index)).await?;
     let (copy, pinned) = copy_any(request, before.last_write, may_pin).await?;
-    // The positions of sequences are not in the replicas, and may have moved since.
-    let mut sequence_values = before.sequence_values.clone();
     history::scan(&cluster.log, state.applied, copy.index, |entry| {
         if let Some(moved) = history::sequence_values(entry, cluster.id) {
-            sequence_values.extend(moved.iter().copied());
+            sequences.advance(moved, history::has_refusal(entry));
             time = time.max(entry.time.unwrap_or(time));
         }
     })
     .await?;
+    let mut sequence_values = sequences.finish(&copy.schema);
     if copy.schema.is_hidden() {
         let message = "the pyql database has no tables to back up until its source is imported";
         return Err(Error::new(

@@ -508,6 +508,8 @@ fn store_skip_span(spans: &mut Vec<Range<Index>>, mut span: Range<Index>, trunca
 /// Reverts a schema change. The schema gets a new version number, so that plans
 /// for the reverted version cannot be mistaken for plans for this one.
 fn revert_schema_change(cluster: &mut ClusterState, at: Index, transaction: TransactionId) {
+    // Sequences keep their positions, so that no value is returned twice.
+    let mut sequence_values = cluster.sequence_values_with_dropped();
     let is_it = |undo: &mut SchemaUndo| undo.index == at && undo.transaction == transaction;
     let Some(undo) = cluster.undo.take_if(is_it) else {
         return;
@@ -515,13 +517,8 @@ fn revert_schema_change(cluster: &mut ClusterState, at: Index, transaction: Tran
     let skipped = cluster.schema.version;
     let mut schema = Schema::clone(&undo.schema);
     schema.version = SchemaVersion(skipped.0 + 1);
-    // Sequences keep their positions, so that no value is returned twice.
-    let moved = std::mem::replace(&mut cluster.sequence_values, undo.sequence_values);
-    let known = moved
-        .iter()
-        .filter(|(id, _)| schema.sequences.contains_key(id))
-        .map(|(id, sequence_value)| (*id, *sequence_value));
-    cluster.sequence_values.extend(known);
+    sequence_values.retain(|id, _| schema.sequences.contains_key(id));
+    cluster.sequence_values = sequence_values;
     cluster.schema = Arc::new(schema);
     cluster.skipped_versions.push(skipped);
     let surplus = cluster
