@@ -351,15 +351,25 @@ impl GroupHandle {
     /// nothing while somebody keeps the leadership here, but no user can hold up the removal of the
     /// node that way.
     pub(super) fn request_transfer(&self, successor: Option<NodeId>) {
-        if !self.is_leadership_pinned() || self.catalog().is_leaving(self.node) {
+        if self.allows_transfer() {
             *self.successor.lock() = successor;
             self.transfer_wanted.notify_one();
         }
     }
 
+    fn allows_transfer(&self) -> bool {
+        !self.is_leadership_pinned() || self.catalog().is_leaving(self.node)
+    }
+
     /// Completes at the next request for a transfer that is not urgent.
     pub(crate) async fn transfer_wanted(&self) {
-        self.transfer_wanted.notified().await;
+        loop {
+            self.transfer_wanted.notified().await;
+            // Somebody may have pinned the leadership since the request.
+            if self.allows_transfer() {
+                return;
+            }
+        }
     }
 
     /// The time for which a move away from a node waits for long transactions and bound sessions.
