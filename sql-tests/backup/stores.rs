@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
 use axum::extract::{Query, Request, State};
@@ -422,16 +424,29 @@ async fn scheduled_backups_follow_retention() {
     tool.says(&format!("backup verify --from here/{last}"), "intact");
 }
 
-/// Passes a call on to the node at `url`, and adds the warning of a leader that could not restore
-/// the backup. No schema is known that causes it.
-async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode, Vec<u8>) {
+/// Serves `routes` on a free port, and returns its address.
+async fn listen(routes: axum::Router) -> SocketAddr {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let address = listener.local_addr().expect("it is bound");
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    address
+}
+
+/// Passes a call on to the node at `url`.
+async fn forward(url: &str, request: Request) -> (StatusCode, Bytes) {
     let (head, body) = request.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await;
     let call = http().request(head.method, format!("{url}{}", head.uri));
     let answer = call.headers(head.headers).body(body.expect("a body"));
     let answer = answer.send().await.expect("the node answers");
-    let status = answer.status();
-    let body = answer.bytes().await.expect("a body");
+    (answer.status(), answer.bytes().await.expect("a body"))
+}
+
+/// Passes a call on to the node at `url`, and adds the warning of a leader that could not restore
+/// the backup. No schema is known that causes it.
+async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode, Vec<u8>) {
+    let (status, body) = forward(&url, request).await;
     match serde_json::from_slice::<serde_json::Value>(&body) {
         Ok(mut progress) if progress.get("notes").is_some() => {
             progress["notes"] = serde_json::json!(["it could not be restored"]);
@@ -445,15 +460,43 @@ async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode
 #[ignore = "run by ./test"]
 async fn backup_that_cannot_be_restored_replaces_no_other() {
     let sandbox = Sandbox::start();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
-    let listener = listener.expect("a port is free");
-    let address = listener.local_addr().expect("it is bound");
     let routes = axum::Router::new().fallback(add_warning);
-    tokio::spawn(axum::serve(listener, routes.with_state(sandbox.url())).into_future());
+    let address = listen(routes.with_state(sandbox.url())).await;
     let tool = Tool::new(&sandbox, "demo", "demo1234");
     let good = tool.backup("here");
     let backup = "backup --cluster company --to here --keep 1";
     tool.fails(&format!("{backup} --url {address}"), "cannot restore it");
     tool.says("backup list --from here", &good);
     tool.says(backup, &format!("deleted {good}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn piped_backup_begins_again_if_its_job_is_lost_before_the_first_part() {
+    let sandbox = Sandbox::start();
+    let url = sandbox.url();
+    let is_first = Arc::new(AtomicBool::new(true));
+    // A new leader knows no job of its predecessor, just as a node knows none that was ended.
+    let lose_first_job = async move |request: Request| {
+        if let Some(job) = request.uri().path().strip_suffix("/parts/0")
+            && is_first.swap(false, Ordering::Relaxed)
+        {
+            let end = http().delete(format!("{url}{job}"));
+            let ended = end.headers(request.headers().clone()).send().await;
+            assert!(ended.expect("the node answers").status().is_success());
+        }
+        forward(&url, request).await
+    };
+    let address = listen(axum::Router::new().fallback(lose_first_job)).await;
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+
+    let backup = format!("backup --database company --to - --url {address} > piped");
+    tool.says(&backup, "begins again");
+
+    tool.says("restore --from - --database copy < piped", "has the state");
+    assert_eq!(dumped(&sandbox, "copy"), dumped(&sandbox, "company"));
+    for outcome in [r#""failed" code="57014""#, r#""done""#] {
+        let line = format!(r#"action="backup" outcome={outcome}"#);
+        eventually(&line, async || has_logged(&line)).await;
+    }
 }

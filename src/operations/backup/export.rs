@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
@@ -36,7 +36,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After this time without its client, a backup no longer keeps the leader from moving.
 const PINNING_SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Answers the calls of a backup until its job is to end.
+/// Answers the calls of a backup until its job is to end. Fails with 57014 if the client has not read
+/// the last part by then.
 pub(super) async fn run(
     job: &Job,
     name: &str,
@@ -102,6 +103,10 @@ pub(super) async fn run(
         };
         let _ = reply.send(part.await);
     }
+    if !export.lock().is_complete {
+        let message = "the backup was broken off before its last part";
+        return Err(Error::new(SqlState::QUERY_CANCELED, message));
+    }
     Ok(())
 }
 
@@ -150,6 +155,8 @@ pub struct Export {
     pub(super) source: RowSource,
     /// Where the parts with rows begin, up to the first one that was not read yet.
     starts: Vec<PartStart>,
+    /// Whether the last part was read.
+    is_complete: bool,
 }
 
 #[derive(Clone, Default)]
@@ -214,6 +221,7 @@ impl Export {
             definitions,
             source,
             starts: vec![PartStart::default()],
+            is_complete: false,
         }
     }
 
@@ -235,6 +243,7 @@ impl Export {
                 if content.is_some() && self.starts.len() == position + 1 {
                     self.starts.push(next);
                 }
+                self.is_complete |= content.is_none();
                 content.map_or((PartKind::End, Vec::new(), rows), |content| {
                     (PartKind::Rows, content, rows)
                 })

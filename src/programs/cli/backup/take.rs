@@ -49,7 +49,7 @@ impl StartedBackup {
 }
 
 impl BackupRun<'_> {
-    /// Writes a backup to standard output.
+    /// Writes a backup to standard output. It cannot begin again once a part is written.
     pub(super) async fn write_output(&self) -> Result<()> {
         if std::io::stdout().is_terminal() {
             return Err(invalid_argument("a backup is not written to a terminal"));
@@ -58,7 +58,7 @@ impl BackupRun<'_> {
             id,
             head,
             is_restorable,
-        } = self.begin().await?;
+        } = under_one_leader(|| self.begin()).await?;
         let write = async |_: &Header, part: Vec<u8>| {
             let mut output = std::io::stdout().lock();
             let written = output.write_all(&part).and_then(|()| output.flush());
@@ -82,16 +82,7 @@ impl BackupRun<'_> {
     /// Writes a backup and deletes older ones. Also returns whether the backup can be restored. If not,
     /// it replaces no other.
     async fn write_and_prune(&self, store: &Store) -> Result<(Head, bool)> {
-        let mut attempts = 1;
-        let (folder, head, is_restorable) = loop {
-            match self.attempt(store).await {
-                Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
-                    say("the leader has changed; the backup begins again");
-                    attempts += 1;
-                }
-                written => break written?,
-            }
-        };
+        let (folder, head, is_restorable) = under_one_leader(|| self.attempt(store)).await?;
         summarize(&head);
         print(&format!("{folder}\n"));
         if is_restorable && let Some(keep) = self.keep {
@@ -260,6 +251,19 @@ impl BackupRun<'_> {
             meter.show("writing", (header.rows, head.rows), "rows");
         }
     }
+}
+
+/// Repeats an attempt that has failed because the leader has changed, at most [`ATTEMPTS_MAX`] times.
+async fn under_one_leader<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt().await {
+            Err(error) if error.state() == NO_JOB => {
+                say("the leader has changed; the backup begins again");
+            }
+            result => return result,
+        }
+    }
+    attempt().await
 }
 
 fn expect_restorable(is_restorable: bool) -> Result<()> {
