@@ -169,10 +169,24 @@ impl<'a> Nemesis<'a> {
         })
     }
 
+    /// The node among [`NODES`] at which a fault of the leader aims. If databases move, the further
+    /// nodes may lead all of them, and then it is the first node.
+    async fn leader(&self) -> Result<usize, String> {
+        if !self.stage.is_sharded {
+            return stage::leader().await;
+        }
+        let leader = stage::leader_among(&stage::ALL_NODES).await?;
+        Ok(if NODES.contains(&leader) {
+            leader
+        } else {
+            NODES[0]
+        })
+    }
+
     /// Causes the fault, ends it, and waits until the group has healed.
     pub(super) async fn strike(&mut self, round: usize) -> Result<(), String> {
         self.wait_up_to(NOTICED / 2).await;
-        let leader = stage::leader().await?;
+        let leader = self.leader().await?;
         let what = format!(
             "round {round} at {:.2?}, in which host {leader} leads",
             self.loads[0].now()
@@ -375,7 +389,7 @@ impl<'a> Nemesis<'a> {
         self.stage.signal(victim, "-CONT");
         for _ in 0..4 {
             self.wait_up_to(NOTICED / 2).await;
-            let leader = stage::leader().await?;
+            let leader = self.leader().await?;
             self.stage.signal(leader, "-STOP");
             self.wait_up_to(NOTICED).await;
             self.stage.signal(leader, "-CONT");
