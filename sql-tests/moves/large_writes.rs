@@ -127,9 +127,12 @@ async fn fill_that_exceeds_the_memory() {
     let client = proxy.client().await;
     let fill = "INSERT INTO events SELECT i, repeat('e', 50000) FROM generate_series(1, 500) AS i";
     run(&client, fill).await;
+    // On a busy machine a large write can leave the source behind, and a schema change needs it in sync.
+    proxy.await_sync().await;
     let add = "ALTER TABLE events ADD id uuid DEFAULT gen_random_uuid()";
     assert_eq!(answer(&client, add).await, "54000");
     run(&client, "UPDATE events SET note = 'e' WHERE n > 3").await;
+    proxy.await_sync().await;
     run(&client, add).await;
     expect_everywhere(&proxy, "SELECT count(DISTINCT id) FROM events", "500").await;
 }
