@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use pyql_fixtures::Postgres;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, CancelToken, Client, Config, NoTls, SimpleQueryMessage};
 
@@ -40,6 +42,15 @@ impl Server {
         let mut config = Config::new();
         config.host("127.0.0.1").port(postgres.port).user("test");
         Server::with(config, "postgres", database).await
+    }
+
+    /// Sends a cancel request, and waits until the server has closed that connection, as libpq does.
+    /// Otherwise the request could hit a later statement.
+    async fn cancel(&self, token: &CancelToken) {
+        let address = ("127.0.0.1", self.config.get_ports()[0]);
+        let mut socket = TcpStream::connect(address).await.expect("it listens");
+        let _ = token.cancel_query_raw(&mut socket, NoTls).await;
+        let _ = socket.read_to_end(&mut Vec::new()).await;
     }
 
     async fn with(mut config: Config, first: &str, database: &str) -> Server {
@@ -148,7 +159,7 @@ impl Stage {
             let (session, text) = case.step(step);
             let mut round = self.round(step, patience);
             if let Some(target) = text.strip_prefix("@cancel ") {
-                let _ = self.sessions[target].cancel.cancel_query(NoTls).await;
+                self.server.cancel(&self.sessions[target].cancel).await;
             } else if let Some(time) = text.strip_prefix("@sleep ") {
                 let time = Duration::from_millis(time.parse().expect("milliseconds"));
                 tokio::time::sleep(time).await;
@@ -245,7 +256,7 @@ impl Stage {
         let mut round = self.round("at the end", patience);
         for session in self.sessions.values() {
             if !session.waiting.is_empty() {
-                let _ = session.cancel.cancel_query(NoTls).await;
+                self.server.cancel(&session.cancel).await;
             }
         }
         for (name, mut session) in std::mem::take(&mut self.sessions) {
