@@ -13,6 +13,7 @@ import re
 
 from psycopg.pq import TransactionStatus
 
+from proxy import PROXIES
 from regression import CONTROL, Client, Step, agree, statement_id, treatment
 from scripts import Script, outside_parentheses, substituted
 from server import Answer, Session
@@ -23,6 +24,9 @@ SETUP = "test_setup"
 ROOT = pathlib.Path(__file__).parents[2]
 
 REFUSALS = pathlib.Path(__file__).parent / "refusals.txt"
+
+# `refusals.txt` is that of one proxy. Three proxies also refuse these statements.
+REFUSED_BY_THREE_PROXIES = ("CREATE DATABASE ",)
 
 # The errors that depend on whether a statement is in a transaction block.
 OF_BLOCKS = ("25001", "25P01", "2D000")
@@ -233,6 +237,8 @@ class Comparison:
         self.finish()
         if trouble := proxy.await_sync():
             yield "sync", trouble
+        if PROXIES > 1:
+            self.refused = {key: text for key, text in self.refused.items() if not text.startswith(REFUSED_BY_THREE_PROXIES)}
         yield from changes_of_refusals(self.name, self.refused)
 
 

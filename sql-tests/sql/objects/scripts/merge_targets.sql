@@ -19,7 +19,7 @@ INSERT INTO notes VALUES (1, 'postgres', 'own'), (2, 'all', 'shared'), (3, 'othe
 ALTER TABLE notes ENABLE ROW LEVEL SECURITY;
 CREATE POLICY own ON notes USING (owner = current_user);
 CREATE POLICY shared ON notes FOR SELECT USING (owner = 'all');
-CREATE POLICY kept ON notes AS RESTRICTIVE FOR DELETE USING (body NOT IN (SELECT 'kept'));
+CREATE POLICY kept ON notes AS RESTRICTIVE FOR DELETE USING (body NOT IN (SELECT 'kept' AS word));
 GRANT ALL ON notes TO postgres;
 SET ROLE postgres;
 MERGE INTO notes n USING (VALUES (1, 'kept'), (4, 'new')) v (id, body) ON n.id = v.id
