@@ -6,7 +6,7 @@ use tokio_postgres::Client;
 use super::direct::Direct;
 use super::sources::{ASKS_FOR_CONSENT, INIT, OWN, Other, STOCKS, UNSYNCED, expect, shows};
 use super::{Kind, Move, failure, refused};
-use crate::harness::query::{becomes, run};
+use crate::harness::query::{answer, becomes, run};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -163,17 +163,48 @@ async fn unmarked_edits(client: &Client, mut direct: Direct, kind: Kind) {
     }
 }
 
-async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
+/// A transaction with which the owner writes past the write fence.
+fn past_the_fence(kind: Kind, sql: &str) -> String {
     let prefix = if kind == Kind::Postgres {
         "pyql."
     } else {
         "_pyql_"
     };
-    let edit = |sql: &str| {
-        format!(
-            "BEGIN; UPDATE {prefix}guard SET refuses = false; {sql}; UPDATE {prefix}guard SET refuses = true; COMMIT"
-        )
-    };
+    format!(
+        "BEGIN; UPDATE {prefix}guard SET refuses = false; {sql}; UPDATE {prefix}guard SET refuses = true; COMMIT"
+    )
+}
+
+/// The automatic copy of the managed tables must not use the permission of a repair that failed earlier.
+async fn edit_after_a_refused_repair() {
+    let mut moved = Move::new(Kind::File, "shop", OWN).await;
+    moved.bed.create_cluster("shop", MANAGED).await;
+    moved.join(&[INIT, "--tables=a"]).await;
+    let client = moved.client().await;
+    let states = "SELECT state FROM pyql.replicas";
+    becomes(&client, states, "in_sync in_sync").await;
+    run(&client, "CALL pyql.set_embedded(false)").await;
+    becomes(&client, states, "in_sync").await;
+    refused(
+        failure(&client, "CALL pyql.repair_source()").await,
+        "the last one in sync",
+    );
+    run(&client, "CALL pyql.set_embedded(true)").await;
+    becomes(&client, states, "in_sync in_sync").await;
+
+    let mut direct = moved.direct().await;
+    let edit = past_the_fence(Kind::File, "UPDATE a SET n = 5");
+    direct.run(&edit).await;
+
+    eventually("the source is quarantined", async || {
+        assert_eq!(direct.run("SELECT n FROM a").await, "5");
+        answer(&client, UNSYNCED).await == "quarantined"
+    })
+    .await;
+}
+
+async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
+    let edit = |sql: &str| past_the_fence(kind, sql);
     direct.run(&edit("UPDATE m SET n = n + 10")).await;
     shows(&mut direct, "SELECT sum(n) FROM m", "6").await;
     becomes(client, UNSYNCED, "").await;
@@ -225,6 +256,7 @@ async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
 tests! {
     #![ignore = "run by ./test"]
     altered_managed_table_keeps_grants_and_views: altered_managed_table().await,
+    refused_repair_gives_no_permission_for_later: edit_after_a_refused_repair().await,
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
 }
 

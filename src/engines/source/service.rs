@@ -311,7 +311,7 @@ impl SourceService {
         ownership::allow_replace(&mut *connection, is_allowed).await
     }
 
-    /// Lets the next copy overwrite tables.
+    /// Sets the tables that the next copy may overwrite.
     async fn allow(
         &self,
         connection: &mut dyn Connection,
@@ -329,6 +329,7 @@ impl SourceService {
         cluster: ClusterId,
         request: SourceRequest,
     ) -> Result<SourceAnswer, SourceError> {
+        use Overwritable::{All, Nothing, Only};
         Ok(match request {
             SourceRequest::Examine(scope) => self.examine(connection, &scope).await?,
             SourceRequest::Claim { write_to } => {
@@ -340,13 +341,9 @@ impl SourceService {
                 self.switch(connection).enlist().await?;
                 SourceAnswer::Done
             }
-            SourceRequest::AllowRepair => {
-                self.allow(connection, cluster, Overwritable::All).await?
-            }
-            SourceRequest::AllowRefill(tables) => {
-                let tables = Overwritable::Only(tables);
-                self.allow(connection, cluster, tables).await?
-            }
+            SourceRequest::AllowRepair => self.allow(connection, cluster, All).await?,
+            SourceRequest::ForbidRepair => self.allow(connection, cluster, Nothing).await?,
+            SourceRequest::AllowRefill(ids) => self.allow(connection, cluster, Only(ids)).await?,
             SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
@@ -379,7 +376,7 @@ impl SourceService {
                 let _alone = self.switching.lock().await;
                 expect_claim(connection, cluster).await?;
                 if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
-                    *self.may_repair.lock() = Overwritable::Nothing;
+                    *self.may_repair.lock() = Nothing;
                 }
                 if matches!(step, SwitchStep::UnfenceArriving(_)) {
                     // The snapshot of an interrupted import would keep its locks on the tables.

@@ -262,7 +262,6 @@ impl Migration {
                 notes.push(MISSED_CHANGES.to_owned());
             }
         }
-        self.agent()?.tell(SourceRequest::AllowRepair).await?;
         handle.update(|status| status.may_overwrite = true);
         let requested = self
             .site
@@ -275,6 +274,8 @@ impl Migration {
         let is_in_sync = self.await_sync().await?;
         let source = self.site.source()?;
         if self.replica_state(&source)? == Some(ReplicaState::Quarantined) {
+            // A comparison may have quarantined the source before any copy began.
+            handle.update(|status| status.may_overwrite = false);
             return Err(Failure::refused(
                 "the repair has failed, and the source is still quarantined; `pyql move` shows the reason",
             ));

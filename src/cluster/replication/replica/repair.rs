@@ -11,8 +11,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
+use pyql_catalog::group::Format;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_endpoint::{CopySource, CopyStream, Fault, ReplicaPosition};
+use pyql_engine::source::message::SourceRequest;
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
@@ -304,7 +307,7 @@ impl Repair<'_> {
             let endpoint = &self.handle.endpoint;
             self.report_saved(endpoint.save_differences(&chunks, written).await);
         }
-        self.allow_refill(chunks.index, &chunks.schema).await?;
+        self.send_permission(chunks.index, &chunks.schema).await?;
         let (_, rows) = told.get();
         self.handle.update(|status| status.copied_rows = rows);
         let loaded = self.begin_phase(RepairPhase::Loading, rows);
@@ -386,7 +389,7 @@ impl Repair<'_> {
             self.report_saved(saved);
             agent.reload_saved_rows().await?;
         }
-        self.allow_refill(index, &definition.schema).await?;
+        self.send_permission(index, &definition.schema).await?;
 
         handle.update(|status| status.copied_rows = total);
         let loaded = self.begin_phase(RepairPhase::Loading, total);
@@ -586,6 +589,27 @@ impl Repair<'_> {
                 status.row_check = RowCheck::Due;
             }
         });
+    }
+
+    /// Tells a source what the copy at `index` may overwrite. Each copy needs this, because the agent
+    /// may still have the permission of a repair that never reached it.
+    async fn send_permission(self, index: Index, schema: &Schema) -> Result<(), Fault> {
+        let agent = self.handle.endpoint.agent();
+        let (Some(agent), true) = (agent, self.replicas.is_source(self.handle.id)) else {
+            return Ok(());
+        };
+        let status = self.handle.status();
+        let request = if status.may_overwrite {
+            SourceRequest::AllowRepair
+        } else if status.lacks_unlogged() {
+            SourceRequest::AllowRefill(self.refilled_tables(index, schema).await?)
+        } else if agent.format() >= Format::V0_6 {
+            SourceRequest::ForbidRepair
+        } else {
+            return Ok(());
+        };
+        let sent = agent.ask_source(request).await.map(drop);
+        sent.map_err(|error| Fault::Failed(error.reason().to_owned()))
     }
 
     /// Ends the owner's permission for a copy, which has one attempt, if the failed step began with

@@ -14,7 +14,6 @@ use pyql_base::runtime::Scaled;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Replica, ReplicaState};
 use pyql_endpoint::{Fault, ReplicaPosition};
-use pyql_engine::source::message::SourceRequest;
 use pyql_raft::command::{Batch, Command};
 use pyql_types::id::{Index, TableId};
 use pyql_types::write::{Transaction, Write};
@@ -70,18 +69,16 @@ impl Repair<'_> {
         }
     }
 
-    /// Tells a source that lacks its unlogged rows which tables a copy at `index` may change
-    /// without its owner.
-    pub(super) async fn allow_refill(self, index: Index, schema: &Schema) -> Result<(), Fault> {
+    /// The tables that a copy at `index` may change without its owner, in a source that lacks its
+    /// unlogged rows.
+    pub(super) async fn refilled_tables(
+        self,
+        index: Index,
+        schema: &Schema,
+    ) -> Result<BTreeSet<TableId>, Fault> {
         let Self {
             replicas, handle, ..
         } = self;
-        if !handle.status().lacks_unlogged() || !replicas.is_protected(handle) {
-            return Ok(());
-        }
-        let Some(replica) = replicas.replica(handle.id) else {
-            return Ok(());
-        };
         let written = self.written_between(handle.applied(), index, schema).await;
         let written = written.map_err(|error| Fault::Failed(error.to_string()))?;
         let mut tables: BTreeSet<_> = if written.everything {
@@ -90,12 +87,10 @@ impl Repair<'_> {
             written.tables.into_keys().collect()
         };
         add_cascades(schema, &mut tables);
-        tables.extend(schema.unlogged_tables(replica.endpoint));
-        let told = handle
-            .endpoint
-            .ask_source(SourceRequest::AllowRefill(tables));
-        let told = told.await.map(drop);
-        told.map_err(|error| Fault::Failed(error.reason().to_owned()))
+        if let Some(replica) = replicas.replica(handle.id) {
+            tables.extend(schema.unlogged_tables(replica.endpoint));
+        }
+        Ok(tables)
     }
 }
 

@@ -119,6 +119,8 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Extensions`], or by [`SourceAnswer::Done`] if the engine has no
     /// extensions. It changes nothing. An agent of 0.5.0 does not know it.
     TryExtension(ExtensionTrial),
+    /// Ends a permission that no copy has used. An agent of version 0.5.0 does not know it.
+    ForbidRepair,
 }
 
 /// Asks whether another program's lock is in the way of a read or a write. It changes nothing.

@@ -587,17 +587,24 @@ fn damage_that_two_comparisons_find_counts_once() {
     });
 }
 
-/// Makes the last replica a source that another program has written to, and takes it out of sync.
-async fn edit_source(bench: &mut Bench, slow: Duration) -> Arc<ReplicaHandle> {
+/// Makes the last replica a source with these faults, and takes it out of sync.
+async fn take_out_source(bench: &mut Bench, faults: InjectedFaults) -> Arc<ReplicaHandle> {
     let source = bench.replicas.handles()[2].clone();
     bench.make_source(source.id).await;
-    bench.fakes[2].inject(InjectedFaults {
+    bench.fakes[2].inject(faults);
+    let set = bench.replicas.in_sync_set();
+    assert!(set.take_out(&source, "a test".to_owned(), false).await);
+    source
+}
+
+/// Takes out a source that another program has written to, and lets its repair begin.
+async fn edit_source(bench: &mut Bench, slow: Duration) -> Arc<ReplicaHandle> {
+    let faults = InjectedFaults {
         edited: true,
         slow,
         ..InjectedFaults::default()
-    });
-    let set = bench.replicas.in_sync_set();
-    assert!(set.take_out(&source, "a test".to_owned(), false).await);
+    };
+    let source = take_out_source(bench, faults).await;
     bench.runtime.sleep(Duration::from_millis(200)).await;
     source
 }
@@ -628,6 +635,58 @@ fn repair_of_a_source_survives_the_failure_of_an_earlier_attempt() {
         requested.await.expect("the owner may ask");
 
         bench.await_all_in_sync().await;
+        assert!(bench.replicas.is_protected(&source));
+    });
+}
+
+#[test]
+fn source_that_has_just_caught_up_is_copied_if_its_owner_asks() {
+    simulate(3, async |bench| {
+        let source = take_out_source(bench, InjectedFaults::default()).await;
+        // The lock stops the source just before it is put back in sync.
+        let deciding = bench.replicas.deciding.lock().await;
+        bench.settle().await;
+        assert_eq!(bench.states()[2], ReplicaState::CatchingUp);
+
+        source.update(|status| status.may_overwrite = true);
+        drop(deciding);
+
+        bench.await_all_in_sync().await;
+        assert!(source.status().copied_from.is_some());
+        assert!(bench.replicas.is_protected(&source));
+    });
+}
+
+#[test]
+fn permission_ends_if_there_is_nothing_to_copy_from() {
+    simulate(3, async |bench| {
+        let source = take_out_source(bench, InjectedFaults::default()).await;
+        for other in &bench.replicas.handles()[..2] {
+            other.update(|status| status.lost = true);
+        }
+
+        source.update(|status| status.may_overwrite = true);
+        let mut applied = bench.replicas.log.applied();
+        while bench.states()[2] == ReplicaState::OutOfSync {
+            applied.changed().await.expect("the log is open");
+        }
+
+        assert!(bench.replicas.is_protected(&source));
+        bench.await_all_in_sync().await;
+        assert_eq!(source.status().copied_from, None);
+    });
+}
+
+#[test]
+fn permission_ends_if_the_source_is_ahead_of_the_log() {
+    simulate(3, async |bench| {
+        let source = take_out_source(bench, InjectedFaults::default()).await;
+        let end = source.applied();
+
+        source.update(|status| (status.may_overwrite, status.ahead_of) = (true, Some(end)));
+        bench.settle().await;
+
+        assert_eq!(bench.states()[2], ReplicaState::Quarantined);
         assert!(bench.replicas.is_protected(&source));
     });
 }
