@@ -38,6 +38,17 @@ const POINT_WRITES: [&str; 8] = [
     "UPDATE codes SET v = lower(v) WHERE id = 1",
 ];
 
+/// Conversions whose expressions 0.5.0 binds by older rules in a log entry, and a plain conversion.
+const CONVERSIONS: [&str; 7] = [
+    "DROP TABLE IF EXISTS converted",
+    "CREATE TABLE converted (id int PRIMARY KEY, v text, padded char(3)[], r real, n text)",
+    "INSERT INTO converted VALUES (1, 'ÖA', '{a}', 0.1, '5')",
+    r#"ALTER TABLE converted ALTER v TYPE text USING lower(v COLLATE "C")"#,
+    "ALTER TABLE converted ALTER padded TYPE int USING octet_length(padded::text)",
+    "ALTER TABLE converted ALTER r TYPE boolean USING r IN (0.1)",
+    "ALTER TABLE converted ALTER id TYPE numeric, ALTER n TYPE int USING n::int",
+];
+
 /// Starts a cluster of one node, with an empty database that every new node will store.
 async fn start(release: &str) -> Group {
     let directory = crate::directory();
@@ -142,17 +153,20 @@ async fn transfer_on(group: &Group, node: usize, transfers: usize) {
     }
 }
 
-/// Runs [`POINT_WRITES`] under a leader, and reads the result from the replica of each node.
+/// Runs [`POINT_WRITES`] and [`CONVERSIONS`] under a leader, and reads the result from the replica of each node.
 async fn point_writes_on(group: &Group, leader: usize) {
     make_leader(group, leader).await;
     let client = group.nodes[leader].client().await;
-    for sql in POINT_WRITES {
+    for sql in POINT_WRITES.into_iter().chain(CONVERSIONS) {
         run(&client, sql).await;
     }
     let state = "SELECT v, is_lowered, bytes, n FROM words; SELECT v, is_lowered FROM codes";
     for (number, node) in group.nodes.iter().enumerate() {
-        let found = answer(&node.client().await, state).await;
+        let client = node.client().await;
+        let found = answer(&client, state).await;
         assert_eq!(found, "Öa t 7 1 Öa t", "node {number}, leader {leader}");
+        let found = answer(&client, "TABLE converted").await;
+        assert_eq!(found, "1 Öa 7 f 5", "node {number}, leader {leader}");
     }
 }
 
