@@ -204,8 +204,13 @@ impl Proxied {
 
     /// Like [`Proxied::restart`]. Returns the messages of a proxy that ends.
     pub(crate) async fn try_restart(&mut self) -> Result<(), String> {
+        self.try_restart_as(crate::program()).await
+    }
+
+    /// Like [`Proxied::try_restart`], with another binary.
+    pub(crate) async fn try_restart_as(&mut self, program: &str) -> Result<(), String> {
         self.kill();
-        (self.child, self.log) = spawn(crate::program(), &self.databases, &self.flags);
+        (self.child, self.log) = spawn(program, &self.databases, &self.flags);
         self.await_ready().await
     }
 

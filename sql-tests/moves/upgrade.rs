@@ -485,7 +485,13 @@ async fn proxy(engine: Engine, of_mirror: Option<Engine>) {
     let oids = answer(&client, OIDS).await;
 
     if of_mirror == Some(Engine::Postgres) {
-        remove_mirror(&client, &mirror).await;
+        // The operator has skipped a step, and follows the advice.
+        let refusal = proxy.try_restart().await;
+        assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
+        let restarted = proxy.try_restart_as(&previous).await;
+        restarted.expect("the previous release still opens the directory");
+        proxy.await_sync().await;
+        remove_mirror(&proxy.client().await, &mirror).await;
         mirror = mirror_server.create("second_copy").await;
         proxy.databases[1] = format!("--mirror={mirror}");
     }

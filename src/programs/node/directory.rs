@@ -119,6 +119,11 @@ pub fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
     }
 }
 
+/// Whether the directory has data that 0.5.0 can still open.
+pub fn allows_downgrade(data: &Path, runtime: &Runtime) -> Result<bool> {
+    Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::V0_6))
+}
+
 /// Fails if the directory belongs to a cluster that was still being upgraded to 0.5.0. Only the
 /// catalog tells such a directory from one that 0.5.0 has just created.
 pub(super) fn check_nodes(data: &Path, runtime: &Runtime, catalog: &Catalog) -> Result<()> {

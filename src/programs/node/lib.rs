@@ -58,7 +58,7 @@ use directory::{open_directory, raise_format};
 use group::GroupMembership;
 
 pub use config::{Bootstrap, GroupConfig, NodeConfig};
-pub use directory::check_format;
+pub use directory::{allows_downgrade, check_format};
 pub use password_reset::reset_password;
 
 /// How often the metrics of dropped replicas are removed.

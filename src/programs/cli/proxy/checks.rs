@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use pyql_auth::password::{PasswordForm, password_form};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::terminal::printable_lines;
@@ -70,6 +70,27 @@ pub(super) async fn refuse_aliases(settings: &Settings<'_>) -> Result<()> {
     let [first, second] = positions.map(|at| &all[at].name);
     let message = format!("{first} and {second} are the same database");
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+}
+
+/// Fails if a mirror answers and cannot be used, as long as 0.5.0 can open the directory. Only that
+/// version removes its PostgreSQL mirrors cleanly, and the start of the node would lock it out.
+pub(super) async fn refuse_old_mirrors(settings: &Settings<'_>) -> Result<()> {
+    let runtime = settings.runtime;
+    if !pyql_node::allows_downgrade(&settings.config.data, runtime)? {
+        return Ok(());
+    }
+    let mirrors = settings.given.iter().flat_map(|urls| &urls.mirrors);
+    let checks = mirrors.map(async |url| {
+        let mirror = Database::new(url)?;
+        if mirror.engine.engine() != EngineKind::Postgres
+            || mirror.probe(SOURCE_WAIT, runtime).await.is_err()
+        {
+            return Ok(());
+        }
+        let role = runtime.timeout(SOURCE_WAIT, mirror.role(runtime)).await;
+        role.map_or(Ok(()), |role| role.map(drop))
+    });
+    try_join_all(checks).await.map(drop)
 }
 
 /// Fails unless the source belongs to the data directory, or is free and may be taken over.

@@ -298,6 +298,7 @@ async fn start<'a>(
     let mut config = settings.config.clone();
     // The agents start before the node, and must not touch the databases of a refused directory.
     pyql_node::check_format(&config.data, settings.runtime)?;
+    checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;
     let all = startup::find(settings).await?;
