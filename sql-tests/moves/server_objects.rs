@@ -258,6 +258,10 @@ const ATTACKS: &[(&str, &str)] = &[
         "SELECT id FROM people WHERE area(replace(name, 'Robert', '(0,0),(1,1)')::box) = 1",
         "1",
     ),
+    (
+        "SELECT id FROM people WHERE levenshtein(name, 'Robert') = 0",
+        "1",
+    ),
     ("CREATE EXTENSION seg", "42501"),
     ("ALTER EXTENSION cube DEFINITION '{}'", "0A000"),
     ("CREATE EXTENSION seg OPAQUE", "0A000"),
@@ -276,6 +280,26 @@ const ATTACKS: &[(&str, &str)] = &[
     ),
 ];
 
+/// Calls that work once the operator has approved `cube` and `query_to_xml`.
+const APPROVED: &[(&str, &str)] = &[
+    (
+        "UPDATE people SET size = '1' RETURNING cube_dim(size)",
+        "1 1",
+    ),
+    (
+        "SELECT query_to_xml('SELECT lo_create(0)', true, true, '') IS NULL",
+        "f",
+    ),
+    (
+        "SELECT query_to_xml('SELECT nextval(''public.numbers'')', true, true, '')",
+        "25006",
+    ),
+    (
+        "SELECT query_to_xml('SELECT pg_advisory_lock(77)', true, true, '') IS NULL",
+        "f",
+    ),
+];
+
 async fn approvals() {
     let mut server = Server::start(Kind::Postgres).await;
     let source = server.create("shop").await;
@@ -284,7 +308,8 @@ async fn approvals() {
         "CREATE ROLE clerk LOGIN; GRANT clerk TO app; GRANT CREATE ON SCHEMA public TO clerk;
         CREATE TABLE own (id int PRIMARY KEY); ALTER TABLE own OWNER TO clerk;
         GRANT SELECT (id, name) ON people TO clerk; ALTER TABLE people ENABLE ROW LEVEL SECURITY;
-        CREATE POLICY few ON people TO clerk USING (id % 2 = 1)";
+        CREATE POLICY few ON people TO clerk USING (id % 2 = 1);
+        UPDATE people SET name = repeat('too long for levenshtein', 20) WHERE id = 2";
     directly(
         &superuser(server.postgres()).replace("/postgres", "/shop"),
         roles,
@@ -319,27 +344,14 @@ async fn approvals() {
     );
     check(&connect(&login).await, ATTACKS, &mut wrong).await;
 
-    // What an approved function writes is rolled back, and it keeps no lock.
+    // What an approved function writes is refused or rolled back, and it keeps no lock.
+    run(&owner, "CREATE SEQUENCE numbers").await;
     proxy
         .flags
         .extend(["--allow-extension=cube", "--allow-function=query_to_xml"].map(str::to_owned));
     proxy.terminate();
     proxy.restart().await;
-    let approved = [
-        (
-            "UPDATE people SET size = '1' RETURNING cube_dim(size)",
-            "1 1",
-        ),
-        (
-            "SELECT query_to_xml('SELECT lo_create(0)', true, true, '') IS NULL",
-            "f",
-        ),
-        (
-            "SELECT query_to_xml('SELECT pg_advisory_lock(77)', true, true, '') IS NULL",
-            "f",
-        ),
-    ];
-    check(&proxy.client().await, &approved, &mut wrong).await;
+    check(&proxy.client().await, APPROVED, &mut wrong).await;
     assert_eq!(wrong, [""; 0]);
     let left = "SELECT pg_try_advisory_lock(77), count(*) FROM pg_largeobject_metadata";
     eventually("the snapshot has ended", async || {
