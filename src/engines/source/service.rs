@@ -211,6 +211,11 @@ impl SourceService {
                 Ok(SourceAnswer::Done)
             }
             SourceRequest::CheckRepair(schema) => self.check_repair(cluster, &schema).await,
+            // It checks no claim, so that the copy itself reports a source that was emptied.
+            SourceRequest::ForbidRepair => {
+                *self.may_repair.lock() = Overwritable::Nothing;
+                Ok(SourceAnswer::Done)
+            }
             request => {
                 let mut connection = self.connection().await?;
                 let answer = self.answer_in(&mut *connection, cluster, request).await?;
@@ -311,7 +316,7 @@ impl SourceService {
         ownership::allow_replace(&mut *connection, is_allowed).await
     }
 
-    /// Sets the tables that the next copy may overwrite.
+    /// Lets the next copy overwrite tables.
     async fn allow(
         &self,
         connection: &mut dyn Connection,
@@ -329,7 +334,6 @@ impl SourceService {
         cluster: ClusterId,
         request: SourceRequest,
     ) -> Result<SourceAnswer, SourceError> {
-        use Overwritable::{All, Nothing, Only};
         Ok(match request {
             SourceRequest::Examine(scope) => self.examine(connection, &scope).await?,
             SourceRequest::Claim { write_to } => {
@@ -341,9 +345,13 @@ impl SourceService {
                 self.switch(connection).enlist().await?;
                 SourceAnswer::Done
             }
-            SourceRequest::AllowRepair => self.allow(connection, cluster, All).await?,
-            SourceRequest::ForbidRepair => self.allow(connection, cluster, Nothing).await?,
-            SourceRequest::AllowRefill(ids) => self.allow(connection, cluster, Only(ids)).await?,
+            SourceRequest::AllowRepair => {
+                self.allow(connection, cluster, Overwritable::All).await?
+            }
+            SourceRequest::AllowRefill(tables) => {
+                let tables = Overwritable::Only(tables);
+                self.allow(connection, cluster, tables).await?
+            }
             SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
@@ -376,7 +384,7 @@ impl SourceService {
                 let _alone = self.switching.lock().await;
                 expect_claim(connection, cluster).await?;
                 if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
-                    *self.may_repair.lock() = Nothing;
+                    *self.may_repair.lock() = Overwritable::Nothing;
                 }
                 if matches!(step, SwitchStep::UnfenceArriving(_)) {
                     // The snapshot of an interrupted import would keep its locks on the tables.
