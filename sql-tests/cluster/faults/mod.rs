@@ -7,6 +7,7 @@
 mod clients;
 mod connection;
 mod history;
+mod indirect_route;
 mod lists;
 mod load;
 mod nemesis;

@@ -61,7 +61,8 @@ pub struct IndirectRoutes {
 impl IndirectRoutes {
     /// Forwards a call of the leader to an agent. `None` if there is no answer.
     pub async fn pass_on(&self, parts: &Arc<NodeParts>, bytes: &[u8]) -> Option<Vec<u8>> {
-        let IndirectCall { replica: id, call } = message::decode(bytes).ok()?;
+        let call: IndirectCall = message::decode(bytes).ok()?;
+        let id = call.replica;
         let find = |(cluster, replica)| {
             parts
                 .logs

@@ -22,8 +22,8 @@ use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_endpoint::message::{
-    CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointRequest, EntryChunk,
-    EntryContent, Fetch, OrderedEntry, PinRequest,
+    self, CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointRequest,
+    EntryChunk, EntryContent, Fetch, OrderedEntry, PinRequest,
 };
 use pyql_endpoint::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyProgress, CopySource,
@@ -47,7 +47,7 @@ use pyql_types::{Row, chunk};
 use tokio::sync::Notify;
 
 use super::calls::{ReplicaClient, SHORT_MAX, unexpected};
-use super::transport::Transport;
+use super::transport::{IndirectAnswer, IndirectCall, Transport};
 use copies::RemoteCopies;
 use reads::RemoteReads;
 
@@ -145,10 +145,15 @@ impl Remote {
         self.calls.ask_within(limit, request).await
     }
 
-    /// Sends a call that another node has encoded.
+    /// Forwards a call of the leader, and returns the encoded answer for the leader.
     #[boxed_async]
-    pub async fn pass_on(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        self.calls.transport.call(call).await
+    pub async fn pass_on(&self, indirect: IndirectCall) -> Result<Vec<u8>, Fault> {
+        let answer = self.calls.transport.call(indirect.call).await?;
+        if !indirect.wants_format {
+            return Ok(answer);
+        }
+        let format = self.calls.transport.format();
+        message::encode(&IndirectAnswer { format, answer })
     }
 
     /// Returns the identity and contents of the database.

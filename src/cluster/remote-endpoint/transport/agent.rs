@@ -57,6 +57,9 @@ pub struct AgentTransport {
     channels: Mutex<Vec<Channel<Upgraded>>>,
     /// Whether even an agent in this process is called over the network.
     needs_network: bool,
+    /// The format that the agent's last answer has named, on any route. It outlasts a change of the
+    /// target, since that must not make an upgraded agent look old in the middle of a repair.
+    format: AtomicU32,
 }
 
 /// An agent, and the client for its address and token.
@@ -73,8 +76,6 @@ struct Target {
     in_process: OnceLock<Arc<dyn InProcessAgent>>,
     /// Whether the agent has answered a request with these keys.
     has_sent_keys: AtomicBool,
-    /// The format that the agent's last answer has named.
-    format: AtomicU32,
 }
 
 impl Target {
@@ -100,7 +101,6 @@ impl Target {
             rotations: catalog.key_rotation.completed,
             in_process: OnceLock::new(),
             has_sent_keys: AtomicBool::new(false),
-            format: AtomicU32::new(Format::OLDEST.0),
         })
     }
 }
@@ -127,6 +127,7 @@ impl AgentTransport {
             limits: limits.clone(),
             channels: Mutex::default(),
             needs_network: false,
+            format: AtomicU32::new(Format::OLDEST.0),
         })
     }
 
@@ -163,8 +164,17 @@ impl AgentTransport {
     pub(super) fn format(&self) -> Format {
         match self.in_process() {
             Some(_) => Format::own(),
-            None => Format(self.target.load().format.load(Ordering::Relaxed)),
+            None => Format(self.format.load(Ordering::Relaxed)),
         }
+    }
+
+    pub(super) fn set_format(&self, format: Format) {
+        self.format.store(format.0, Ordering::Relaxed);
+    }
+
+    /// The newest format that all nodes know.
+    pub(super) fn format_of_nodes(&self) -> Format {
+        (self.catalog)().common_format()
     }
 
     /// The address for messages to operators.
@@ -198,7 +208,7 @@ impl AgentTransport {
         }
         let format = answer.headers().get(FORMAT_HEADER);
         if let Some(number) = format.and_then(|value| value.to_str().ok()?.parse().ok()) {
-            self.target.load().format.store(number, Ordering::Relaxed);
+            self.set_format(Format(number));
         }
         if !is_supported_format(format) {
             let reason =

@@ -20,6 +20,7 @@ pub(crate) use bounds::{shortened, with_short_fault};
 pub use in_process::{
     InProcessAgent, InProcessKey, reaches_in_process, register_in_process, unregister_in_process,
 };
+pub(crate) use route::IndirectAnswer;
 pub use route::{AgentRoute, IndirectCall};
 
 /// The connection to the process that serves a replica.

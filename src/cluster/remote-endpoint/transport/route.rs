@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
 use pyql_base::runtime::{Runtime, Scaled};
+use pyql_catalog::group::Format;
 use pyql_endpoint::{Fault, message};
 use pyql_macros::Msgpack;
 use pyql_rpc::{Peers, Service};
@@ -27,6 +28,18 @@ pub struct IndirectCall {
     /// An encoded [`message::EndpointCall`], which is forwarded unchanged.
     #[serde(with = "serde_bytes")]
     pub call: Vec<u8>,
+    /// Asks for the agent's format together with its answer. Otherwise the answer is returned as it
+    /// is, which is all that a node of 0.5.0 can do.
+    #[serde(default)]
+    pub wants_format: bool,
+}
+
+/// The answer of an agent, with the format that the forwarding node has read in its header.
+#[derive(Serialize, Deserialize, Msgpack)]
+pub(crate) struct IndirectAnswer {
+    pub(crate) format: Format,
+    #[serde(with = "serde_bytes")]
+    pub(crate) answer: Vec<u8>,
 }
 
 /// The route to an agent.
@@ -130,11 +143,21 @@ impl AgentRoute {
         let Some((peers, node)) = self.peers.as_ref().zip(route) else {
             return transport.post(call).await;
         };
+        let wants_format = transport.format_of_nodes() >= Format::V0_6;
         let bytes = message::encode(&IndirectCall {
             replica: self.replica,
             call,
+            wants_format,
         })?;
+        let unreachable = |reason| Fault::Unreachable(format!("{}: {reason}", transport.address()));
         let answer = peers.call(node, Service::Indirect, bytes).await;
-        answer.map_err(|error| Fault::Unreachable(format!("{}: {error}", transport.address())))
+        let answer = answer.map_err(|error| unreachable(error.to_string()))?;
+        if !wants_format {
+            return Ok(answer);
+        }
+        let IndirectAnswer { format, answer } =
+            message::decode(&answer).map_err(|fault| unreachable(fault.to_string()))?;
+        transport.set_format(format);
+        Ok(answer)
     }
 }
