@@ -6,7 +6,7 @@ use pyql_fixtures::Mysql;
 use tokio::task::JoinHandle;
 
 use super::losses::mirror_id;
-use super::{FOLLOW, Kind, Move, STATE, failure, output, refused};
+use super::{FOLLOW, Kind, Move, SLEEPERS, STATE, failure, output, refused};
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::testbed::Engine;
@@ -60,8 +60,7 @@ async fn change_during_the_rehearsal() {
     let hand_over = async |step: &[&str], meanwhile: &str| {
         run(&target, "INSERT INTO own.pause VALUES (1)").await;
         let handing = begin(&moved, step);
-        let paused = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-        becomes(&target, paused, "1").await;
+        becomes(&target, SLEEPERS, "1").await;
         run(&client, meanwhile).await;
         run(&target, "DELETE FROM own.pause").await;
         end(handing).await

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 
 use super::proxies::{Three, complete};
 use super::proxy::{Server, directly, insert, port, try_directly};
-use super::{Kind, refused};
+use super::{Kind, SLEEPERS, refused};
 use crate::cluster::faults::network;
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
@@ -152,9 +152,8 @@ impl Stage {
         let old_session = self.three.0[leader].client().await;
         directly(&admin, &format!("{PAUSE_ONCE}; DROP TABLE items")).await;
         becomes(&old_session, "UPDATE items SET price = 4 WHERE id = 1", "").await;
-        let paused = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
         eventually("the copy has begun", async || {
-            directly(&admin, paused).await == "1"
+            directly(&admin, SLEEPERS).await == "1"
         })
         .await;
         self.begin(fault, leader);

@@ -78,6 +78,7 @@ use crate::harness::{seed, tests};
 
 const FOLLOW: &[&str] = &["--action", "follow"];
 const PHASE: &str = "SELECT phase FROM pyql.source";
+const SLEEPERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 const STATE: &str = "SELECT state FROM pyql.replicas JOIN pyql.source USING (endpoint)";
 
 /// The engine of a source.

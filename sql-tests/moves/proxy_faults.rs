@@ -9,7 +9,7 @@ use tokio_postgres::Client;
 
 use super::direct::Direct;
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
-use super::{Kind, refused};
+use super::{Kind, SLEEPERS, refused};
 use crate::harness::group::{PASSWORD, join_flags};
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
@@ -19,8 +19,6 @@ use crate::harness::sandbox::{Sandbox, http};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 use crate::transparency::case_file::Engine;
-
-const SLEEPERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 
 /// Writes the next row, and reads all rows often enough to reach each replica.
 async fn write_and_read(client: &Client, rows: &mut usize) {

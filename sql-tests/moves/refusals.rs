@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 
 use super::bank::{further_node, leader};
 use super::proxy::{NAMES, Server, directly, insert};
-use super::{Kind, Move, STATE, failure, refused};
+use super::{Kind, Move, SLEEPERS, STATE, failure, refused};
 use crate::backup::archive;
 use crate::harness::group::PASSWORD;
 use crate::harness::proxied::Proxied;
@@ -330,9 +330,8 @@ async fn recovery_during_a_refusal(migration: &str) {
     .await;
     let refused = format!("{migration}; INSERT INTO t VALUES (4, 4, 'd')");
     let refusing = tokio::spawn(async move { answer(&client, &refused).await });
-    let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     eventually("the source has the write", async || {
-        refusing.is_finished() || answer(&owner, sleeps).await == "1"
+        refusing.is_finished() || answer(&owner, SLEEPERS).await == "1"
     })
     .await;
     let now = answer(&clock, "SELECT clock_timestamp()").await;

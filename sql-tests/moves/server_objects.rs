@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio_postgres::Client;
 
 use super::proxy::{NAMES, Server, directly, port, superuser, with_port};
-use super::{FOLLOW, Kind, Move, failure, output, refused};
+use super::{FOLLOW, Kind, Move, SLEEPERS, failure, output, refused};
 use crate::backup::Tool;
 use crate::engines::files::ask;
 use crate::harness::proxied::{Proxied, connect};
@@ -388,9 +388,8 @@ async fn dangerous_calls() {
     .await;
     let slow = "SELECT query_to_xml('SELECT pg_sleep(600)', true, true, '') FROM one";
     assert_eq!(answer(&client, slow).await, "57014");
-    let sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     eventually("the call ends in the server", async || {
-        directly(&admin, sleeping).await == "0"
+        directly(&admin, SLEEPERS).await == "0"
     })
     .await;
 }
