@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::proxy::{Server, directly, port, superuser, try_directly, with_port};
-use super::{Kind, STATE};
+use super::{Kind, SLEEPERS, STATE};
 use crate::harness::proxied::{Proxied, connect};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
@@ -399,6 +399,36 @@ async fn phases_are_shown() {
     proxy.await_sync().await;
 }
 
+/// The mirror replays the writes after its copy, and would find their rows in a later snapshot.
+async fn copy_reads_one_snapshot() {
+    let server = Server::start(Kind::Postgres).await;
+    // The copy reads ahead, but not this far.
+    let source = words(&server, 24_000).await;
+    let counts = "CREATE TABLE z (id int PRIMARY KEY, n int); INSERT INTO z VALUES (1, 0)";
+    directly(&source, counts).await;
+    let mirror = server.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    directly(&mirror, "CREATE SEQUENCE gate").await;
+    let wait = "WHILE to_regclass('public.words') IS NOT NULL AND NOT (SELECT is_called FROM public.gate) \
+                LOOP PERFORM pg_sleep(0.05); END LOOP;";
+    after_each_change(&mirror, wait).await;
+    add_mirror(&mut proxy, &mirror).await;
+    eventually("the copy has begun", async || {
+        directly(&as_superuser(&mirror), SLEEPERS).await == "1"
+    })
+    .await;
+
+    let writes = "UPDATE z SET n = n + 1; INSERT INTO z VALUES (2, 0); INSERT INTO words VALUES ('zz', 'new'); \
+                  UPDATE words SET note = note || 'y' WHERE word = 'D9999'";
+    run(&proxy.client().await, writes).await;
+    directly(&mirror, "SELECT nextval('gate')").await;
+    proxy.await_sync().await;
+    let sums = "SELECT count(*), max(length(note)), (SELECT sum(n) FROM z) FROM words";
+    assert_eq!(directly(&mirror, sums).await, "24001 901 1");
+    let log = proxy.log.text();
+    assert!(!log.contains("the repair of a replica failed"), "{log}");
+}
+
 async fn keyless_rows_are_copied_before_the_fence() {
     let server = Server::start(Kind::Postgres).await;
     let source = server.create("shop").await;
@@ -445,6 +475,7 @@ tests! {
     verify_compares_the_source_with_its_mirror: verify_reads_the_mirror().await,
     repairs_of_source_and_mirror_write_no_file: repair_needs_no_disk().await,
     repair_of_more_differences_than_fit_into_memory_commits_once: repair_in_parts().await,
+    writes_during_a_copy_are_applied_once: copy_reads_one_snapshot().await,
     copy_shows_its_indexing_and_its_comparison: phases_are_shown().await,
     rows_without_a_key_are_copied_before_the_write_fence_closes: keyless_rows_are_copied_before_the_fence().await,
 }
