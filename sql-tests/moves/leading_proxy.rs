@@ -14,6 +14,7 @@ use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes};
 use crate::harness::sampling::rotate;
+use crate::harness::sandbox::http_builder;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -107,11 +108,27 @@ impl Stage {
         match fault {
             Fault::Killed => self.three.0[leader].restart().await,
             Fault::Frozen => {}
-            Fault::CutOff => network::cut(&[]),
+            Fault::CutOff => self.end_partition().await,
         }
         self.three.await_health().await;
         for url in &self.urls {
             assert_eq!(directly(url, check).await, done, "{check}");
+        }
+    }
+
+    /// A proxy can serve before it reaches both others again. If the next fault began then, that proxy
+    /// would find itself cut off, and close the connections of its clients.
+    async fn end_partition(&self) {
+        network::cut(&[]);
+        let http = http_builder().no_proxy().build();
+        let http = http.expect("the settings are valid");
+        for proxy in &self.three.0 {
+            eventually("each proxy reaches the others", async || {
+                let page = http.get(format!("{}/metrics", proxy.rest)).send().await;
+                let page = page.expect("it answers").text().await;
+                page.is_ok_and(|text| text.contains("\npyql_nodes_missing 0\n"))
+            })
+            .await;
         }
     }
 
@@ -179,6 +196,8 @@ impl Stage {
 
 /// Starts each proxy on the host with its number. They reach the server through the router.
 async fn on_hosts(urls: &[String]) -> Three {
+    // A failure on the previous engine may have left a partition.
+    network::cut(&[]);
     let router = SocketAddr::from(([10, 7, 0, 1], port(&urls[0])));
     Proxy::at(router, router.port()).await;
     let [source, mirror] = [0, 1].map(|at| urls[at].replace("127.0.0.1", "10.7.0.1"));
