@@ -463,3 +463,8 @@ tests! {
     batch_is_applied_once_during_a_failover: batches_during_a_failover().await,
     bearer_is_a_scheme_for_tokens: bearer_tokens().await,
 }
+
+tests! {
+    #![ignore = "run by ./test all"]
+    shop_runs_through_the_proxy_on_mysql_8_nightly: shop_through_the_proxy(Engine::Mysql).await,
+}

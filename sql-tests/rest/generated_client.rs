@@ -61,3 +61,8 @@ tests! {
     shop_runs_through_the_proxy:
         rotate(&[Engine::Postgres, Engine::MariaDb, Engine::Sqlite], through_the_proxy),
 }
+
+tests! {
+    #![ignore = "run by ./test all"]
+    shop_runs_through_the_proxy_on_mysql_8_nightly: through_the_proxy(Engine::Mysql).await,
+}
