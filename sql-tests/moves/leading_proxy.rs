@@ -9,12 +9,11 @@ use tokio_postgres::Client;
 use super::proxies::{Three, complete};
 use super::proxy::{Server, directly, insert, port, try_directly};
 use super::{Kind, SLEEPERS, refused};
-use crate::cluster::faults::network;
+use crate::cluster::faults::{http, network};
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes};
 use crate::harness::sampling::rotate;
-use crate::harness::sandbox::http_builder;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -120,11 +119,9 @@ impl Stage {
     /// would find itself cut off, and close the connections of its clients.
     async fn end_partition(&self) {
         network::cut(&[]);
-        let http = http_builder().no_proxy().build();
-        let http = http.expect("the settings are valid");
         for proxy in &self.three.0 {
             eventually("each proxy reaches the others", async || {
-                let page = http.get(format!("{}/metrics", proxy.rest)).send().await;
+                let page = http().get(format!("{}/metrics", proxy.rest)).send().await;
                 let page = page.expect("it answers").text().await;
                 page.is_ok_and(|text| text.contains("\npyql_nodes_missing 0\n"))
             })

@@ -57,6 +57,16 @@ async fn after_each_change(url: &str, body: &str) {
     directly(&as_superuser(url), &sql).await;
 }
 
+/// Holds the copy into a mirror once it has created a relation, until `nextval('gate')` is called there.
+async fn hold_copy_at(mirror: &str, relation: &str) {
+    directly(mirror, "CREATE SEQUENCE gate").await;
+    let wait = format!(
+        "WHILE to_regclass('public.{relation}') IS NOT NULL AND NOT (SELECT is_called FROM public.gate) \
+         LOOP PERFORM pg_sleep(0.05); END LOOP;"
+    );
+    after_each_change(mirror, &wait).await;
+}
+
 /// Restarts a proxy with one more mirror, and does not wait for its copy.
 async fn add_mirror(proxy: &mut Proxied, url: &str) {
     proxy.databases.push(format!("--mirror={url}"));
@@ -381,10 +391,7 @@ async fn phases_are_shown() {
     let source = words(&server, 300).await;
     let mirror = server.create("copy").await;
     let mut proxy = Proxied::start(&source, &[]).await;
-    directly(&mirror, "CREATE SEQUENCE gate").await;
-    let wait = "WHILE to_regclass('public.words_pkey') IS NOT NULL AND NOT (SELECT is_called FROM public.gate) \
-                LOOP PERFORM pg_sleep(0.05); END LOOP;";
-    after_each_change(&mirror, wait).await;
+    hold_copy_at(&mirror, "words_pkey").await;
     add_mirror(&mut proxy, &mirror).await;
     let client = proxy.client().await;
     becomes(&client, PROGRESS, "finishing 300 300").await;
@@ -408,10 +415,7 @@ async fn copy_reads_one_snapshot() {
     directly(&source, counts).await;
     let mirror = server.create("copy").await;
     let mut proxy = Proxied::start(&source, &[]).await;
-    directly(&mirror, "CREATE SEQUENCE gate").await;
-    let wait = "WHILE to_regclass('public.words') IS NOT NULL AND NOT (SELECT is_called FROM public.gate) \
-                LOOP PERFORM pg_sleep(0.05); END LOOP;";
-    after_each_change(&mirror, wait).await;
+    hold_copy_at(&mirror, "words").await;
     add_mirror(&mut proxy, &mirror).await;
     eventually("the copy has begun", async || {
         directly(&as_superuser(&mirror), SLEEPERS).await == "1"

@@ -105,7 +105,7 @@ pub(super) fn url(node: usize, path: &str) -> String {
     format!("http://{}:{HTTP}{path}", address(node))
 }
 
-pub(super) fn http() -> reqwest::Client {
+pub(crate) fn http() -> reqwest::Client {
     crate::harness::sandbox::http_builder()
         .no_proxy()
         .build()

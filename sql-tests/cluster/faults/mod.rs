@@ -28,6 +28,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 
+pub(crate) use connection::http;
 use connection::require;
 use load::Load;
 use nemesis::{Fault, Nemesis};
