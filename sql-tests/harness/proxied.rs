@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 
 use super::group::PASSWORD;
 use super::query::becomes;
-use super::sandbox::{Sandbox, ServerLog};
+use super::sandbox::{Sandbox, ServerLog, http};
 use super::wait::eventually;
 
 /// A running `pyql proxy`.
@@ -165,6 +165,22 @@ impl Proxied {
             self.host, self.pg
         ))
         .await
+    }
+
+    /// The page of all metrics.
+    pub(crate) async fn metrics(&self) -> String {
+        let page = http().get(format!("{}/metrics", self.rest)).send().await;
+        page.expect("it answers").text().await.expect("it is text")
+    }
+
+    /// The sum of all series of a metric with labels.
+    pub(crate) async fn metric(&self, name: &str) -> f64 {
+        let page = self.metrics().await;
+        let values = page.lines().filter_map(|line| {
+            let series = line.strip_prefix(name)?.strip_prefix('{')?;
+            series.rsplit_once(' ')?.1.parse::<f64>().ok()
+        });
+        values.sum()
     }
 
     /// The data directory.

@@ -295,7 +295,9 @@ fn logged_panic_fails_the_test() {
 pub(crate) fn http_builder() -> reqwest::ClientBuilder {
     pyql_base::tls::install_provider();
     // Reading the root certificates takes longer than most requests.
-    reqwest::Client::builder().tls_certs_only([])
+    let builder = reqwest::Client::builder().tls_certs_only([]);
+    // The hosts that tests make are not behind the machine's HTTP proxy.
+    builder.no_proxy()
 }
 
 pub(crate) fn http() -> reqwest::Client {

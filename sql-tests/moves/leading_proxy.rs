@@ -9,7 +9,7 @@ use tokio_postgres::Client;
 use super::proxies::{Three, complete};
 use super::proxy::{Server, directly, insert, port, try_directly};
 use super::{Kind, SLEEPERS, refused};
-use crate::cluster::faults::{http, network};
+use crate::cluster::faults::network;
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes};
@@ -121,9 +121,7 @@ impl Stage {
         network::cut(&[]);
         for proxy in &self.three.0 {
             eventually("each proxy reaches the others", async || {
-                let page = http().get(format!("{}/metrics", proxy.rest)).send().await;
-                let page = page.expect("it answers").text().await;
-                page.is_ok_and(|text| text.contains("\npyql_nodes_missing 0\n"))
+                proxy.metrics().await.contains("\npyql_nodes_missing 0\n")
             })
             .await;
         }

@@ -15,7 +15,7 @@ use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
-use crate::harness::sandbox::{Sandbox, http};
+use crate::harness::sandbox::Sandbox;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 use crate::transparency::case_file::Engine;
@@ -87,16 +87,8 @@ enum Link {
 }
 
 /// How often a replica was taken out of sync.
-async fn failures(proxy: &Proxied) -> u64 {
-    let page = http().get(format!("http://127.0.0.1:{}/metrics", proxy.http));
-    let page = page.send().await.expect("it answers");
-    let text = page.text().await.expect("it is text");
-    let lines = text
-        .lines()
-        .filter(|line| line.starts_with("pyql_replica_failures_total"));
-    lines
-        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
-        .sum()
+async fn failures(proxy: &Proxied) -> f64 {
+    proxy.metric("pyql_replica_failures_total").await
 }
 
 /// Each write succeeds exactly once, and each read sees it.

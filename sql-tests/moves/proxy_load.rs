@@ -15,7 +15,6 @@ use crate::harness::proxied::{Proxied, connect};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sampling::rotate;
-use crate::harness::sandbox::http;
 use crate::harness::tests;
 use crate::harness::wait::{REACH_MAX, eventually, eventually_within};
 
@@ -23,21 +22,9 @@ const COUNT: &str = "SELECT count(*) FROM items";
 const BY_KEY: &str = "SELECT name FROM items WHERE id = 1";
 const STATES: &str = "SELECT state FROM pyql.replicas ORDER BY id";
 
-/// The sum of all series of a metric.
-async fn metric(proxy: &Proxied, name: &str) -> f64 {
-    let page = http().get(format!("http://127.0.0.1:{}/metrics", proxy.http));
-    let page = page.send().await.expect("it answers");
-    let text = page.text().await.expect("it is text");
-    let values = text.lines().filter_map(|line| {
-        let series = line.strip_prefix(name)?.strip_prefix('{')?;
-        series.rsplit_once(' ')?.1.parse::<f64>().ok()
-    });
-    values.sum()
-}
-
 async fn metric_becomes(proxy: &Proxied, name: &str, is_right: impl Fn(f64) -> bool) {
     eventually(name, async || {
-        let value = metric(proxy, name).await;
+        let value = proxy.metric(name).await;
         is_right(value).then_some(()).ok_or(value.to_string())
     })
     .await;
@@ -91,8 +78,8 @@ async fn slow_queries_leave_room() {
         metric_becomes(&proxy, "pyql_reader_restarts_total", |count| count == 6.0).await;
         metric_becomes(&proxy, "pyql_reader_queries_waiting", |count| count == 6.0).await;
         metric_becomes(&proxy, "pyql_reader_queries_running", |count| count == 4.0).await;
-        assert_eq!(metric(&proxy, "pyql_reader_connections_limit").await, 15.0);
-        assert!(metric(&proxy, "pyql_reader_connections").await >= 4.0);
+        assert_eq!(proxy.metric("pyql_reader_connections_limit").await, 15.0);
+        assert!(proxy.metric("pyql_reader_connections").await >= 4.0);
         assert_eq!(answer(&client, COUNT).await, "1");
         run(&client, "SET statement_timeout = '3s'").await;
         assert_eq!(answer(&client, endless).await, "57014");
@@ -211,7 +198,7 @@ async fn distant_mirror() {
         let least = millis as f64 / 1000.0;
         eventually("the distance is measured", async || {
             run(&client, BY_KEY).await;
-            metric(&proxy, "pyql_replica_round_trip_seconds").await >= least
+            proxy.metric("pyql_replica_round_trip_seconds").await >= least
         })
         .await;
     };
@@ -232,17 +219,14 @@ async fn distant_mirror() {
 
     set_distance(600).await;
     proxy.await_sync().await;
-    let failures = metric(&proxy, "pyql_replica_failures_total").await;
+    let failures = proxy.metric("pyql_replica_failures_total").await;
     eventually("the mirror is reported", async || {
         run(&client, "UPDATE items SET name = 'b' WHERE id = 1").await;
-        metric(&proxy, "pyql_replica_slow").await == 1.0
+        proxy.metric("pyql_replica_slow").await == 1.0
     })
     .await;
     assert_eq!(answer(&client, STATES).await, "in_sync in_sync");
-    assert_eq!(
-        metric(&proxy, "pyql_replica_failures_total").await,
-        failures
-    );
+    assert_eq!(proxy.metric("pyql_replica_failures_total").await, failures);
 
     let advice = "ALTER DATABASE \"shop\" SET pyql.max_mirror_delay = 200";
     let report = as_admin(&proxy, &["doctor"]).await;

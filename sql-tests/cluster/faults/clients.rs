@@ -16,6 +16,7 @@ use super::load::{LEVELS, LISTS, Load, WORKS, Work, numbers};
 use super::register::Access;
 use super::stage::NODES;
 use crate::harness::replicas::Told;
+use crate::harness::sandbox::http;
 
 /// A client that waits longer for an answer reports a hang.
 const ANSWER_MAX: Duration = Duration::from_secs(45);
@@ -45,7 +46,7 @@ pub(super) fn start(load: &Arc<Load>, clients: &mut JoinSet<()>) {
                 load: load.clone(),
                 node,
                 random: StdRng::from_rng(&mut random),
-                http: connection::http(),
+                http: http(),
                 sessions: Default::default(),
             };
             clients.spawn(client.run(work));

@@ -105,13 +105,6 @@ pub(super) fn url(node: usize, path: &str) -> String {
     format!("http://{}:{HTTP}{path}", address(node))
 }
 
-pub(crate) fn http() -> reqwest::Client {
-    crate::harness::sandbox::http_builder()
-        .no_proxy()
-        .build()
-        .expect("the settings are valid")
-}
-
 /// Returns the body of a successful answer.
 pub(super) async fn send(request: RequestBuilder) -> Result<String, Failure> {
     let answer = request.basic_auth("admin", Some(PASSWORD)).send().await?;

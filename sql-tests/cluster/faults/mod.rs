@@ -28,7 +28,6 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 
-pub(crate) use connection::http;
 use connection::require;
 use load::Load;
 use nemesis::{Fault, Nemesis};

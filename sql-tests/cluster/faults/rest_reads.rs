@@ -15,6 +15,7 @@ use super::load::{Load, Work};
 use super::register::Access;
 use super::stage::NODES;
 use crate::harness::replicas::Told;
+use crate::harness::sandbox::http;
 
 /// A client that waits longer for an answer reports a hang.
 const ANSWER_MAX: Duration = Duration::from_secs(45);
@@ -29,7 +30,7 @@ pub(super) fn start(load: &Arc<Load>, clients: &mut JoinSet<()>) {
 }
 
 async fn run(load: Arc<Load>, node: usize) {
-    let http = connection::http();
+    let http = http();
     let table = url(node, &format!("/cluster/{}/table/register", load.database));
     for turn in (0..).take_while(|_| !load.is_stopped()) {
         let began = load.now();

@@ -9,13 +9,13 @@ use std::process::{Child, ExitStatus};
 
 use pyql_fixtures::send_signal;
 
-use super::connection::{DATABASE, ask, http, json, require, send, until, url};
+use super::connection::{DATABASE, ask, json, require, send, until, url};
 use super::load;
 use super::network::{self, HOSTS, HTTP, PEER, address};
 use crate::cluster::storage::full_disk::Mounted;
 use crate::harness::group::PASSWORD;
 use crate::harness::replicas;
-use crate::harness::sandbox::log_path;
+use crate::harness::sandbox::{http, log_path};
 
 /// The hosts of the nodes that have clients, of the node that comes and goes, and of `pyql agent`.
 pub(super) const NODES: [usize; 3] = [0, 1, 2];
