@@ -166,12 +166,7 @@ async fn metrics_exist(leader: &Sandbox) {
             .await
             >= Some(31)
     );
-    let answer = http().get(format!("{}/metrics", leader.url())).send().await;
-    let page = answer
-        .expect("it answers")
-        .text()
-        .await
-        .expect("it is text");
+    let page = leader.metrics().await;
     assert!(!page.contains("company") && !page.contains("demo"));
     serde_json::from_str::<Json>(DASHBOARD).expect("it is JSON");
     let names = |text: &str| -> Vec<String> {

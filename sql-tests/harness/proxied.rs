@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 
 use super::group::PASSWORD;
 use super::query::becomes;
-use super::sandbox::{Sandbox, ServerLog, http};
+use super::sandbox::{Sandbox, ServerLog, metrics_at};
 use super::wait::eventually;
 
 /// A running `pyql proxy`.
@@ -169,12 +169,11 @@ impl Proxied {
 
     /// The page of all metrics.
     pub(crate) async fn metrics(&self) -> String {
-        let page = http().get(format!("{}/metrics", self.rest)).send().await;
-        page.expect("it answers").text().await.expect("it is text")
+        metrics_at(&self.rest).await
     }
 
     /// The sum of all series of a metric with labels.
-    pub(crate) async fn metric(&self, name: &str) -> f64 {
+    pub(crate) async fn metric_sum(&self, name: &str) -> f64 {
         let page = self.metrics().await;
         let values = page.lines().filter_map(|line| {
             let series = line.strip_prefix(name)?.strip_prefix('{')?;

@@ -189,12 +189,7 @@ impl Sandbox {
 
     /// The page of all metrics.
     pub(crate) async fn metrics(&self) -> String {
-        let answer = http().get(format!("{}/metrics", self.url())).send().await;
-        answer
-            .expect("the node answers")
-            .text()
-            .await
-            .expect("it is text")
+        metrics_at(&self.url()).await
     }
 
     pub(crate) fn url(&self) -> String {
@@ -302,6 +297,12 @@ pub(crate) fn http_builder() -> reqwest::ClientBuilder {
 
 pub(crate) fn http() -> reqwest::Client {
     http_builder().build().expect("the settings are valid")
+}
+
+/// The page of all metrics of the node or proxy whose REST API has this URL.
+pub(crate) async fn metrics_at(url: &str) -> String {
+    let page = http().get(format!("{url}/metrics")).send().await;
+    page.expect("it answers").text().await.expect("it is text")
 }
 
 /// Returns another path for a log file of the running test.

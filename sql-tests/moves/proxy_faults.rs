@@ -88,7 +88,7 @@ enum Link {
 
 /// How often a replica was taken out of sync.
 async fn failures(proxy: &Proxied) -> f64 {
-    proxy.metric("pyql_replica_failures_total").await
+    proxy.metric_sum("pyql_replica_failures_total").await
 }
 
 /// Each write succeeds exactly once, and each read sees it.

@@ -24,7 +24,7 @@ const STATES: &str = "SELECT state FROM pyql.replicas ORDER BY id";
 
 async fn metric_becomes(proxy: &Proxied, name: &str, is_right: impl Fn(f64) -> bool) {
     eventually(name, async || {
-        let value = proxy.metric(name).await;
+        let value = proxy.metric_sum(name).await;
         is_right(value).then_some(()).ok_or(value.to_string())
     })
     .await;
@@ -78,8 +78,11 @@ async fn slow_queries_leave_room() {
         metric_becomes(&proxy, "pyql_reader_restarts_total", |count| count == 6.0).await;
         metric_becomes(&proxy, "pyql_reader_queries_waiting", |count| count == 6.0).await;
         metric_becomes(&proxy, "pyql_reader_queries_running", |count| count == 4.0).await;
-        assert_eq!(proxy.metric("pyql_reader_connections_limit").await, 15.0);
-        assert!(proxy.metric("pyql_reader_connections").await >= 4.0);
+        assert_eq!(
+            proxy.metric_sum("pyql_reader_connections_limit").await,
+            15.0
+        );
+        assert!(proxy.metric_sum("pyql_reader_connections").await >= 4.0);
         assert_eq!(answer(&client, COUNT).await, "1");
         run(&client, "SET statement_timeout = '3s'").await;
         assert_eq!(answer(&client, endless).await, "57014");
@@ -198,7 +201,7 @@ async fn distant_mirror() {
         let least = millis as f64 / 1000.0;
         eventually("the distance is measured", async || {
             run(&client, BY_KEY).await;
-            proxy.metric("pyql_replica_round_trip_seconds").await >= least
+            proxy.metric_sum("pyql_replica_round_trip_seconds").await >= least
         })
         .await;
     };
@@ -219,14 +222,17 @@ async fn distant_mirror() {
 
     set_distance(600).await;
     proxy.await_sync().await;
-    let failures = proxy.metric("pyql_replica_failures_total").await;
+    let failures = proxy.metric_sum("pyql_replica_failures_total").await;
     eventually("the mirror is reported", async || {
         run(&client, "UPDATE items SET name = 'b' WHERE id = 1").await;
-        proxy.metric("pyql_replica_slow").await == 1.0
+        proxy.metric_sum("pyql_replica_slow").await == 1.0
     })
     .await;
     assert_eq!(answer(&client, STATES).await, "in_sync in_sync");
-    assert_eq!(proxy.metric("pyql_replica_failures_total").await, failures);
+    assert_eq!(
+        proxy.metric_sum("pyql_replica_failures_total").await,
+        failures
+    );
 
     let advice = "ALTER DATABASE \"shop\" SET pyql.max_mirror_delay = 200";
     let report = as_admin(&proxy, &["doctor"]).await;

@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 
 use super::heal::Load;
 use crate::harness::replicas;
-use crate::harness::sandbox::{SHORT_WAITS, Sandbox, http};
+use crate::harness::sandbox::{SHORT_WAITS, Sandbox};
 
 /// The number of complete background comparisons within which damage must be detected:
 /// the one that is under way may have passed the damaged rows.
@@ -112,13 +112,7 @@ async fn is_noticed(sandbox: &Sandbox, client: &Client) -> bool {
 
 /// The number of complete comparisons since the program has started.
 async fn comparisons(sandbox: &Sandbox) -> u64 {
-    let url = format!("{}/metrics", sandbox.url());
-    let answer = http().get(url).send().await.expect("the node answers");
-    let metrics = answer.text().await.expect("the answer is text");
-    let line = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("pyql_comparison_seconds_count "));
-    let count = line.and_then(|count| count.parse().ok());
+    let count = sandbox.metric("pyql_comparison_seconds_count").await;
     count.expect("comparisons are counted")
 }
 
