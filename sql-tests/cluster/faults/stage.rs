@@ -55,6 +55,11 @@ pub(super) fn disk(host: usize) -> PathBuf {
     PathBuf::from(format!("/run/disk{host}"))
 }
 
+/// The SQLite database that the agent serves.
+pub(super) fn agent_file() -> PathBuf {
+    disk(ENDPOINT).join("shop.db")
+}
+
 /// Sets the wall clock of a host off. This must first be called before its process starts.
 pub(super) fn set_clock(host: usize, offset_seconds: i64) {
     let next = disk(host).join("next-clock");
@@ -135,16 +140,22 @@ impl Stage {
             "CREATE TABLE large AS SELECT generate_series(1, 5000)",
         )
         .await?;
+        self.start_agent("--no-embedded --action join").await?;
+        self.has_endpoint.set(true);
+        self.is_whole().await
+    }
+
+    /// Starts the agent of [`agent_file`].
+    pub(super) async fn start_agent(&self, flags: &str) -> Result<(), String> {
         let token = json(&get(0, "/auth/token/join").await?);
         let flags = format!(
-            "rest --db sqlite:{}/shop.db --no-embedded --action join --cluster {DATABASE} --cluster-svc {} --join-token {}",
-            disk(ENDPOINT).display(),
+            "rest --db sqlite:{} {flags} --cluster {DATABASE} --cluster-svc {} --join-token {}",
+            agent_file().display(),
             url(0, ""),
             token["join"].as_str().unwrap_or_default()
         );
         self.spawn(ENDPOINT, &flags);
-        self.has_endpoint.set(true);
-        self.is_whole().await
+        Ok(())
     }
 
     pub(super) fn start(&self, node: usize, extra: &[&str]) {
