@@ -24,6 +24,8 @@ pub(crate) struct Proxied {
     /// The flags that name the databases. A restart uses them again.
     pub(crate) databases: Vec<String>,
     pub(crate) flags: Vec<String>,
+    /// The value of `RUST_LOG` from the next restart on.
+    pub(crate) log_filter: Option<&'static str>,
     /// The user, the password and the database of the application, encoded for a URL.
     login: [String; 3],
     directory: TempDir,
@@ -69,7 +71,7 @@ impl Proxied {
         let directory = crate::directory();
         let mut flags: Vec<_> = flags.iter().map(ToString::to_string).collect();
         flags.push(format!("--data={}/data", directory.path().display()));
-        let (child, log) = spawn(program, &databases, &flags);
+        let (child, log) = spawn(program, &databases, &flags, None);
         let mut proxy = Proxied {
             child,
             log,
@@ -79,6 +81,7 @@ impl Proxied {
             rest: String::new(),
             databases,
             flags,
+            log_filter: None,
             login: Default::default(),
             directory,
         };
@@ -225,7 +228,7 @@ impl Proxied {
     /// Like [`Proxied::try_restart`], with another binary.
     pub(crate) async fn try_restart_as(&mut self, program: &str) -> Result<(), String> {
         self.kill();
-        (self.child, self.log) = spawn(program, &self.databases, &self.flags);
+        (self.child, self.log) = spawn(program, &self.databases, &self.flags, self.log_filter);
         self.await_ready().await
     }
 
@@ -270,11 +273,17 @@ fn command(name: &str, flags: &[&str]) -> Result<String, String> {
     }
 }
 
-fn spawn(program: &str, databases: &[String], flags: &[String]) -> (Child, ServerLog) {
+fn spawn(
+    program: &str,
+    databases: &[String],
+    flags: &[String],
+    log_filter: Option<&str>,
+) -> (Child, ServerLog) {
     let log = ServerLog::create();
     let child = Command::new(program)
         .args(["proxy", "--yes", "--admin-password", PASSWORD])
         .envs(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"].map(|variable| (variable, "127.0.0.1:0")))
+        .envs(log_filter.map(|filter| ("RUST_LOG", filter)))
         .args(databases)
         .args(flags)
         .stdin(Stdio::null())

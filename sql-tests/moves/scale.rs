@@ -416,6 +416,7 @@ async fn copy_reads_one_snapshot() {
     let mirror = server.create("copy").await;
     let mut proxy = Proxied::start(&source, &[]).await;
     hold_copy_at(&mirror, "words").await;
+    proxy.log_filter = Some("warn,pyql_replication=info");
     add_mirror(&mut proxy, &mirror).await;
     eventually("the copy has begun", async || {
         directly(&as_superuser(&mirror), SLEEPERS).await == "1"
@@ -431,6 +432,8 @@ async fn copy_reads_one_snapshot() {
     assert_eq!(directly(&mirror, sums).await, "24001 901 1");
     let log = proxy.log.text();
     assert!(!log.contains("the repair of a replica failed"), "{log}");
+    // A second copy would hide that the first was wrong.
+    assert_eq!(log.matches("a replica is being copied").count(), 1, "{log}");
 }
 
 async fn keyless_rows_are_copied_before_the_fence() {
