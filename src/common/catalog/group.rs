@@ -30,8 +30,10 @@ impl Format {
     pub const OLDEST: Format = Format(16);
     /// The format of release 0.6. Every entry, message or field that 0.5.0 lacks needs it.
     pub const V0_6: Format = Format(17);
+    /// The format of release 0.7. Every entry, message or field that 0.6.0 lacks needs it.
+    pub const V0_7: Format = Format(18);
     /// The format of this version.
-    const LATEST: Format = Format::V0_6;
+    const LATEST: Format = Format::V0_7;
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);
