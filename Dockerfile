@@ -1,9 +1,9 @@
 # The program `pyql`, for nodes and for `pyql agent`. docker-compose.yml uses it.
 
-# The manifests of the workspace, with empty crates.
+# The manifests and build scripts of the workspace, with empty crates.
 FROM rust:1.100-slim-bookworm AS manifests
 COPY src /src
-RUN find /src -type f ! -name Cargo.toml -delete && find /src -type d -empty -delete \
+RUN find /src -type f ! -name Cargo.toml ! -path /src/common/bundled-sqlite/build.rs -delete && find /src -type d -empty -delete \
     && for crate in /src /src/*/*/; do touch "$crate/lib.rs"; done && echo 'fn main() {}' > /src/main.rs
 
 FROM rust:1.100-slim-bookworm AS build

@@ -22,6 +22,8 @@ use std::ffi::CStr;
 use std::sync::OnceLock;
 
 use checksum::Checked;
+// Every program that opens SQLite files needs these layers, and so gets our build of SQLite.
+use pyql_bundled_sqlite as _;
 pub use vfs::sync_database;
 
 /// The default VFS, which only adds checksums.

@@ -36,7 +36,7 @@ use pyql_base::limits::{NodeLimits, watchdog};
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
 use pyql_base::tls::{ListenerTls, TlsError};
 use pyql_endpoint::Host;
-use pyql_executor::{memory, options};
+use pyql_executor::memory;
 use pyql_listener::logins::Logins;
 use pyql_local_endpoint::{applied_by_most, open_embedded};
 use pyql_manager::restoring::restores_in;
@@ -378,7 +378,6 @@ impl Node {
 /// Prepares the process, locks the data directory and adopts its timeout scale.
 async fn claim_directory(config: &NodeConfig, runtime: &Runtime) -> Result<DirectoryLock> {
     memory::install();
-    options::check();
     runtime.disk().fail_at_size_limit();
     let lock = open_directory(&config.data, runtime)?;
     directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;

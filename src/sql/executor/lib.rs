@@ -25,7 +25,6 @@ mod measuring;
 mod memo;
 pub mod memory;
 mod optimized;
-pub mod options;
 pub mod page;
 mod page_cache;
 mod parallel_scan;

@@ -354,9 +354,9 @@ fn refused(error: rusqlite::Error) -> Failure {
     };
     Failure::Statement(if text.contains("recursive") || text.contains("circular") {
         Error::unsupported("a recursive query of this form")
-    } else if text.ends_with("between ?1 and ?32766") {
-        let message = "a query can have at most 32,766 values in this build";
-        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).hint(super::options::REMEDY)
+    } else if text.ends_with("between ?1 and ?250000") {
+        let message = "a query can have at most 250,000 values";
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
     } else if TOO_MUCH.iter().any(|sign| text.contains(sign)) {
         Error::of_engine(
             SqlState::STATEMENT_TOO_COMPLEX,
