@@ -231,7 +231,7 @@ fn each_command_has_a_man_page_and_is_completed() {
 }
 
 /// Runs a script of `sql-tests/deployment/installing`.
-fn run(script: &str, arguments: &[&str]) {
+pub(super) fn run_script(script: &str, arguments: &[&str]) {
     for program in ["python3", "psql", "curl", "ip"] {
         require(program);
     }
@@ -245,32 +245,32 @@ fn run(script: &str, arguments: &[&str]) {
 #[test]
 #[ignore = "run by ./test"]
 fn readme_commands_print_what_it_shows() {
-    run("walk", &["README.md", crate::program()]);
+    run_script("walk", &["README.md", crate::program()]);
 }
 
 #[test]
 #[ignore = "run by ./test"]
 fn tutorial_quickstart_works() {
-    run("walk", &["docs/tutorials/quickstart.md", crate::program()]);
+    run_script("walk", &["docs/tutorials/quickstart.md", crate::program()]);
 }
 
 #[test]
 #[ignore = "run by ./test"]
 fn pyql_json_examples_work() {
-    run("walk", &["docs/reference/pyql-json.md", crate::program()]);
+    run_script("walk", &["docs/reference/pyql-json.md", crate::program()]);
 }
 
 #[test]
 #[ignore = "run by ./test"]
 fn tutorial_failover_works() {
-    run("walk", &["docs/tutorials/failover.md", crate::program()]);
+    run_script("walk", &["docs/tutorials/failover.md", crate::program()]);
 }
 
 #[test]
 #[ignore = "run by ./test"]
 fn tutorial_existing_database_works() {
     Postgres::program("initdb");
-    run(
+    run_script(
         "walk",
         &["docs/tutorials/existing-database.md", crate::program()],
     );
@@ -280,7 +280,7 @@ fn tutorial_existing_database_works() {
 #[ignore = "run by ./test"]
 fn tutorial_three_proxies_works() {
     Postgres::program("initdb");
-    run(
+    run_script(
         "walk",
         &["docs/tutorials/three-proxies.md", crate::program()],
     );
@@ -291,7 +291,7 @@ fn tutorial_three_proxies_works() {
 fn tutorial_mysql_to_postgresql_works() {
     Postgres::program("initdb");
     require("mariadbd");
-    run(
+    run_script(
         "walk",
         &["docs/tutorials/mysql-to-postgresql.md", crate::program()],
     );
@@ -300,11 +300,11 @@ fn tutorial_mysql_to_postgresql_works() {
 #[test]
 #[ignore = "run by ./test all"]
 fn newcomer_can_begin_with_an_empty_clone_nightly() {
-    run("walk", &["README.md"]);
+    run_script("walk", &["README.md"]);
 }
 
 #[test]
 #[ignore = "run by ./test all"]
 fn debian_package_is_installed_and_purged_nightly() {
-    run("package", &[crate::program()]);
+    run_script("package", &[crate::program()]);
 }

@@ -2,6 +2,7 @@
 
 mod configuration;
 mod docs;
+mod git_install;
 pub(crate) mod kubernetes;
 mod logs;
 mod operate;
