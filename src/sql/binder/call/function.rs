@@ -2,6 +2,7 @@
 
 use pyql_base::error::{Result, SqlState};
 use pyql_expression::coerce::{self, Strength};
+use pyql_expression::collated;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve::{self, Resolved};
 use pyql_expression::function::{Visibility, information_schema, registry};
@@ -440,9 +441,11 @@ impl Binder<'_> {
                 }
             }
             let mut extra = false;
-            for (key, ..) in &mut order_by {
-                match argument_sorted_by(&arguments, key) {
-                    Some(argument) => *key = argument.clone(),
+            for ((key, ..), item) in order_by.iter_mut().zip(&call.order_by) {
+                // The clause that stands for USING is no part of the argument.
+                let under_using = item.using.as_ref().and_then(|_| collated::as_clause(key));
+                match argument_sorted_by(&arguments, under_using.map_or(&*key, |clause| clause.0)) {
+                    Some(argument) => *key = self.sorted_as(argument.clone(), item),
                     None => extra = true,
                 }
             }
@@ -505,13 +508,12 @@ impl Binder<'_> {
             let by = self.resolve_unknown(by, item.by.location)?;
             self.sortable_by(&by, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
-            keys.push((by, item.descending, nulls_first));
+            keys.push((self.sorted_as(by, item), item.descending, nulls_first));
         }
         Ok(keys)
     }
 
-    /// Fails if a key cannot be sorted as the item asks. Text is always ordered by bytes, so the
-    /// pattern operators give the usual order.
+    /// Fails if a key cannot be sorted as the item asks.
     pub(crate) fn sortable_by(&self, key: &Expression, item: &SortItem) -> Result<()> {
         let location = item.by.location;
         if let Some(symbol) = &item.using {

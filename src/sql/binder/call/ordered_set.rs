@@ -112,7 +112,8 @@ impl Binder<'_> {
                 return Err(unsupported_for(name));
             }
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
-            order_by.push((key.clone(), item.descending, nulls_first));
+            let key = self.sorted_as(key.clone(), item);
+            order_by.push((key, item.descending, nulls_first));
         }
         let filter = match &call.filter {
             Some(filter) => Some(self.condition(filter, "FILTER")?),
@@ -178,7 +179,8 @@ impl Binder<'_> {
             let given = self.coerce(given, &ty, Strength::Implicit, location)?;
             self.sortable_by(&key, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
-            let symbol = if item.descending { ">" } else { "<" };
+            let usual = if item.descending { ">" } else { "<" };
+            let symbol = item.using.as_deref().unwrap_or(usual);
             let less = self.apply(symbol, key.clone(), given.clone(), location)?;
             let (first, second) = if nulls_first {
                 (is_null(&key, false), is_null(&given, true))

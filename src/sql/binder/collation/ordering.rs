@@ -11,6 +11,7 @@ use pyql_expression::query::{
 use pyql_expression::query_builder::plain;
 use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
+use pyql_parser::syntax::SortItem;
 
 use super::comparison::unsupported_for;
 use crate::Binder;
@@ -21,11 +22,12 @@ pub(crate) type GroupCollators = Vec<Option<Comparer>>;
 
 impl Binder<'_> {
     /// Replaces the sort keys of a SELECT by those of their collations, except those that
-    /// [`Binder::collate_result`] must replace. Returns what [`collate_groups`] needs.
+    /// [`Binder::collate_result`] must replace. `written` has the syntax of each key. Returns what
+    /// [`collate_groups`] needs.
     pub(crate) fn collate_select(
         &mut self,
         select: &mut Select,
-        order_by: &mut [SortKey],
+        (order_by, written): (&mut [SortKey], &[SortItem]),
         grouping: &mut Grouping,
         has_locks: bool,
     ) -> Result<GroupCollators> {
@@ -33,8 +35,9 @@ impl Binder<'_> {
             return Ok(Vec::new());
         }
         if has_locks || !is_sorted_outside(select, order_by) {
-            for sorted in order_by.iter_mut() {
+            for (sorted, item) in order_by.iter_mut().zip(written) {
                 match &mut sorted.by {
+                    _ if sorts_by_bytes(item) => {}
                     SortBy::Expression(by) => self.order_by_key(by)?,
                     SortBy::Column(at) => {
                         let mut by = self.copy_of(&select.projection[*at])?;
@@ -47,8 +50,22 @@ impl Binder<'_> {
             }
         }
         if let Distinct::On(keys) = &mut select.distinct {
-            keys.iter_mut().try_for_each(|key| self.order_by_key(key))?;
-            keys.iter_mut().for_each(|key| self.collations.settle(key));
+            // These keys must stay the same as those of ORDER BY.
+            let is_sorted_by_bytes = |key: &Expression| {
+                order_by.iter().zip(written).any(|(sorted, item)| {
+                    sorts_by_bytes(item)
+                        && match &sorted.by {
+                            SortBy::Expression(by) => by == key,
+                            SortBy::Column(at) => select.projection[*at] == *key,
+                        }
+                })
+            };
+            for key in keys {
+                if !is_sorted_by_bytes(key) {
+                    self.order_by_key(key)?;
+                }
+                self.collations.settle(key);
+            }
         }
         let collators = grouping.keys.iter().map(|key| self.nondeterministic(key));
         let mut collators = collators.collect::<Result<GroupCollators>>()?;
@@ -68,8 +85,8 @@ impl Binder<'_> {
     }
 
     /// Removes duplicates and sorts by output columns in queries around this one, as far as their
-    /// collations need keys for that.
-    pub(crate) fn collate_result(&mut self, query: &mut Query) -> Result<()> {
+    /// collations need keys for that. `written` has the syntax of each sort key.
+    pub(crate) fn collate_result(&mut self, query: &mut Query, written: &[SortItem]) -> Result<()> {
         if !self.collations.matter() {
             return Ok(());
         }
@@ -78,14 +95,10 @@ impl Binder<'_> {
             Body::SetOperation { operator, all, .. } => !all || *operator != SetOperator::Union,
             Body::Values(_) => false,
         };
+        let sorted = collated_columns(&query.order_by, written);
         let mut collators = Vec::new();
         for (at, column) in query.columns.iter().enumerate() {
-            let is_used = compares_rows
-                || query
-                    .order_by
-                    .iter()
-                    .any(|key| key.by == SortBy::Column(at));
-            collators.push(if is_used {
+            collators.push(if compares_rows || sorted.contains(&at) {
                 self.collator(&column.collation, &column.ty)?
                     .or(self.json_collator(&column.ty)?)
             } else {
@@ -103,8 +116,8 @@ impl Binder<'_> {
             do_without(&collators, "INTERSECT and EXCEPT")?;
             merges = false;
         }
-        let is_collated = |key: &SortKey| matches!(key.by, SortBy::Column(at) if collators.get(at).is_some_and(Option::is_some));
-        if !merges && !query.order_by.iter().any(is_collated) {
+        let is_collated = |at: &usize| collators.get(*at).is_some_and(Option::is_some);
+        if !merges && !sorted.iter().any(is_collated) {
             return Ok(());
         }
         let keys = |select: &Select| {
@@ -125,14 +138,25 @@ impl Binder<'_> {
         }
         self.select_from(query, |select| {
             let keys = keys(select);
-            for sorted in &mut order_by {
-                if let SortBy::Column(at) = sorted.by {
+            for (sorted, item) in order_by.iter_mut().zip(written) {
+                if let SortBy::Column(at) = sorted.by
+                    && !sorts_by_bytes(item)
+                {
                     sorted.by = SortBy::Expression(keys[at].clone());
                 }
             }
         });
         (query.order_by, query.limit, query.offset) = (order_by, limit, offset);
         Ok(())
+    }
+
+    /// The key by which an aggregate or a window sorts a value as the item asks.
+    pub(crate) fn sorted_as(&mut self, value: Expression, item: &SortItem) -> Expression {
+        if sorts_by_bytes(item) && self.collations.matter() {
+            self.with_clause(value, Collation::C)
+        } else {
+            value
+        }
     }
 
     /// The collation of a column of a set operation. Fails with 42P21 if its values are compared,
@@ -207,6 +231,21 @@ pub(crate) fn collate_groups(select: &mut Select, collators: &GroupCollators) {
             *value = collator.key(value.clone());
         }
     }
+}
+
+/// Whether an item has `USING ~<~` or `USING ~>~`, which ignore the collation.
+fn sorts_by_bytes(item: &SortItem) -> bool {
+    item.using.is_some()
+}
+
+/// The positions of the output columns that ORDER BY sorts by their collations.
+fn collated_columns(order_by: &[SortKey], written: &[SortItem]) -> Vec<usize> {
+    let keys = order_by.iter().zip(written);
+    keys.filter_map(|(key, item)| match key.by {
+        SortBy::Column(at) if !sorts_by_bytes(item) => Some(at),
+        _ => None,
+    })
+    .collect()
 }
 
 /// Whether the sort keys are output columns that must not be computed a second time.

@@ -26,7 +26,7 @@ impl Binder<'_> {
             let with = binder.with(query.with.as_ref());
             let bound = with.and_then(|with| {
                 let mut bound = binder.query_body(query, resolve_unknowns)?;
-                binder.collate_result(&mut bound)?;
+                binder.collate_result(&mut bound, &query.order_by)?;
                 if query.with_ties {
                     bound = binder.with_ties(bound, query)?;
                 }
@@ -219,7 +219,7 @@ impl Binder<'_> {
             self.check_recursive_collations(&bound)?;
             self.track(&mut bound, &tracking, id)?;
         } else {
-            self.collate_result(&mut bound)?;
+            self.collate_result(&mut bound, &query.order_by)?;
             if query.with_ties {
                 bound = self.with_ties(bound, query)?;
             }

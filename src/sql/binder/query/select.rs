@@ -90,8 +90,8 @@ impl Binder<'_> {
             grouped,
             having,
         };
-        let collators =
-            self.collate_select(&mut body, &mut order_by, &mut grouping, !locks.is_empty())?;
+        let sorted = (&mut order_by[..], &query.order_by[..]);
+        let collators = self.collate_select(&mut body, sorted, &mut grouping, !locks.is_empty())?;
         let mut with = Vec::new();
         if grouped {
             self.group_by_rows(&mut body, &mut grouping, &mut order_by)?;
