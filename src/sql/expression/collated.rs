@@ -15,7 +15,7 @@ use super::binding::{Binding, StoredBinder, table_expression};
 use super::context::Context;
 use super::evaluate::{NoScope, evaluate};
 use super::expression::{Expression, ExpressionKind};
-use super::function::{CollationCall, FunctionRef, Intrinsic, registry};
+use super::function::{CollationCall, Function, FunctionRef, Intrinsic, registry};
 use super::query::Derivation;
 use super::text_order::cannot_order;
 use super::visit;
@@ -33,6 +33,11 @@ pub fn has_texts(ty: &Type) -> bool {
     is_collatable(ty)
         || *element == Type::Record
         || fields.is_some_and(|all| all.iter().any(|(_, ty)| has_texts(ty)))
+}
+
+/// Whether a function without an operator depends on the order of its arguments, which may be texts.
+pub fn compares_in_order(function: &Function) -> bool {
+    matches!(function.name, "bttextcmp" | "bpcharcmp" | "width_bucket")
 }
 
 /// How the values of an expression are compared, unless by their bytes.
@@ -253,9 +258,20 @@ pub fn in_ascii(kind: CollationCall, value: Expression) -> Expression {
 
 /// `value COLLATE collation`, which has no effect on the value.
 pub fn clause(value: Expression, collation: Collation) -> Expression {
+    marked(CollationCall::Clause, value, collation)
+}
+
+/// An operand of ILIKE, a regular expression or the like in native mode, with the collation of that
+/// operation. Clauses are not sent to the replicas, so they could not derive it. The call has no
+/// effect on the value or on its collation.
+pub fn server_letters(value: Expression, collation: Collation) -> Expression {
+    marked(CollationCall::ServerLetters, value, collation)
+}
+
+fn marked(kind: CollationCall, value: Expression, collation: Collation) -> Expression {
     let ty = value.ty.clone();
     let oid = Expression::constant(Value::Int(collation.oid().into()), Type::Oid);
-    call(function(CollationCall::Clause), vec![value, oid], ty)
+    call(function(kind), vec![value, oid], ty)
 }
 
 /// The kind and the first argument, if this is one of the calls of this module.
@@ -369,11 +385,18 @@ pub fn as_sort_key(expression: &Expression) -> Option<&Expression> {
 
 /// The operand and the collation of a COLLATE clause.
 pub fn as_clause(expression: &Expression) -> Option<(&Expression, Collation)> {
+    as_marked(CollationCall::Clause, expression)
+}
+
+/// The operand and the collation of [`server_letters`].
+pub fn as_server_letters(expression: &Expression) -> Option<(&Expression, Collation)> {
+    as_marked(CollationCall::ServerLetters, expression)
+}
+
+fn as_marked(kind: CollationCall, expression: &Expression) -> Option<(&Expression, Collation)> {
     let (function, operand, oid) = expression.as_binary_call()?;
     match oid.kind {
-        ExpressionKind::Constant(Value::Int(oid))
-            if function.is(Intrinsic::Collation(CollationCall::Clause)) =>
-        {
+        ExpressionKind::Constant(Value::Int(oid)) if function.is(Intrinsic::Collation(kind)) => {
             Some((operand, Collation::with_oid(oid.try_into().ok()?)))
         }
         _ => None,

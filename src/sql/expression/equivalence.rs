@@ -5,7 +5,9 @@ use crate::{collated, visit};
 
 /// Removes what has no effect on the value of a part of an expression.
 pub fn normalize(part: &mut Expression) {
-    while let Some((operand, _)) = collated::as_clause(part) {
+    while let Some((operand, _)) =
+        collated::as_clause(part).or_else(|| collated::as_server_letters(part))
+    {
         *part = operand.clone();
     }
     match &mut part.kind {

@@ -41,12 +41,19 @@ const EXACT_IN_MYSQL: [&str; 3] = ["replace", "split_part", "translate"];
 impl Binder<'_> {
     /// Applies the collation of its operands to the outermost operation of an expression.
     pub(crate) fn collated(&mut self, mut value: Expression) -> Result<Expression> {
-        use ExpressionKind as K;
         self.compare_row_keys(&mut value)?;
         if !self.collations.matter() && !self.knows_only_ascii(Collation::Default) {
             return Ok(value);
         }
         self.limit_to_ascii(&mut value)?;
+        let mut value = self.with_keys(value)?;
+        self.name_letters(&mut value)?;
+        Ok(value)
+    }
+
+    /// Gives the outermost operation of an expression the keys of its operands, if it needs them.
+    fn with_keys(&mut self, mut value: Expression) -> Result<Expression> {
+        use ExpressionKind as K;
         match &mut value.kind {
             K::Call { .. } => return self.collated_call(value),
             K::InList {
@@ -145,6 +152,14 @@ impl Binder<'_> {
             self.compare_keys(function, arguments.iter_mut().collect())?;
             return Ok(call);
         }
+        if collated::compares_in_order(function)
+            && let Some(collator) = self.collator_of(&arguments.iter().collect::<Vec<_>>())?
+        {
+            for argument in arguments.iter_mut() {
+                *argument = collator.key(argument.clone());
+            }
+            return Ok(call);
+        }
         let kind = match function.sql_id.as_str() {
             "lower_text" => CollationCall::Lower,
             "upper_text" => CollationCall::Upper,
@@ -223,8 +238,10 @@ impl Binder<'_> {
     ) -> Result<()> {
         let of_column = query.columns[position].collation.to_implicit();
         let derived = self.combined(self.derivation(operand)?, of_column)?;
+        let compared = *operator;
+        self.match_with_column(operator, (operand, query), derived.collation)?;
         if let Some(collator) = self.collator(&derived, &operand.ty)?
-            && needs_keys(*operator, &collator)?
+            && needs_keys(compared, &collator)?
         {
             *operand = collator.key(operand.clone());
             *operator = over_keys(*operator, &operand.ty)?;

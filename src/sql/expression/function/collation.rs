@@ -53,6 +53,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         let collation = with_oid(int(&a[2])?).unwrap_or_default();
         map_json(&a[0], &|string| crate::text_order::key(string, text(&a[1])?, collation, call.context))
     })).stable(),
+    internal(Kind::ServerLetters, untyped!(Kind::ServerLetters.name(), fn(anyelement, oid) -> anyelement, |_, a| {
+        Ok(a[0].clone())
+    })),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
     }).stable(),

@@ -157,6 +157,8 @@ pub enum CollationCall {
     AsciiPattern,
     /// A key in the order of the PostgreSQL replicas; see [`crate::text_order`].
     ServerKey,
+    /// A text whose letters the PostgreSQL replicas must know by the collation with this oid.
+    ServerLetters,
 }
 
 impl CollationCall {
@@ -176,6 +178,7 @@ impl CollationCall {
             CollationCall::AsciiInitcap => "pyql_ascii_initcap",
             CollationCall::AsciiPattern => "pyql_ascii_pattern",
             CollationCall::ServerKey => "pyql_server_key",
+            CollationCall::ServerLetters => "pyql_server_letters",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::translate::column::prefix;
 use pyql_catalog::collation::Collation;
-use pyql_expression::collated::{as_call, as_server_key};
+use pyql_expression::collated::{as_call, as_server_key, as_server_letters, compares_in_order};
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
 use pyql_expression::function::resolve::passes_values;
@@ -129,11 +129,19 @@ impl Translator<'_> {
     ) -> Translated {
         let types: Vec<_> = arguments.iter().map(|argument| &argument.ty).collect();
         let symbol = self.native_operator(function, &types, ty)?;
+        if compares_in_order(function) && types.iter().all(|ty| is_collatable(ty)) {
+            let sql = self.extreme_arguments(arguments)?;
+            return Ok(format!("pg_catalog.{}({sql})", function.name));
+        }
+        let letters = self.letters_of(function, &arguments.iter().collect::<Vec<_>>())?;
         let mut sql = Vec::with_capacity(arguments.len());
         for argument in arguments {
-            sql.push(match function.extension {
-                Some(_) if is_cast_for_calls(&argument.ty) => self.argument(argument)?,
-                _ if sql.is_empty() => self.first_argument(function, argument, arguments.get(1))?,
+            let has_letters = is_collatable(&argument.ty) && walk::names_outside(argument);
+            sql.push(match (function.extension, &letters) {
+                (Some(_), _) if is_cast_for_calls(&argument.ty) => self.argument(argument)?,
+                (_, Some(collation)) if has_letters => {
+                    format!("({} COLLATE {collation})", self.expression(argument)?)
+                }
                 _ => self.expression(argument)?,
             });
         }
@@ -229,23 +237,24 @@ impl Translator<'_> {
         Ok(format!("CAST({sql} AS {schema}.{ty})"))
     }
 
-    /// Gives a text the default collation if the function asks it about letters. The column may
-    /// have "C" in an older mirror. Where "C" is meant, the binder has chosen other functions, or
-    /// has marked the pattern, which is the `second` argument.
-    pub(super) fn first_argument(
-        &mut self,
+    /// The collation to give to the operands of a function that asks about their letters. The server
+    /// cannot derive it, since it gets no COLLATE clauses, and a column may have "C" in an older
+    /// mirror. Where the default is not meant, the binder has chosen other functions or has marked
+    /// the operands.
+    pub(super) fn letters_of(
+        &self,
         function: &Function,
-        text: &Expression,
-        second: Option<&Expression>,
-    ) -> Translated {
-        let sql = self.expression(text)?;
-        let is_marked = matches!(
-            second.and_then(as_call),
-            Some((CollationCall::AsciiPattern, _))
-        );
-        if is_marked {
-            let collation = self.collation(self.ascii_collation(text))?;
-            return Ok(format!("({sql} COLLATE {collation})"));
+        operands: &[&Expression],
+    ) -> Translated<Option<String>> {
+        let Some(text) = operands.first().filter(|text| is_collatable(&text.ty)) else {
+            return Ok(None);
+        };
+        let marked = operands.iter().find_map(|operand| match as_call(operand)? {
+            (CollationCall::AsciiPattern, _) => Some(self.ascii_collation(text)),
+            _ => Some(as_server_letters(operand)?.1),
+        });
+        if let Some(collation) = marked {
+            return self.collation(collation).map(Some);
         }
         let knows_letters = function.takes_regex
             || function.extension == Some("citext")
@@ -255,17 +264,12 @@ impl Translator<'_> {
                 function.operator,
                 Some("~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*")
             );
-        let needs_default = knows_letters
-            && is_collatable(&text.ty)
-            && walk::names_outside(text)
-            && !self.has_column_in(text, |collation| {
+        // The binder does not mark a `citext`, which therefore keeps the collation of its column.
+        let keeps_collation = text.ty.is_citext()
+            && self.has_column_in(text, |collation| {
                 collation.is_some_and(|name| name != DEFAULT)
             });
-        Ok(if needs_default {
-            format!("({sql} COLLATE {DEFAULT})")
-        } else {
-            sql
-        })
+        Ok((knows_letters && !keeps_collation).then(|| DEFAULT.to_owned()))
     }
 
     /// Translates the calls that the binder adds for collations. `None` for any other expression.
@@ -286,7 +290,10 @@ impl Translator<'_> {
         };
         let ascii = self.ascii_collation(text);
         let (name, collation) = match kind {
-            CollationCall::FromSortKey | CollationCall::Clause | CollationCall::AsciiPattern => {
+            CollationCall::FromSortKey
+            | CollationCall::Clause
+            | CollationCall::AsciiPattern
+            | CollationCall::ServerLetters => {
                 return self.expression(text).map(Some);
             }
             _ if matches!(text.ty, Type::Array(_)) => {

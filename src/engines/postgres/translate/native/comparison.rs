@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pyql_expression::collated::as_server_key;
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{Function, FunctionRef};
-use pyql_expression::query::Query;
+use pyql_expression::query::{Body, Query};
 use pyql_types::{Array, Type, Value, packed};
 
 use crate::layout::Form;
@@ -208,7 +208,11 @@ impl Translator<'_> {
         let mut left = Vec::new();
         let mut symbol = String::new();
         for ((operand, column), operator) in operands.iter().zip(&query.columns).zip(operators) {
-            let (sql, own) = self.quantified(operand, operator, &column.ty, None)?;
+            let value = match &query.body {
+                Body::Select(select) => select.projection.get(left.len()),
+                _ => None,
+            };
+            let (sql, own) = self.quantified(operand, operator, &column.ty, value)?;
             left.push(sql);
             symbol = own;
         }
@@ -222,13 +226,14 @@ impl Translator<'_> {
         })
     }
 
-    /// The left operand and the operator before ANY or ALL.
+    /// The left operand and the operator before ANY or ALL. `values` is the array, or the column of
+    /// the subquery.
     fn quantified(
         &mut self,
         operand: &Expression,
         operator: &Function,
         right: &Type,
-        array: Option<&Expression>,
+        values: Option<&Expression>,
     ) -> Translated<(String, String)> {
         let symbol = self.native_operator(operator, &[&operand.ty, right], &Type::Bool)?;
         let symbol = match symbol {
@@ -238,7 +243,12 @@ impl Translator<'_> {
         let left = if is_ordering(&symbol) {
             self.extreme_arguments(std::slice::from_ref(operand))?
         } else {
-            self.first_argument(operator, operand, array)?
+            let operands: Vec<_> = std::iter::once(operand).chain(values).collect();
+            let sql = self.expression(operand)?;
+            match self.letters_of(operator, &operands)? {
+                Some(collation) => format!("({sql} COLLATE {collation})"),
+                None => sql,
+            }
         };
         Ok((left, symbol))
     }
