@@ -1,6 +1,7 @@
 //! Native mode: a source and a mirror with the locale `en_US.UTF-8` must answer as a plain
 //! PostgreSQL database does.
 
+mod collations;
 mod extensions;
 
 use tokio_postgres::Client;
@@ -27,6 +28,7 @@ tests! {
     nodes_know_the_letters_of_the_server: ascii_letters().await,
     citext_has_the_letters_of_the_source: ascii_citext(&["--action", "init", "--no-embedded"]).await,
     citext_has_the_letters_of_the_source_in_embedded_replicas: ascii_citext(&["--action", "init"]).await,
+    operations_follow_their_collations_everywhere: collations::are_followed().await,
     vectors_and_paths_are_pushed_down: extensions::are_pushed_down().await,
     random_statements_agree_in_native_mode: random_statements(Range { first: 1, count: 200 }).await,
 }
