@@ -3,6 +3,7 @@
 mod bulk;
 mod by_key;
 pub(crate) mod differential;
+mod fixed_limits;
 mod isolation;
 mod literals;
 pub(crate) mod objects;
@@ -26,6 +27,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    statements_reach_the_limits_of_the_manual: fixed_limits::run(&Sandbox::start()).await,
     isolation_specs_match_postgresql: isolation::run(&Sandbox::start()).await,
     recorded_answers_match_postgresql: recorded_answers::are_postgresql_s().await,
     built_in_objects_are_listed_as_by_postgresql: objects::listings::listings_match().await,

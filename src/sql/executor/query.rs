@@ -336,6 +336,19 @@ fn bad_offset(text: &str) -> String {
     format!("frame {end} offset must not be negative")
 }
 
+/// A part of SQLite's message for each of its limits that the manual names, and our message.
+const LIMITS: [(&str, &str); 3] = [
+    ("tables in a join", JOIN_LIMIT),
+    ("too many FROM clause terms", JOIN_LIMIT),
+    (
+        "Expression tree is too large",
+        "an expression can have at most 1000 levels, with those of the expressions around its subquery",
+    ),
+];
+
+const JOIN_LIMIT: &str =
+    "a join can have at most 64 tables, with those of its views and subqueries";
+
 /// Converts the error of preparing a statement, which may exceed a limit of
 /// SQLite.
 fn refused(error: rusqlite::Error) -> Failure {
@@ -357,6 +370,8 @@ fn refused(error: rusqlite::Error) -> Failure {
     } else if text.ends_with("between ?1 and ?250000") {
         let message = "a query can have at most 250,000 values";
         Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+    } else if let Some((_, message)) = LIMITS.iter().find(|(sign, _)| text.contains(sign)) {
+        Error::new(SqlState::STATEMENT_TOO_COMPLEX, *message)
     } else if TOO_MUCH.iter().any(|sign| text.contains(sign)) {
         Error::of_engine(
             SqlState::STATEMENT_TOO_COMPLEX,

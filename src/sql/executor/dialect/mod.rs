@@ -370,6 +370,7 @@ fn render_as(
         parts: form.parts,
         hashed_columns: form.hashed_columns,
         made: 0,
+        subquery_depth: 0,
         // Settings must not be read before the query has changed them.
         lazy: changes_settings.into(),
         changes_settings,
@@ -433,6 +434,8 @@ struct Renderer<'a> {
     hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
     made: u32,
+    /// The number of enclosing subqueries in expressions.
+    subquery_depth: usize,
     /// The number of enclosing branches that may not be evaluated. Nothing in
     /// them may be computed in advance.
     lazy: usize,

@@ -14,6 +14,10 @@ use super::select::{is_bare_select, with_collation};
 use super::{Renderer, alias, walk};
 use crate::values::collation;
 
+/// The maximum number of operands in one compound SELECT, which SQLite limits to 500. Earlier
+/// operands become a subquery.
+const OPERANDS_MAX: usize = 400;
+
 impl Renderer<'_> {
     /// Renders a set operation with its ORDER BY.
     pub(super) fn set_query(&mut self, query: &Query) -> Result<String> {
@@ -56,7 +60,8 @@ impl Renderer<'_> {
             && left.order_by.is_empty()
             && left.limit.is_none()
             && left.offset.is_none()
-            && !is_counted(left);
+            && !is_counted(left)
+            && !chain_length(left).is_multiple_of(OPERANDS_MAX);
         let left = if left_is_chain {
             self.set_operation(left)?
         } else {
@@ -199,6 +204,15 @@ fn has_many_forms(query: &Query) -> bool {
         let other = matches!(column.ty, Type::Char(None) | Type::Float4 | Type::Float8);
         other || collation(&column.ty).is_some()
     })
+}
+
+/// The number of operands in `a UNION b EXCEPT c …`.
+fn chain_length(query: &Query) -> usize {
+    let chain = std::iter::successors(Some(query), |query| match &query.body {
+        Body::SetOperation { left, .. } => Some(&**left),
+        _ => None,
+    });
+    chain.count()
 }
 
 fn is_counted(query: &Query) -> bool {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionRef, Parameter, registry};
 use pyql_expression::query::{Body, Distinct, Query, RelationId};
@@ -21,8 +21,35 @@ use super::{
 /// The maximum number of outer columns by which the results of a subquery are remembered.
 const KEY_COLUMNS_MAX: usize = 16;
 
+/// The maximum number of subqueries in expressions that are inside each other.
+const DEPTH_MAX: usize = 100;
+
+/// The depth from which a subquery is moved into FROM. SQLite adds up the heights of all enclosing
+/// expressions, each with its subqueries, and allows 1,000. A subquery in FROM has no height.
+const FLAT_FROM_DEPTH: usize = 10;
+
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
+        if self.subquery_depth >= DEPTH_MAX {
+            let message = format!("subqueries in expressions can nest at most {DEPTH_MAX} deep");
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
+        }
+        self.subquery_depth += 1;
+        let sql = self.scheduled_subquery(expression);
+        self.subquery_depth -= 1;
+        sql
+    }
+
+    /// Hides the height of the query in an expression from SQLite, if it is nested deeply.
+    fn flat(&self, inner: String) -> String {
+        if self.subquery_depth >= FLAT_FROM_DEPTH {
+            format!("SELECT * FROM ({inner})")
+        } else {
+            inner
+        }
+    }
+
+    fn scheduled_subquery(&mut self, expression: &Expression) -> Result<String> {
         if let ExpressionKind::Exists { query, negated } = &expression.kind
             && let Body::Select(select) = &query.body
             && let Some((plan, loops)) = self
@@ -33,7 +60,8 @@ impl Renderer<'_> {
                 renderer.planned_join(plan, &loops)
             })?;
             // SQLite could turn an EXISTS into a loop of the outer query.
-            return Ok(format!("((SELECT 1{from}{filter}) IS{} 1)", not(*negated)));
+            let inner = self.flat(format!("SELECT 1{from}{filter}"));
+            return Ok(format!("(({inner}) IS{} 1)", not(*negated)));
         }
         let schedule =
             visit::subquery(expression).map_or(Schedule::Later, |query| self.schedule_of(query));
@@ -106,7 +134,7 @@ impl Renderer<'_> {
     fn search(&mut self, query: &Query, negated: bool) -> Result<String> {
         let inner = self.query(without_values(query).as_ref().unwrap_or(query))?;
         let word = if negated { "NOT EXISTS" } else { "EXISTS" };
-        Ok(format!("({word} ({inner}))"))
+        Ok(format!("({word} ({}))", self.flat(inner)))
     }
 
     /// Renders a scalar subquery. Several rows are an error, as in PostgreSQL; SQLite would use
@@ -114,7 +142,7 @@ impl Renderer<'_> {
     fn scalar(&mut self, query: &Query) -> Result<String> {
         let inner = self.inner_query(query)?;
         let sql = if has_at_most_one_row(query) {
-            format!("({inner})")
+            format!("({})", self.flat(inner))
         } else {
             format!("(SELECT pyql_single(c0) FROM ({inner}))")
         };
@@ -203,6 +231,7 @@ impl Renderer<'_> {
         } else {
             ""
         };
+        let inner = self.flat(inner);
         Ok(format!("({plus}({sides}{} IN ({inner})))", not(all)))
     }
 

@@ -166,7 +166,10 @@ fn check_size(sql: &str) -> Result<()> {
     if sql.len() > MAX_STATEMENT_BYTES {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("a statement may have at most {MAX_STATEMENT_BYTES} bytes"),
+            format!(
+                "the text of a request can have at most {} MiB",
+                MAX_STATEMENT_BYTES >> 20
+            ),
         ));
     }
     Ok(())
@@ -573,6 +576,7 @@ fn too_complex() -> Error {
         SqlState::STATEMENT_TOO_COMPLEX,
         "stack depth limit exceeded",
     )
+    .detail(format!("A statement can have at most {MAX_HEIGHT} levels. Each operator of a chain and each branch of a UNION is a level."))
     .hint("Nest the statement's expressions and queries less deeply.")
 }
 
