@@ -37,6 +37,12 @@ async def values(connection):
     assert "Plan" in (await statement.explain(1000))[0]
 
 
+async def whole_rows(connection):
+    row = await connection.fetchval("SELECT x FROM employees x WHERE id = 1000")
+    assert dict(row) == dict(await connection.fetchrow("SELECT * FROM employees WHERE id = 1000"))
+    assert await connection.fetchval("SELECT array_agg(x) FROM employees x WHERE id = 1000") == [row]
+
+
 async def defined_types(connection):
     await connection.execute("""CREATE SCHEMA as_types; SET search_path = as_types;
         CREATE TYPE size AS ENUM ('s', 'l'); CREATE DOMAIN few AS int CHECK (VALUE < 5);
@@ -107,7 +113,7 @@ async def pools_and_time_limits(connection):
 
 async def main():
     failed = 0
-    for topic in (values, defined_types, transactions, copies, pools_and_time_limits):
+    for topic in (values, whole_rows, defined_types, transactions, copies, pools_and_time_limits):
         connection = await asyncpg.connect(**PLACE)
         try:
             await asyncio.wait_for(topic(connection), 30)

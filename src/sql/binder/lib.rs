@@ -50,7 +50,7 @@ use types::record_type;
 
 use collation::in_use::Collations;
 
-pub use expression::standalone::{Stored, argument, constant_context};
+pub use expression::standalone::{Stored, argument, constant_context, plan_arguments};
 pub use expression::volatility::{is_declared_immutable, is_same_everywhere};
 pub use names::variable::plan_in_script;
 pub use types::domain::{has_domain, with_domain_checks};
@@ -151,6 +151,8 @@ pub struct Binder<'a> {
     copied_before: usize,
     /// The fields of those columns that are records.
     records: HashMap<(RelationId, usize), record_type::Fields>,
+    /// The row types of the tables and views whose whole rows are used.
+    whole_rows: record_type::WholeRows,
     /// FROM items for `SET (a, b) = (SELECT …)` with a volatile query. Each has
     /// one row for each row that is written, so that the query runs once per
     /// row.
@@ -208,6 +210,7 @@ impl<'a> Binder<'a> {
             parts: 0,
             copied_before: copied_queries(),
             records: HashMap::new(),
+            whole_rows: record_type::WholeRows::default(),
             set_rows: Vec::new(),
             as_written: false,
             inlined: 0,
@@ -278,8 +281,13 @@ impl<'a> Binder<'a> {
     }
 
     /// Builds the plan. Fails if the type of a parameter is still unknown.
-    fn finish(self, statement: Planned, columns: Vec<OutputColumn>) -> Result<Plan> {
+    fn finish(self, statement: Planned, mut columns: Vec<OutputColumn>) -> Result<Plan> {
         self.expect_secured()?;
+        for column in &mut columns {
+            if let Some(declared) = self.whole_rows.declared(&column.ty) {
+                column.ty = declared;
+            }
+        }
         let authors = self.authors(&statement);
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, ty) in self.parameters.into_iter().enumerate() {
@@ -361,7 +369,9 @@ impl<'a> Binder<'a> {
     /// stack.
     fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.depth >= MAX_DEPTH {
-            return Err(too_complex());
+            return Err(too_complex().detail(format!(
+                "A statement can have at most {MAX_DEPTH} levels, with those of its views."
+            )));
         }
         spend(LEVEL_UNITS)?;
         self.parts += 1;

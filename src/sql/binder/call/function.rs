@@ -124,7 +124,7 @@ impl Binder<'_> {
         if name == "pg_typeof" {
             let oid = match &call.arguments[0].node {
                 Node::String(_) | Node::Null => Some(Type::Unknown.oid()),
-                _ => self.declared_oid(&call.arguments[0], &arguments[0]),
+                _ => self.declared_oid(&arguments[0]),
             };
             if let Some(oid) = oid {
                 return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));

@@ -113,17 +113,10 @@ impl Binder<'_> {
         Ok(all)
     }
 
-    /// The oid of a value's domain, or of the row type of the table whose whole row it is.
-    pub(crate) fn declared_oid(&self, written: &Expr, value: &Expression) -> Option<u32> {
-        let Some(path) = self.whole_row(written).ok().flatten() else {
-            return self.domain_of(value).map(|domain| domain.oid());
-        };
-        self.qualified_item(path, path)
-            .ok()?
-            .1
-            .table
-            .as_ref()?
-            .row_type_oid()
+    /// The oid of a value's domain, or of the row type of the table whose whole rows it has.
+    pub(crate) fn declared_oid(&self, value: &Expression) -> Option<u32> {
+        let declared = self.whole_rows.declared(&value.ty);
+        Some(declared.or_else(|| self.domain_of(value))?.oid())
     }
 
     /// Returns the path if it names a visible relation and no column.
@@ -206,15 +199,19 @@ impl Binder<'_> {
         }
         let present = self.row_exists(&item, level, location)?;
         // The row of a table has the table's type, whatever aliases its columns have.
-        let names: Vec<&String> = match item.table.as_deref() {
-            Some(table) if table.visible().count() == columns.len() => {
-                table.visible().map(|(_, column)| &column.name).collect()
-            }
-            _ => columns.iter().map(|column| &column.name).collect(),
+        let table = item.table.as_deref();
+        let table = table.filter(|table| table.visible().count() == columns.len());
+        let names: Vec<&String> = match table {
+            Some(table) => table.visible().map(|(_, column)| &column.name).collect(),
+            None => columns.iter().map(|column| &column.name).collect(),
         };
         let fields = names.into_iter().zip(&columns);
         let fields = fields.map(|(name, column)| (name.clone(), column.expression.ty.clone()));
-        let ty = self.row_type(fields.collect(), location)?;
+        let mut fields: Fields = fields.collect();
+        if let Some(declared) = table.and_then(Table::row_type) {
+            fields = self.whole_rows.fields(fields, declared);
+        }
+        let ty = self.row_type(fields, location)?;
         let items = columns.into_iter().map(|column| column.expression);
         let row = Expression {
             kind: ExpressionKind::Record(items.collect()),

@@ -1,4 +1,5 @@
-//! The type of a record with known fields, and the limits on its size.
+//! The type of a record with known fields, the limits on its size, and the row type of a table that
+//! it may stand for.
 
 use std::sync::Arc;
 
@@ -15,6 +16,39 @@ const MAX_ROW_DEPTH: usize = 30;
 /// Without a limit, a row that contains another one twice could double it with
 /// each level.
 const MAX_ROW_FIELDS: usize = 10_000;
+
+/// The whole rows of tables and views in a statement.
+///
+/// Such a row is bound as a record, which every replica can build without knowing the table's type.
+/// Its list of fields is shared by the types of all expressions that pass the row on, and so tells
+/// it from another record with equal fields.
+#[derive(Default)]
+pub(crate) struct WholeRows(Vec<(Fields, Type)>);
+
+impl WholeRows {
+    /// Returns the list of fields by which rows of a table's type are recognised.
+    pub(crate) fn fields(&mut self, fields: Fields, declared: Type) -> Fields {
+        let is_same =
+            |known: &&(Fields, Type)| known.1.oid() == declared.oid() && known.0 == fields;
+        if let Some((known, _)) = self.0.iter().find(is_same) {
+            return known.clone();
+        }
+        self.0.push((fields.clone(), declared));
+        fields
+    }
+
+    /// The type that PostgreSQL reports for such a value, if it is a whole row or an array of them.
+    pub(crate) fn declared(&self, ty: &Type) -> Option<Type> {
+        match ty {
+            Type::Row(fields) => {
+                let found = self.0.iter().find(|(known, _)| Arc::ptr_eq(known, fields));
+                found.map(|(_, declared)| declared.clone())
+            }
+            Type::Array(element) => Some(Type::Array(Box::new(self.declared(element)?))),
+            _ => None,
+        }
+    }
+}
 
 /// Returns the type of a row with these fields. Fails with 54001 if it is too large.
 pub fn row_type(fields: Fields) -> Result<Type> {
