@@ -1,6 +1,7 @@
 //! What all tests share: the program under test, the seed, and the report of differences.
 
 pub(crate) mod agent;
+pub(crate) mod conversation;
 pub(crate) mod grammar;
 pub(crate) mod group;
 pub(crate) mod proxied;

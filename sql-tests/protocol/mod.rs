@@ -1,7 +1,8 @@
-//! PostgreSQL's wire protocol: COPY, and malformed messages.
+//! PostgreSQL's wire protocol: COPY, prepared statements, and malformed messages.
 
 mod copy;
 mod malformed;
+mod prepared;
 
 use crate::harness::sandbox::Sandbox;
 use crate::harness::{seed, tests};
@@ -12,5 +13,6 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    prepared_statements_act_as_in_postgresql_on_every_node: prepared::act_as_in_postgresql().await,
     node_survives_malformed_messages: malformed::run(&Sandbox::start(), seed()).await,
 }

@@ -121,16 +121,21 @@ impl CallStack {
         outer
     }
 
-    /// Begins DO or CALL. A script that owns its transaction takes that transaction's start time.
-    pub(crate) fn enter_script(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
-        let outer = self.nesting;
-        let began = if outer.may_commit {
+    /// Begins EXECUTE, DO or CALL, whose arguments and statements share one `statement_timestamp()`.
+    /// A script that owns its transaction takes that transaction's start time.
+    pub(crate) fn enter_timed(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
+        let began = if self.nesting.may_commit {
             transaction_time
         } else {
             None
         };
+        self.enter_statement(self.nesting.statement_time.or(began).unwrap_or(now))
+    }
+
+    /// Begins the body of DO or CALL; see [`CallStack::enter_timed`].
+    pub(crate) fn enter_script(&mut self, transaction_time: Option<i64>, now: i64) -> Nesting {
+        let outer = self.enter_timed(transaction_time, now);
         self.nesting.depth += 1;
-        self.nesting.statement_time = outer.statement_time.or(began).or(Some(now));
         outer
     }
 

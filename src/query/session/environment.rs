@@ -457,7 +457,11 @@ impl Environment {
     pub(crate) fn begin_implicit(&mut self) -> bool {
         let begins = !self.block.is_open();
         if begins {
-            let now = self.now();
+            // A transaction begins with its statement, unless a script has ended the one before.
+            let now = match self.calls.statement_time() {
+                Some(began) if self.calls.is_empty() => began,
+                _ => self.now(),
+            };
             self.block.begin_implicit(now, self.settings.parsed());
         }
         begins

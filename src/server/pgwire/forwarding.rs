@@ -30,10 +30,9 @@ impl Connection {
             self.restore(&name, statement)?;
             if name.is_empty() {
                 self.is_unnamed_used = false;
-            } else if let Ok(planned) = self.current(&name) {
+            } else {
                 // Only a plan has the types of the parameters. An error recurs at the next use.
-                let mut planner = self.session.planner();
-                planner.list_statement(&name, &planned.sql, &planned.plan);
+                let _ = self.current(&name);
             }
         }
         for (name, depth) in &forwarded.portals {

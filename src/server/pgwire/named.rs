@@ -67,9 +67,6 @@ impl<T> NamedMap<T> {
     }
 
     pub(super) fn clear_named(&mut self) {
-        if let Some(changed) = &mut self.changed {
-            changed.extend(self.named.keys().cloned());
-        }
         self.named.clear();
     }
 

@@ -200,22 +200,18 @@ impl Connection {
         if let Some(reply) = self.session.read_now(plan, &parameters) {
             return Ok(reply);
         }
-        if self.deallocate(plan) {
-            return Ok(Reply::Done {
-                tag: Tag::Complete("DEALLOCATE".to_owned()),
-            });
-        }
         if let Some(reply) = self.on_portal(plan).await? {
             return Ok(reply);
         }
         let canceller = self.session.canceller();
         let execute = self.session.execute(plan, parameters);
-        let reply = cancel_on_disconnect(&mut self.wire, &canceller, execute).await?;
+        let reply = cancel_on_disconnect(&mut self.wire, &canceller, execute).await;
+        self.forget_deallocated();
+        let reply = reply?;
         if self.attempt.is_some() {
             self.session.note_step(plan)?;
         }
         self.close_ended_portals(plan);
-        self.after(plan);
         Ok(reply)
     }
 

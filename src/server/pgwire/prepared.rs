@@ -1,11 +1,11 @@
-//! Prepared statements: Parse, Describe and Close messages, and DEALLOCATE for
-//! such statements.
+//! Prepared statements: Parse, Describe and Close messages. The session lists the named ones
+//! together with those of PREPARE.
 
 use std::sync::Arc;
 
 use pgwire::messages::extendedquery::CloseComplete;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_parser::command::{SessionStatement, TransactionStatement};
+use pyql_parser::command::TransactionStatement;
 use pyql_plan::Plan;
 use pyql_plan::statement::Statement;
 use pyql_session::{Session, TransactionStatus};
@@ -97,10 +97,11 @@ impl Connection {
         let body = with_utf8(body, 2, self.encoding())?;
         let message = Parse::decode(&body)?;
         check_quotes(message.sql, self.encoding())?;
+        self.forget_deallocated();
         if message.name.is_empty() {
             self.statements.remove("");
             self.is_unnamed_used = false;
-        } else if self.statements.get(message.name).is_some() {
+        } else if self.session.planner().is_prepared(message.name) {
             return Err(Stop::Statement(Error::new(
                 SqlState::DUPLICATE_PREPARED_STATEMENT,
                 format!("prepared statement \"{}\" already exists", message.name),
@@ -114,14 +115,7 @@ impl Connection {
             .collect::<Result<Vec<_>>>()?;
         let prepared = self.prepare(message.sql, types)?;
         refuse_if_failed(&self.session, &prepared.plan)?;
-        if !message.name.is_empty() {
-            let sql = &prepared.sql;
-            let plan = &prepared.plan;
-            self.session
-                .planner()
-                .list_statement(message.name, sql, plan);
-        }
-        self.statements.insert(message.name, Arc::new(prepared));
+        self.keep_statement(message.name, Arc::new(prepared));
         put_empty(&mut self.wire.out, b'1');
         Ok(())
     }
@@ -136,26 +130,38 @@ impl Connection {
             columns,
         }: StatementDescription,
     ) -> Result<()> {
-        let plan = Arc::new(Plan::empty());
-        if !name.is_empty() {
-            self.session.planner().list_statement(name, &sql, &plan);
-        }
         let prepared = WireStatement {
             _reservation: self.session.control().reserve(sql.len())?,
             sql,
             types,
-            plan,
+            plan: Arc::new(Plan::empty()),
             literals: Vec::new(),
             provisional: true,
             told_columns: Some(columns),
         };
-        self.statements.insert(name, Arc::new(prepared));
+        self.keep_statement(name, Arc::new(prepared));
         Ok(())
+    }
+
+    /// Stores a statement, and makes it known to SQL if it has a name.
+    pub(super) fn keep_statement(&mut self, name: &str, statement: Arc<WireStatement>) {
+        if !name.is_empty() {
+            let is_planned = statement.told_columns.is_none();
+            let planned = is_planned.then(|| (statement.parameters(), &statement.plan.columns[..]));
+            let written = (&statement.sql, &statement.types[..]);
+            self.session
+                .planner()
+                .list_statement(name, written, planned);
+        }
+        self.statements.insert(name, statement);
     }
 
     /// Returns a prepared statement. Plans it again if the schema has changed.
     pub(super) fn current(&mut self, name: &str) -> Result<Arc<WireStatement>> {
-        let prepared = self.prepared(name)?.clone();
+        self.forget_deallocated();
+        let Some(prepared) = self.statements.get(name).cloned() else {
+            return self.prepared_by_sql(name).map(Arc::new);
+        };
         if self.session.env().is_current(&prepared.plan) && !prepared.provisional {
             return Ok(prepared);
         }
@@ -166,19 +172,25 @@ impl Connection {
             Some(_) => return Err(Error::changed_result()),
         }
         let renewed = Arc::new(renewed);
-        self.statements.insert(name, renewed.clone());
+        self.keep_statement(name, renewed.clone());
         Ok(renewed)
     }
 
-    fn prepared(&self, name: &str) -> Result<&Arc<WireStatement>> {
-        self.statements.get(name).ok_or_else(|| {
-            Error::new(
-                SqlState::INVALID_SQL_STATEMENT_NAME,
-                match name {
-                    "" => "unnamed prepared statement does not exist".to_owned(),
-                    name => format!("prepared statement \"{name}\" does not exist"),
-                },
-            )
+    /// Returns a statement of PREPARE, for one use.
+    fn prepared_by_sql(&mut self, name: &str) -> Result<WireStatement> {
+        if name.is_empty() {
+            let message = "unnamed prepared statement does not exist";
+            return Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, message));
+        }
+        let plan = self.session.planner().plan_named(name)?;
+        Ok(WireStatement {
+            _reservation: self.session.control().reserve(0)?,
+            sql: plan.text.clone(),
+            types: plan.parameters.iter().cloned().map(Some).collect(),
+            plan,
+            literals: Vec::new(),
+            provisional: true,
+            told_columns: None,
         })
     }
 
@@ -218,33 +230,24 @@ impl Connection {
         Ok(())
     }
 
-    /// Removes a statement that was prepared by Parse, if there is one.
+    /// Removes the statement with this name, if there is one.
     pub(super) fn forget_statement(&mut self, name: &str) {
         self.statements.remove(name);
-        self.session.planner().unlist_statement(Some(name));
+        self.session.planner().unlist_statement(name);
     }
 
-    /// Runs DEALLOCATE for a statement that was prepared by Parse. Returns
-    /// `false` for any other statement.
-    pub(super) fn deallocate(&mut self, plan: &Plan) -> bool {
-        match &plan.statement {
-            Statement::Session(SessionStatement::Deallocate(Some(name))) => {
-                self.session.planner().unlist_statement(Some(name));
-                self.statements.remove(name).is_some()
-            }
-            _ => false,
+    /// Removes all statements that were prepared by Parse.
+    pub(super) fn forget_statements(&mut self) {
+        for (name, _) in self.statements.iter() {
+            self.session.planner().unlist_statement(name);
         }
+        self.statements.clear();
     }
 
-    /// Removes the statements that were prepared by Parse after a DEALLOCATE
-    /// ALL or DISCARD ALL.
-    pub(super) fn after(&mut self, plan: &Plan) {
-        if let Statement::Session(
-            SessionStatement::Deallocate(None) | SessionStatement::Discard("ALL"),
-        ) = plan.statement
-        {
-            self.statements.clear_named();
-            self.session.planner().unlist_statement(None);
+    /// Removes the statements that DEALLOCATE or DISCARD has named, also in a routine.
+    pub(super) fn forget_deallocated(&mut self) {
+        for name in self.session.planner().take_deallocated() {
+            self.statements.remove(&name);
         }
     }
 }

@@ -12,6 +12,7 @@ mod large_object_store;
 mod large_objects;
 mod maintenance;
 mod node;
+mod prepared;
 mod read_now;
 mod resume;
 mod routines;

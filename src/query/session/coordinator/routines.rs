@@ -152,6 +152,9 @@ impl Session {
             return Err(Error::internal("CALL without a procedure"));
         };
         self.env.calls.check_depth()?;
+        // The caller leaves this level together with its own.
+        let now = self.env.now();
+        let _ = self.env.calls.enter_timed(self.env.block.time(), now);
         let types = call
             .arguments
             .columns
@@ -177,7 +180,6 @@ impl Session {
         {
             self.env.calls.forbid_commit();
         }
-        let now = self.env.now();
         let outer = self.env.calls.enter_script(self.env.block.time(), now);
         let ran = self.call_with_settings(&invocation).await;
         self.env.calls.leave(outer);

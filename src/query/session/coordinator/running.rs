@@ -305,7 +305,7 @@ impl Session {
         // write.
         self.request.record(&self.env, plan, &parameters, &ran);
         self.env.database.see_stable();
-        Ok(reply_of(plan, ran))
+        Ok(reply_of(plan, &call.schema, ran))
     }
 
     /// Runs a statement that calls routines. These run in the statement's transaction.

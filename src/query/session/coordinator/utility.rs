@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_endpoint::RowStream;
-use pyql_expression::binding::Binding;
-use pyql_expression::evaluate::{NoScope, Total};
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::SessionStatement;
 use pyql_plan::Plan;
@@ -19,8 +17,6 @@ use super::transactions::needs_block;
 use crate::admin::Administration;
 use crate::admin::ownership::plan_object_changes;
 use crate::cursor::CursorOptions;
-use crate::environment::Environment;
-use crate::identity::AuthorScope;
 use crate::reply::{Reply, Tag, done};
 use crate::settings::statements::{set, show, value_text};
 use crate::settings::variables::{AUTHORIZATION, SessionVariables};
@@ -97,7 +93,7 @@ impl Session {
                 around,
                 explained,
             } => {
-                let within = Some((&**around, explained.is_some()));
+                let within = Some((&**around, *explained));
                 Box::pin(self.execute_prepared(name, arguments, within)).await
             }
             S::Deallocate(Some(name)) => {
@@ -149,69 +145,6 @@ impl Session {
             self.plans.clear();
         }
         Ok(done(format!("DISCARD {what}")))
-    }
-
-    /// Runs EXECUTE. `within` has the texts around it, and whether they begin with EXPLAIN.
-    async fn execute_prepared(
-        &mut self,
-        name: &str,
-        arguments: &[String],
-        within: Option<(&[String; 2], bool)>,
-    ) -> Result<Reply> {
-        let prepared = self.prepared.get(name)?.clone();
-        let mut session = AuthorScope::enter(self, &prepared.authors);
-        let mut plan = session.planner().plan_prepared(&prepared)?;
-        if let Some(([before, after], is_explained)) = within {
-            if !is_explained && !matches!(plan.statement, Statement::Query(_)) {
-                let message = "prepared statement is not a SELECT";
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
-            let types: Vec<_> = plan.parameters.iter().cloned().map(Some).collect();
-            let planned = session.plan(&format!("{before} {}\n{after}", plan.text), &types);
-            plan = planned.map_err(Error::without_position)?;
-        }
-        check_argument_count(name, &plan, arguments)?;
-        let values = argument_values(
-            &session.env,
-            arguments,
-            &plan.parameters,
-            &prepared.declared,
-        )?;
-        session.execute_plan(&plan, values.into()).await
-    }
-
-    pub(super) fn plan_of_prepared(&mut self, name: &str) -> Result<Arc<Plan>> {
-        let prepared = self.prepared.get(name)?.clone();
-        let mut session = AuthorScope::enter(self, &prepared.authors);
-        session.planner().plan_prepared(&prepared)
-    }
-
-    /// Opens a cursor over `EXECUTE name (arguments)`.
-    pub(super) async fn open_prepared(
-        &mut self,
-        declared: CursorOptions<'_>,
-        name: &str,
-        arguments: &[String],
-    ) -> Result<()> {
-        let prepared = self.prepared.get(name)?.clone();
-        let mut session = AuthorScope::enter(self, &prepared.authors);
-        let plan = session.planner().plan_prepared(&prepared)?;
-        if !matches!(plan.statement, Statement::Query(_)) {
-            return Err(Error::unsupported(
-                "a cursor over a statement that is no plain query",
-            ));
-        }
-        check_argument_count(name, &plan, arguments)?;
-        let values = argument_values(
-            &session.env,
-            arguments,
-            &plan.parameters,
-            &prepared.declared,
-        )?;
-        let mut session = AuthorScope::enter(&mut *session, &plan.authors);
-        session
-            .open_cursor(declared, plan.clone(), values.into())
-            .await
     }
 
     async fn declare(
@@ -283,32 +216,6 @@ impl Session {
     }
 }
 
-/// Computes the arguments of EXECUTE as values of `types`. `declared` has the domains among them.
-fn argument_values(
-    env: &Environment,
-    arguments: &[String],
-    types: &[Type],
-    declared: &[Type],
-) -> Result<Vec<Value>> {
-    let schema = env.schema()?;
-    let context = env.context(&schema);
-    let binding = Binding {
-        schema: &schema,
-        system: &context.system,
-        context: &context,
-    };
-    let mut total = Total::default();
-    let typed = arguments.iter().zip(types).enumerate();
-    let values = typed.map(|(at, (text, ty))| {
-        let mut argument = pyql_binder::argument(text, ty, &binding)?;
-        if let Some(declared) = declared.get(at).filter(|ty| ty.element().is_domain()) {
-            argument = pyql_binder::with_domain_checks(argument, binding.guard(declared)?);
-        }
-        total.evaluate(&argument, &NoScope, &context)
-    });
-    values.collect()
-}
-
 fn show_all(variables: &SessionVariables) -> Reply {
     let rows = variables.all().into_iter().map(|(name, value, about)| {
         vec![Value::text(name), Value::text(value), Value::text(about)]
@@ -321,15 +228,4 @@ fn shown(rows: Vec<Vec<Value>>) -> Reply {
         rows: RowStream::Ready(rows),
         tag: Tag::Complete("SHOW".to_owned()),
     }
-}
-
-fn check_argument_count(name: &str, plan: &Plan, arguments: &[String]) -> Result<()> {
-    let expected = plan.parameters.len();
-    let given = arguments.len();
-    if expected != given {
-        let message = format!("wrong number of parameters for prepared statement \"{name}\"");
-        return Err(Error::new(SqlState::SYNTAX_ERROR, message)
-            .detail(format!("Expected {expected} parameters but got {given}.")));
-    }
-    Ok(())
 }

@@ -102,7 +102,7 @@ impl Session {
 }
 
 /// Waits until all rows of a result are computed.
-async fn completed(mut reply: Reply, limits: &Limits) -> Result<Reply> {
+pub(super) async fn completed(mut reply: Reply, limits: &Limits) -> Result<Reply> {
     if let Reply::Rows { rows, .. } | Reply::CopyOut { rows, .. } = &mut reply
         && let RowStream::Flowing(batches) = rows
     {

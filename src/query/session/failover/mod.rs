@@ -142,7 +142,7 @@ impl Failover<'_> {
         self.request.only_answers()
             || env.database.has_temporary()
             || self.listener.inbox().is_some() && self.notified_upto().is_none()
-            || self.prepared.has_any()
+            || self.prepared.has_any_of_sql()
             || self.cursors.has_holdable()
             || env.settings.depend_on_commit()
             || self.has_unlogged_locks()

@@ -562,7 +562,7 @@ impl ClientRequest {
                     rows: result.rows.unwrap_or_default(),
                     returning: (!plan.columns.is_empty()).then_some(result.returning),
                 };
-                Ok(Some(reply_of(plan, wrote)))
+                Ok(Some(reply_of(plan, &*env.schema()?, wrote)))
             }
             None if is_recalled => Err(Error::lost_answer()),
             None => Err(Error::new(

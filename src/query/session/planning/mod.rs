@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::authors::Authors;
 use pyql_catalog::schema::Schema;
 use pyql_expression::binding::Binding;
 use pyql_expression::evaluate::cast::prints_names;
+use pyql_expression::query::OutputColumn;
 use pyql_parser::parse::{self, Parameterized, Parsed};
 use pyql_parser::script::VisibleVariable;
 use pyql_parser::syntax;
 use pyql_plan::Plan;
 use pyql_plan::statement::Statement;
-use pyql_system_views::PreparedView;
 use pyql_types::{Type, Value, text};
 
 use crate::activity::audit;
@@ -23,7 +24,7 @@ use crate::environment::Environment;
 use crate::failover::request::ClientRequest;
 use crate::import_filter::protect_arrival;
 use plans::{PlanLookup, SessionPlanCache};
-use prepared::{PreparedStatements, SqlPreparedStatement};
+use prepared::{Origin, PreparedStatement, PreparedStatements};
 
 /// Plans and prepares the statements of a session.
 pub struct SessionPlanner<'a> {
@@ -180,44 +181,83 @@ impl SessionPlanner<'_> {
         let types: Vec<Option<Type>> = declared.iter().map(|ty| Some(ty.base())).collect();
         let plan = self.plan(text, &types)?;
         let bytes = name.len() + text.len() + source.len();
-        let prepared = SqlPreparedStatement {
-            text: text.to_owned(),
+        let prepared = PreparedStatement {
+            origin: Origin::Sql,
+            text: text.into(),
             source: source.into(),
             types,
             declared: declared.to_vec(),
             parameters: plan.parameters.clone(),
             prepared_at: self.env.now(),
-            columns: plan.columns.clone(),
+            columns: Some(plan.columns.clone()),
             authors: self.env.identity.authors().clone(),
-            _reservation: self.env.control.reserve(bytes)?,
+            _reservation: Some(self.env.control.reserve(bytes)?),
         };
         self.prepared.add(name, prepared);
         Ok(())
     }
 
-    /// Plans a statement of PREPARE. Fails if a schema change has changed its columns.
-    pub(crate) fn plan_prepared(&mut self, prepared: &SqlPreparedStatement) -> Result<Arc<Plan>> {
+    /// Plans a prepared statement. Fails if a schema change has changed its columns.
+    pub(crate) fn plan_prepared(&mut self, prepared: &PreparedStatement) -> Result<Arc<Plan>> {
         let plan = self.plan(&prepared.text, &prepared.types)?;
-        plan.check_columns(&prepared.columns)?;
+        if let Some(columns) = &prepared.columns {
+            plan.check_columns(columns)?;
+        }
         Ok(plan)
     }
 
-    /// Lists a statement of a Parse message in `pg_prepared_statements`.
-    pub fn list_statement(&mut self, name: &str, sql: &Arc<str>, plan: &Plan) {
-        self.prepared.list(PreparedView {
-            name: name.to_owned(),
-            statement: sql.clone(),
-            prepared_at: self.env.now(),
-            parameters: plan.parameters.clone(),
-            results: plan.columns.iter().map(|column| column.ty.oid()).collect(),
-            from_sql: false,
-        });
+    /// Plans a statement for a Bind or Describe message, if the front end has none with this name.
+    /// Fails with 26000 if PREPARE has not made one either.
+    pub fn plan_named(&mut self, name: &str) -> Result<Arc<Plan>> {
+        let prepared = self.prepared.get(name)?.clone();
+        // Its portal would run with all privileges of the session.
+        if !prepared.authors.is_empty() {
+            return Err(Error::unsupported(
+                "a Bind or Describe message for a statement that a routine has prepared",
+            ));
+        }
+        self.plan_prepared(&prepared)
     }
 
-    /// Removes a statement of a Parse message from `pg_prepared_statements`, or all of them if
-    /// `name` is `None`.
-    pub fn unlist_statement(&mut self, name: Option<&str>) {
-        self.prepared.unlist(name);
+    /// Whether PREPARE or a Parse message has taken a name.
+    pub fn is_prepared(&self, name: &str) -> bool {
+        self.prepared.find(name).is_some()
+    }
+
+    /// Makes a statement of a Parse message known to SQL. `planned` has the types of its parameters
+    /// and its columns, unless only another node has planned it.
+    pub fn list_statement(
+        &mut self,
+        name: &str,
+        (sql, types): (&Arc<str>, &[Option<Type>]),
+        planned: Option<(&[Type], &[OutputColumn])>,
+    ) {
+        let earlier = self.prepared.find(name).map(|earlier| earlier.prepared_at);
+        let (parameters, columns) = planned.unzip();
+        let prepared = PreparedStatement {
+            origin: Origin::Protocol,
+            text: sql.clone(),
+            source: sql.clone(),
+            types: types.to_vec(),
+            declared: Vec::new(),
+            parameters: parameters.unwrap_or_default().to_vec(),
+            prepared_at: earlier.unwrap_or_else(|| self.env.now()),
+            columns: columns.map(<[OutputColumn]>::to_vec),
+            authors: Authors::default(),
+            _reservation: None,
+        };
+        self.prepared.add(name, prepared);
+    }
+
+    /// Removes the statement with this name, if there is one.
+    pub fn unlist_statement(&mut self, name: &str) {
+        self.prepared.remove(name);
+    }
+
+    /// Returns the statements of Parse messages that DEALLOCATE or DISCARD has removed since the
+    /// last call. The front end must forget them.
+    pub fn take_deallocated(&mut self) -> Vec<String> {
+        self.prepared.take_deallocated()
     }
 }
 

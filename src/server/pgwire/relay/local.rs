@@ -211,7 +211,9 @@ impl LocalSession {
         if !name.is_empty() {
             let is_duplicate = tag == b'P' && at_leader().is_some();
             let is_full = self.unshared.len() + self.replaced.len() >= UNSHARED_MAX;
-            if is_duplicate || is_full || !journal.has_all_statements() {
+            // PREPARE may have taken the name at the leader.
+            let knows_names = journal.has_all_statements() && journal.is_free();
+            if is_duplicate || is_full || !knows_names {
                 return Err(needs_leader());
             }
         }
@@ -251,7 +253,7 @@ impl LocalSession {
         for (name, statement) in self.replaced.drain(..).rev() {
             connection.forget_statement(&name);
             if let Some(statement) = statement {
-                connection.statements.insert(&name, statement);
+                connection.keep_statement(&name, statement);
             }
         }
         connection.portals.clear();

@@ -228,10 +228,7 @@ impl LocalReads {
             Some(names) => names
                 .iter()
                 .for_each(|name| connection.forget_statement(name)),
-            None => {
-                connection.statements.clear();
-                connection.session.planner().unlist_statement(None);
-            }
+            None => connection.forget_statements(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::binding::{Binding, StoredBinder};
@@ -10,13 +10,17 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::context::Context;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Derivation, RelationId};
+use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::Location;
+use pyql_plan::Plan;
+use pyql_plan::statement::Statement;
 use pyql_types::Type;
 
 use crate::Binder;
 use crate::names::scope::{self, Scope};
+use crate::types::domain::with_domain_checks;
 
 /// The collation of a stored expression over the columns of a table.
 pub fn table_collation(
@@ -44,17 +48,48 @@ pub(crate) fn bind(
     Ok((binder.expression(&syntax)?, relation))
 }
 
-/// Binds an argument of EXECUTE: an expression without columns, converted to
-/// the type of the parameter.
+/// Binds an expression without columns, converted to a type as by an assignment.
 pub fn argument(text: &str, ty: &Type, binding: &Binding<'_>) -> Result<Expression> {
-    let syntax = parse::parse_expression(text)?;
-    let mut binder = Binder::new(binding, text, &[]);
-    binder.scopes.push(Scope {
-        clause: scope::Clause::Values,
-        ..Scope::default()
-    });
-    let value = binder.expression(&syntax)?;
-    binder.coerce(value, ty, Strength::Assignment, Location(0))
+    Binder::new(binding, text, &[]).argument(text, ty)
+}
+
+/// Plans the query whose one row has the arguments of EXECUTE, each converted to the type beside
+/// it. That type may be a domain.
+pub fn plan_arguments(arguments: &[(&str, &Type)], binding: &Binding<'_>) -> Result<Plan> {
+    let mut binder = Binder::new(binding, "", &[]);
+    let mut values = Vec::with_capacity(arguments.len());
+    for (text, declared) in arguments {
+        binder.text_bytes += text.len();
+        let value = binder.argument(text, &declared.base())?;
+        values.push(if declared.element().is_domain() {
+            with_domain_checks(value, binding.guard(declared)?)
+        } else {
+            value
+        });
+    }
+    if !binder.parameters.is_empty() {
+        let message = format!("there is no parameter ${}", binder.parameters.len());
+        return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
+    }
+    let query = of_select(plain(values, Vec::new(), None));
+    let columns = query.columns.clone();
+    binder.finish(Statement::Query(Box::new(query)), columns)
+}
+
+impl<'a> Binder<'a> {
+    fn argument(&mut self, text: &'a str, ty: &Type) -> Result<Expression> {
+        let syntax = parse::parse_expression(text)?;
+        self.text = text;
+        self.scopes.push(Scope {
+            clause: scope::Clause::Execute,
+            ..Scope::default()
+        });
+        let value = self.expression(&syntax)?;
+        let mut value = self.coerce(value, ty, Strength::Assignment, Location(0))?;
+        self.collations.settle(&mut value);
+        self.scopes.pop();
+        Ok(value)
+    }
 }
 
 /// Returns a [context that is the same on every replica](Context::constant), with this binder.

@@ -104,6 +104,8 @@ pub enum Clause {
     Window,
     /// The arguments of a procedure.
     Call,
+    /// The arguments of EXECUTE.
+    Execute,
 }
 
 impl Scope {
@@ -145,6 +147,7 @@ impl Clause {
             Clause::Transform => "transform expressions",
             Clause::Generated => "column generation expressions",
             Clause::Call => "CALL arguments",
+            Clause::Execute => "EXECUTE parameters",
         })
     }
 
@@ -159,7 +162,7 @@ impl Clause {
     }
 
     /// Returns the name of the clause in PostgreSQL's error if it must not
-    /// contain subqueries, since it belongs to a definition or to CALL.
+    /// contain subqueries, since it belongs to a definition, to CALL or to EXECUTE.
     pub(crate) fn forbids_subqueries(self) -> Option<&'static str> {
         Some(match self {
             Clause::Check => "check constraint",
@@ -170,6 +173,7 @@ impl Clause {
             Clause::Transform => "transform expression",
             Clause::Generated => "column generation expression",
             Clause::Call => "CALL argument",
+            Clause::Execute => "EXECUTE parameter",
             _ => return None,
         })
     }
