@@ -2,6 +2,7 @@
 
 pub(crate) mod drivers;
 pub(crate) mod dump;
+mod inference;
 
 use crate::harness::group::Group;
 use crate::harness::sandbox::Sandbox;
@@ -13,6 +14,7 @@ tests! {
     console_routes_work: drivers::run_console("test_routes.py"),
     java_javascript_and_ruby_drivers_work:
         drivers::on_both(&["Jdbc.java", "node_pg.js", "active_record.rb"]).await,
+    drivers_infer_the_types_of_postgresql: inference::types_match().await,
     administration_through_the_system_database: dump::administration(&Sandbox::start()),
     dumps_can_be_restored: dump::round_trips(&Sandbox::start(), directory().path()),
     accepted_definitions_survive_a_dump:
@@ -22,6 +24,7 @@ tests! {
 tests! {
     #![ignore = "run by ./test all"]
     php_and_perl_drivers_work_nightly: drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await,
+    sqlx_program_compiles_nightly: inference::sqlx_program_compiles().await,
     published_applications_work_unmodified_nightly: drivers::applications_work().await,
     published_netbox_works_unmodified_nightly: drivers::netbox_works().await,
     published_applications_work_through_the_proxy_nightly: drivers::applications_work_through_proxy(),

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use pyql_base::error::SqlState;
+use pyql_catalog::schema::Schema;
 use pyql_dispatch::RunResult;
 use pyql_endpoint::RowStream;
 use pyql_parser::keywords::ExplainFormat;
 use pyql_plan::Plan;
 use pyql_plan::statement::{Copy, Statement};
+use pyql_types::Row;
 
 use crate::explain_format;
 
@@ -113,7 +115,15 @@ pub(super) fn done(tag: impl Into<String>) -> Reply {
     }
 }
 
-pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
+/// The reply to EXPLAIN.
+pub(super) fn explained(rows: Vec<Row>) -> Reply {
+    Reply::Rows {
+        rows: RowStream::Ready(rows),
+        tag: Tag::Complete("EXPLAIN".to_owned()),
+    }
+}
+
+pub(super) fn reply_of(plan: &Plan, schema: &Schema, ran: RunResult) -> Reply {
     match ran {
         RunResult::Rows(rows) => match &plan.statement {
             Statement::Copy(copy) => Reply::CopyOut {
@@ -125,16 +135,12 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
                 tag: Tag::Counted("SELECT"),
             },
         },
-        RunResult::Lines(lines) => {
-            let rows = match &plan.statement {
-                Statement::Explain { format, .. } => explain_format::rows(&lines, *format),
-                _ => explain_format::rows(&lines, ExplainFormat::Text),
-            };
-            Reply::Rows {
-                rows: RowStream::Ready(rows),
-                tag: Tag::Complete("EXPLAIN".to_owned()),
+        RunResult::Lines(lines) => explained(match &plan.statement {
+            Statement::Explain { plan, format, .. } => {
+                explain_format::rows(&lines, *format, plan, schema)
             }
-        }
+            _ => explain_format::rows(&lines, ExplainFormat::Text, plan, schema),
+        }),
         RunResult::Wrote { rows, returning } => {
             let statement = match &plan.statement {
                 Statement::Compound(compound) if !compound.is_merge() => compound.main(),

@@ -43,6 +43,7 @@ pub use explain::explain;
 use plan::{Methods, Optimized, TableParts};
 pub use rewrite::outer_joins::reduce_outer_joins;
 pub use rewrite::pushed_terms::{add_term, filtered_relation, filters_groups, needs_moving};
+pub use rewrite::subqueries::only_filters;
 use statistics::Statistics;
 use values::KnownValues;
 

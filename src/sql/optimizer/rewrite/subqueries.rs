@@ -172,7 +172,7 @@ fn next_to_merge(query: &Query) -> Option<(RelationId, Select)> {
 
 /// The SELECT of a query that returns one row for each that passes its WHERE. OFFSET also marks a
 /// security barrier.
-pub(crate) fn only_filters(query: &Query) -> Option<&Select> {
+pub fn only_filters(query: &Query) -> Option<&Select> {
     let Body::Select(select) = &query.body else {
         return None;
     };
