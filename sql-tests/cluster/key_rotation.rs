@@ -15,6 +15,7 @@ use pyql_rpc::keys::{CallerKeys, ExpectedPeer, Key};
 use pyql_rpc::{Peers, Service, says_removed};
 use pyql_types::id::NodeId;
 use reqwest::RequestBuilder;
+use serde_json::json;
 
 use super::administration::{as_json, fails, pyql, remove_node, succeeds};
 use super::changes::{data, under_load};
@@ -95,6 +96,22 @@ async fn accepts_token(port: u16, path: &str, token: &str) -> bool {
     is_accepted(request.header("Authentication", format!("Token {token}"))).await
 }
 
+/// Creates an API key of the user `demo`. Returns its text, or else the refusal.
+pub(super) async fn create_api_key(node: &Sandbox, name: &str) -> Result<String, String> {
+    let request = http().post(format!("{}/auth/api-keys", node.url()));
+    let request = request.basic_auth("demo", Some("demo1234"));
+    let response = request.json(&json!({ "name": name })).send().await;
+    let body: serde_json::Value = response.expect("it answers").json().await.expect("JSON");
+    let key = body["key"].as_str().map(str::to_owned);
+    key.ok_or_else(|| body.to_string())
+}
+
+pub(super) async fn accepts_api_key(node: &Sandbox, key: &str) -> bool {
+    let request = http().get(format!("{}/cluster/company/tables", node.url()));
+    let response = request.bearer_auth(key).send().await;
+    response.expect("it answers").status().is_success()
+}
+
 /// An external replica, whose address stays the same when its agent restarts.
 struct Mirror {
     name: &'static str,
@@ -154,6 +171,7 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
     let mut running = Mirror::start(&group, "running").await;
     let mut absent = Mirror::start(&group, "absent").await;
     let old_token = join_token(&group.nodes[0]).await;
+    let api_key = create_api_key(&group.nodes[3], "app").await.expect("a key");
     let mut removed = group.nodes.remove(3);
     remove_node(&group.nodes[0], 4).await;
     removed.kill();
@@ -191,6 +209,10 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
     group.replicas = 4;
     group.is_whole().await;
     group.nodes[0].kill();
+    eventually("the API key has survived", async || {
+        accepts_api_key(&group.nodes[2], &api_key).await
+    })
+    .await;
     absent.restart(&group).await;
     running.restart(&group).await;
     eventually("all agents have switched", async || {

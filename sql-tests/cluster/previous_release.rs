@@ -5,7 +5,9 @@ use pyql_vfs::checksum::UNCHECKED_VFS;
 use rusqlite::{Connection, OpenFlags};
 use tokio_postgres::Client;
 
+use super::administration::{fails, pyql};
 use super::changes::under_load;
+use super::key_rotation::{accepts_api_key, create_api_key};
 use super::upgrades::{
     THIS_RELEASE, assert_no_divergence, await_format, previous_release, restart_as,
 };
@@ -248,4 +250,37 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
     }
     await_format(&group, 0, Format::own()).await;
     assert!(!has_logged("damaged") && !has_logged("wrong checksum"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test all"]
+async fn signed_api_key_works_until_a_rotation_lists_it_nightly() {
+    let previous = previous_release();
+    let mut group = start(&previous).await;
+    join(&mut group, &previous).await;
+    let signed = create_api_key(&group.nodes[0], "signed").await;
+    let signed = signed.expect("it is created");
+
+    // The old node could not check a new key.
+    restart_as(&mut group, 0, THIS_RELEASE).await;
+    make_system_leader(&mut group, 0).await;
+    let refusal = create_api_key(&group.nodes[0], "early").await;
+    let refusal = refusal.expect_err("it is refused");
+    assert!(refusal.contains("once all nodes are upgraded"), "{refusal}");
+
+    restart_as(&mut group, 1, THIS_RELEASE).await;
+    await_format(&group, 1, Format::own()).await;
+    let random = create_api_key(&group.nodes[1], "random").await;
+    let random = random.expect("it is created");
+    fails(&group.nodes[0], "keys rotate", "signed");
+    for node in &group.nodes {
+        assert!(accepts_api_key(node, &signed).await);
+    }
+    let (code, _, warning) = pyql(&group.nodes[0], "keys rotate --yes");
+    assert_eq!(code, Some(0), "{warning}");
+    assert!(warning.contains("signed") && !warning.contains("random"));
+    for node in &group.nodes {
+        assert!(!accepts_api_key(node, &signed).await);
+        assert!(accepts_api_key(node, &random).await);
+    }
 }

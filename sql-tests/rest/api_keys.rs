@@ -193,9 +193,13 @@ async fn listing_and_revocation() {
     eventually("the key expires", has_expired).await;
 
     // The log has the key's id, and neither it nor the list has its text.
-    let signature = text(&first).rsplit('.').next().expect("it is signed");
+    let (public, secret) = text(&first).rsplit_once('_').expect("it has a secret");
     assert!(has_logged(first["id"].as_str().expect("it has an id")));
-    assert!(!logs().contains(signature));
+    assert!(!logs().contains(secret));
+    for wrong in ["", &"0".repeat(secret.len()), &secret[1..]] {
+        let guessed = json!({"key": format!("{public}_{wrong}")});
+        assert_eq!(statuses(&group, &guessed).await, [401; 3]);
+    }
     let mut shown = first.clone();
     shown.as_object_mut().expect("it has members").remove("key");
     let listed = demo.send(&format!("GET {KEYS}"), "", &[]).await;
@@ -248,6 +252,8 @@ async fn changes_of_the_user() {
         (&admin, "ALTER USER ann LOGIN", 200),
         (&admin, "ALTER USER ann VALID UNTIL '2001-01-01'", 401),
         (&admin, "ALTER USER ann VALID UNTIL 'infinity'", 200),
+        (&admin, "ALTER USER ann RENAME TO anna", 200),
+        (&admin, "ALTER USER anna RENAME TO ann", 200),
         (&admin, &same_password, 401),
     ] {
         run(client, sql).await;
@@ -268,9 +274,15 @@ async fn changes_of_the_user() {
     let admin = Api::new(&group.nodes[0].url(), "company", "admin", PASSWORD);
     assert_eq!(names(&admin).await, "again");
     let (status, body) = admin.send("POST ../../pyql/keys/rotate", "", &[]).await;
-    assert_eq!(status, 200, "{body}");
+    assert_eq!(
+        (status, &body["ended_api_keys"]),
+        (200, &json!([])),
+        "{body}"
+    );
+    assert_eq!(statuses(&group, &key).await, [200; 2]);
+    assert_eq!(names(&admin).await, "again");
+    assert_eq!(revoke(&admin, &key).await, 200);
     assert_eq!(statuses(&group, &key).await, [401; 2]);
-    assert_eq!(names(&admin).await, "");
 }
 
 async fn changes_of_the_database() {

@@ -29,7 +29,7 @@ pub enum Credentials {
         /// The password in clear text.
         password: String,
     },
-    /// A [token](crate::token) whose signature has not been verified yet.
+    /// A [token](crate::token) or an [API key](crate::api_key).
     Token(String),
 }
 

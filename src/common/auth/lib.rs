@@ -4,6 +4,7 @@
 //! keys and the time. Neither errors nor `Debug` reveal secrets.
 
 pub mod account;
+pub mod api_key;
 pub mod audit;
 pub mod header;
 pub mod host_rules;

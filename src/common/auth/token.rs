@@ -158,17 +158,6 @@ pub fn join_token(
     encode(key, &claims)
 }
 
-/// Creates the text of an API key. It is valid as long as the catalog lists it under `id`.
-///
-/// Version 0.5.0 does not know its `expiration`, and so refuses it instead of ignoring its limits.
-pub fn api_key(key: &[u8], user: UserId, id: Uuid) -> Option<String> {
-    let claims = Claims {
-        jti: Some(id),
-        ..Claims::new(user, Value::from("key"))
-    };
-    encode(key, &claims)
-}
-
 /// Creates a token that does not expire.
 pub fn service_token(key: &[u8], id: UserId) -> Option<String> {
     encode(key, &Claims::new(id, Value::from("never")))
@@ -243,7 +232,11 @@ mod tests {
             check(KEY, &join, NOW + 1e6).map(|token| token.purpose),
             Ok(Purpose::Join)
         );
-        let api_key = api_key(KEY, user(), Uuid::max()).unwrap();
+        let api_key = Claims {
+            jti: Some(Uuid::max()),
+            ..Claims::new(user(), Value::from("key"))
+        };
+        let api_key = encode(KEY, &api_key).unwrap();
         assert_eq!(
             check(KEY, &api_key, NOW + 1e9).map(|token| token.purpose),
             Ok(Purpose::ApiKey(Uuid::max()))

@@ -1,6 +1,7 @@
 //! The API keys with which applications read and write rows over REST.
 //!
-//! A key is a signed token that is valid only while the catalog lists it. Its text is not stored.
+//! A key is a random secret, of which the catalog has only a hash. Version 0.6.0 has issued signed
+//! tokens instead, which are valid while the catalog lists them.
 
 use std::sync::Arc;
 
@@ -30,6 +31,9 @@ pub struct ApiKey {
     pub created: i64,
     /// When the key expires; `None` if it never does.
     pub expires: Option<i64>,
+    /// The SHA-256 of the key's text; `None` for a signed token of 0.6.0.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
+    pub hash: Option<[u8; 32]>,
 }
 
 /// A change to [`Catalog::api_keys`], as the system log carries it.
@@ -45,6 +49,11 @@ impl ApiKey {
     /// Whether the key has expired at a time in microseconds since 1970.
     pub fn has_expired(&self, now: i64) -> bool {
         self.expires.is_some_and(|expires| expires <= now)
+    }
+
+    /// Whether the key depends on the cluster key, and so ends with the next rotation.
+    pub fn is_signed(&self) -> bool {
+        self.hash.is_none()
     }
 }
 

@@ -7,6 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_macros::Msgpack;
 use serde::{Deserialize, Serialize};
 
+use super::api_key::ApiKey;
 use super::{Catalog, TokenKey};
 
 /// The number of rotations that an agent can miss without having to join again.
@@ -70,16 +71,21 @@ impl Catalog {
                 rotation.retired.truncate(RETIRED_KEYS_MAX);
                 rotation.completed += 1;
                 std::sync::Arc::make_mut(&mut self.joins).tokens.clear();
-                self.api_keys = Default::default();
+                self.forget_api_keys(ApiKey::is_signed);
             }
         }
-        rotation.version += 1;
+        self.key_rotation.version += 1;
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use pyql_types::id::UserId;
+    use uuid::Uuid;
+
     use super::RotationStep::{Activate, Prepare};
     use super::*;
 
@@ -101,6 +107,29 @@ mod tests {
         catalog.rotate_key(&Activate(key(2))).unwrap();
         assert_eq!(catalog.token_key, Some(key(2)));
         assert!(catalog.key_rotation.other_keys().eq([&key(0)]));
+    }
+
+    #[test]
+    fn only_signed_api_keys_end_with_a_rotation() {
+        let api_key = |hash| ApiKey {
+            user: UserId(Uuid::nil()),
+            name: "app".to_owned(),
+            cluster: None,
+            is_read_only: false,
+            created: 0,
+            expires: None,
+            hash,
+        };
+        let signed = (Uuid::nil(), Arc::new(api_key(None)));
+        let random = (Uuid::max(), Arc::new(api_key(Some([7; 32]))));
+        let mut catalog = Catalog {
+            api_keys: Arc::new([signed, random].into()),
+            ..Catalog::default()
+        };
+        catalog.rotate_key(&Prepare(key(1))).unwrap();
+        assert_eq!(catalog.api_keys.len(), 2);
+        catalog.rotate_key(&Activate(key(1))).unwrap();
+        assert!(catalog.api_keys.keys().eq([&Uuid::max()]));
     }
 
     #[test]

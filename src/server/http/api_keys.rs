@@ -10,11 +10,11 @@ use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get};
 use percent_encoding::percent_decode_str;
-use pyql_auth::{account, token};
+use pyql_auth::{account, api_key};
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::api_key::{ApiKey, ApiKeyChange};
-use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
+use pyql_catalog::{Catalog, SYSTEM_CLUSTER, User};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::datetime::format::{write_date, write_time};
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
@@ -25,9 +25,9 @@ use serde_json::{Value as Json, json};
 use uuid::Uuid;
 
 use super::body::Body;
+use super::credentials::wrong_password;
 use super::error::{Failure, answer, ok};
 use super::request::RestCaller;
-use super::users::{signing_key, unsigned};
 use super::{Http, audit};
 
 pub(super) fn routes() -> Router {
@@ -102,7 +102,12 @@ async fn create(http: Http, caller: RestCaller, body: Body) -> Result<Response, 
     let catalog = http.services.catalog();
     let database = wanted.database.as_deref();
     let cluster = database.map(|name| find_database(&catalog, &caller, name));
-    let created = http.services.runtime().unix_micros();
+    let runtime = http.services.runtime();
+    let id = runtime.random_uuid();
+    let mut secret = [0; api_key::SECRET_BYTES];
+    runtime.random_bytes(&mut secret);
+    let text = api_key::text(id, &secret);
+    let created = runtime.unix_micros();
     let key = ApiKey {
         user: caller.user.id,
         name: wanted.name,
@@ -112,10 +117,9 @@ async fn create(http: Http, caller: RestCaller, body: Body) -> Result<Response, 
         expires: wanted
             .seconds
             .map(|seconds| created + i64::from(seconds) * 1_000_000),
+        hash: Some(api_key::hash(&text)),
     };
-    let id = http.services.runtime().random_uuid();
-    let text = token::api_key(&signing_key(&http, &caller)?, key.user, id).ok_or_else(unsigned)?;
-    let mut described = describe(&catalog, &caller, id, &key);
+    let mut described = describe(&catalog, &caller.user, id, &key);
     audit::note(|| described.to_string());
     change(&http, &caller, ApiKeyChange::Add(id, key)).await?;
     described["key"] = text.into();
@@ -138,19 +142,21 @@ fn find_database(catalog: &Catalog, caller: &RestCaller, name: &str) -> Result<C
     }
 }
 
-/// Lists the keys that the caller manages, the oldest first.
 async fn list(http: Http, caller: RestCaller) -> Response {
+    ok(&json!({"keys": managed(&http, &caller.user, |_| true)}))
+}
+
+/// Describes the keys that a user manages and that are wanted, the oldest first.
+pub(super) fn managed(http: &Http, user: &User, is_wanted: fn(&ApiKey) -> bool) -> Vec<Json> {
     let catalog = http.services.catalog();
     let all = catalog.api_keys.iter();
     let mut keys: Vec<_> = all
-        .filter(|(_, key)| is_managed(&http, &caller, key))
+        .filter(|(_, key)| is_managed(http, user, key) && is_wanted(key))
         .collect();
     keys.sort_by_key(|(_, key)| key.created);
-    let keys: Json = keys
-        .into_iter()
-        .map(|(id, key)| describe(&catalog, &caller, *id, key))
-        .collect();
-    ok(&json!({ "keys": keys }))
+    keys.into_iter()
+        .map(|(id, key)| describe(&catalog, user, *id, key))
+        .collect()
 }
 
 /// Returns when no node accepts the key any more.
@@ -162,36 +168,42 @@ async fn revoke(
     let catalog = http.services.catalog();
     let id = Uuid::try_parse(&id).ok();
     let found = id.and_then(|id| catalog.api_keys.get_key_value(&id));
-    let Some((id, key)) = found.filter(|(_, key)| is_managed(&http, &caller, key)) else {
+    let Some((id, key)) = found.filter(|(_, key)| is_managed(&http, &caller.user, key)) else {
         let text = "you have no API key with this id: GET /auth/api-keys lists the ids";
         return Err(Failure::error(StatusCode::NOT_FOUND, text));
     };
     change(&http, &caller, ApiKeyChange::Revoke(*id)).await?;
-    Ok(ok(&describe(&catalog, &caller, *id, key)))
+    Ok(ok(&describe(&catalog, &caller.user, *id, key)))
 }
 
-/// Whether the caller sees a key and may revoke it. An expired key counts as gone.
-fn is_managed(http: &Http, caller: &RestCaller, key: &ApiKey) -> bool {
-    (key.user == caller.user.id || account::is_admin(&caller.user))
+/// Whether a user sees a key and may revoke it. An expired key counts as gone.
+fn is_managed(http: &Http, user: &User, key: &ApiKey) -> bool {
+    (key.user == user.id || account::is_admin(user))
         && !key.has_expired(http.services.runtime().unix_micros())
 }
 
 async fn change(http: &Http, caller: &RestCaller, change: ApiKeyChange) -> Result<(), Failure> {
     let admin = http.admin(&caller.user)?;
+    // A new password ends all keys, so a request that has begun before it must not add one.
+    let current = http.services.catalog().users.get(&caller.user.id).cloned();
+    if current.is_none_or(|current| current.verifier != caller.user.verifier) {
+        return Err(wrong_password());
+    }
     let changed = admin.change(CatalogCommand::ApiKeys(change)).await;
     changed.map_err(|error| Failure::request(&error))
 }
 
-fn describe(catalog: &Catalog, caller: &RestCaller, id: Uuid, key: &ApiKey) -> Json {
+fn describe(catalog: &Catalog, viewer: &User, id: Uuid, key: &ApiKey) -> Json {
     let database = key.cluster.and_then(|id| catalog.cluster(id));
     json!({
         "id": id,
         "name": key.name,
         "user": catalog.users.get(&key.user).map(|user| &user.name),
-        "database": database.map(|database| catalog.name_for(database, &caller.user)),
+        "database": database.map(|database| catalog.name_for(database, viewer)),
         "read_only": key.is_read_only,
         "created": timestamp(key.created),
         "expires": key.expires.map(timestamp),
+        "survives_rotation": !key.is_signed(),
     })
 }
 

@@ -8,7 +8,6 @@ use pyql_auth::account::is_admin;
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_auth::header::Credentials;
 use pyql_auth::host_rules::Client;
-use pyql_auth::token;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
 use pyql_manager::NodeParts;
@@ -17,7 +16,7 @@ use pyql_session::ClientInfo;
 
 use super::credentials::credentials;
 use super::error::Failure;
-use super::request::ticket;
+use super::request::{claimed_bearer, ticket};
 use super::target;
 
 /// Fails with 403 if the rules exclude the user of a request's credentials. `body` is `None` if it has
@@ -31,9 +30,9 @@ pub(super) fn check(node: &NodeParts, parts: &Parts, body: Option<&[u8]>) -> Res
     let of_console = ticket(&parts.headers).and_then(|own| catalog.users.get(&own.claimed_id()?));
     let of_header = match credentials(&parts.headers) {
         Ok(Credentials::Password { user, .. }) => Some(user),
-        Ok(Credentials::Token(text)) => token::claimed_id(&text)
-            .and_then(|id| catalog.principal(id))
-            .map(|user| user.name.clone()),
+        Ok(Credentials::Token(text)) => {
+            claimed_bearer(&catalog, &text).map(|user| user.name.clone())
+        }
         Err(_) => None,
     };
     let mut users = of_header.iter().chain(of_console.map(|user| &user.name));

@@ -1,6 +1,7 @@
 //! The routes that rotate keys, and show which agents have switched to the cluster key.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -9,18 +10,19 @@ use axum::routing::{get, post};
 use futures::future::join_all;
 use pyql_auth::password::keyed_hash;
 use pyql_base::runtime::Scaled;
-use pyql_catalog::{Agent, Cluster, ReplicaLocation};
+use pyql_catalog::api_key::ApiKey;
+use pyql_catalog::{Agent, Cluster, ReplicaLocation, User};
 use pyql_endpoint::Fault;
 use pyql_manager::check_agent_key;
 use pyql_manager::monitoring::ClusterScope;
 use serde_json::{Value as Json, json};
 
-use super::Http;
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::refused_routes::key_is_secret;
 use super::request::{Admin, AdminWithoutQuorum, Creation, KnownUser};
 use super::unused_input::NoBody;
+use super::{Http, api_keys, audit};
 
 /// The timeout for an agent to answer.
 const ANSWER_MAX: Scaled = Scaled::from_secs(3);
@@ -41,12 +43,13 @@ pub(super) fn routes() -> Router {
 
 async fn rotate(
     http: Http,
-    admin: Admin,
+    Admin(user): Admin,
     creation: Creation,
     _: NoBody,
 ) -> Result<Response, Failure> {
-    set_cluster_key(http, admin, creation, Body::default()).await?;
-    Ok(ok(&json!({"message": "the cluster key was rotated"})))
+    let ended = replace_cluster_key(&http, &user, creation, &Body::default()).await?;
+    let message = "the cluster key was rotated";
+    Ok(ok(&json!({"message": message, "ended_api_keys": ended})))
 }
 
 async fn read_key(_: KnownUser) -> Failure {
@@ -59,18 +62,33 @@ async fn set_cluster_key(
     creation: Creation,
     body: Body,
 ) -> Result<Response, Failure> {
-    let key = new_key(&http, &body, "PYQL_CLUSTER_TOKEN_KEY")?;
+    replace_cluster_key(&http, &user, creation, &body).await?;
+    Ok(ok(
+        &json!({"message": "PYQL_CLUSTER_TOKEN_KEY updated successfully"}),
+    ))
+}
+
+/// Returns the API keys that the rotation has ended, which the audit log lists too.
+async fn replace_cluster_key(
+    http: &Http,
+    admin: &Arc<User>,
+    creation: Creation,
+    body: &Body,
+) -> Result<Vec<Json>, Failure> {
+    let key = new_key(http, body, "PYQL_CLUSTER_TOKEN_KEY")?;
+    let ending = api_keys::managed(http, admin, ApiKey::is_signed);
     if let Creation::Due(request) = creation {
         let rotated = http
-            .admin(&user)?
+            .admin(admin)?
             .for_request(request)
             .rotate_key(key)
             .await;
         rotated.map_err(|error| Failure::request(&error))?;
     }
-    Ok(ok(
-        &json!({"message": "PYQL_CLUSTER_TOKEN_KEY updated successfully"}),
-    ))
+    for key in &ending {
+        audit::note(|| format!("ended_api_key={} ", key["id"]));
+    }
+    Ok(ending)
 }
 
 async fn set_local_key(http: Http, _: AdminWithoutQuorum, body: Body) -> Result<Response, Failure> {
@@ -109,7 +127,7 @@ fn new_key(http: &Http, body: &Body, member: &str) -> Result<[u8; 32], Failure> 
     Ok(keyed_hash(&random, &[key.as_bytes()]))
 }
 
-async fn status(http: Http, _: Admin) -> Response {
+async fn status(http: Http, Admin(user): Admin) -> Response {
     let catalog = http.services.catalog();
     let states = http
         .services
@@ -137,7 +155,11 @@ async fn status(http: Http, _: Admin) -> Response {
         }
     }
     agents.extend(join_all(checks).await);
-    ok(&json!({"rotations": catalog.key_rotation.completed, "agents": agents}))
+    ok(&json!({
+        "rotations": catalog.key_rotation.completed,
+        "agents": agents,
+        "ending_api_keys": api_keys::managed(&http, &user, ApiKey::is_signed),
+    }))
 }
 
 async fn check(http: &Http, cluster: &Cluster, agent: &Agent) -> Json {

@@ -6,10 +6,10 @@ use axum::extract::{FromRequestParts, Path};
 use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
-use pyql_auth::account;
 use pyql_auth::header::Credentials;
 use pyql_auth::ticket::Ticket;
 use pyql_auth::token::{self, Purpose, TokenError};
+use pyql_auth::{account, api_key};
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::api_key::ApiKey;
 use pyql_catalog::schema::Table;
@@ -345,31 +345,59 @@ pub(super) async fn check_password(
     audit::end_login(&http.node.logins, parts, Some(name), checked).await
 }
 
+/// Returns the user that a token or an API key names, without verifying it.
+pub(super) fn claimed_bearer<'a>(catalog: &'a Catalog, text: &str) -> Option<&'a Arc<User>> {
+    let id = match api_key::claimed_id(text) {
+        Some(id) => catalog.api_keys.get(&id)?.user,
+        None => token::claimed_id(text)?,
+    };
+    catalog.principal(id)
+}
+
+/// Verifies a token or an API key.
 pub(super) fn check_token(
     catalog: &Catalog,
     text: &str,
     parts: &Parts,
 ) -> Result<(RestCaller, Purpose), Failure> {
+    let user = claimed_bearer(catalog, text).filter(|user| may_log_in(user));
+    if let Some(id) = api_key::claimed_id(text) {
+        let key = catalog.api_keys.get(&id);
+        let key = key.filter(|key| api_key::matches(key, text));
+        return Ok((key_holder(user, key, parts)?, Purpose::ApiKey(id)));
+    }
     let refused = |error: TokenError| Failure::error(StatusCode::UNAUTHORIZED, error.to_string());
-    let user = token::claimed_id(text).and_then(|id| catalog.principal(id));
-    let key = user.and_then(|user| token_key(catalog, user));
-    let (Some(user), Some(key)) = (user.cloned(), key) else {
+    let signing_key = user.and_then(|user| token_key(catalog, user));
+    let (Some(user), Some(signing_key)) = (user, signing_key) else {
         return Err(refused(TokenError::Invalid));
     };
-    let checked = token::check(&key, text, now()).map_err(refused)?;
-    let mut caller = RestCaller::new(checked.id, user, parts);
-    if let Purpose::ApiKey(id) = checked.purpose {
-        let listed = catalog.api_keys.get(&id);
-        let is_valid = |key: &&Arc<ApiKey>| {
-            key.user == caller.user.id && !key.has_expired((now() * 1e6) as i64)
-        };
-        let Some(key) = listed.filter(is_valid) else {
-            let text = "the API key is revoked or expired";
-            return Err(Failure::error(StatusCode::UNAUTHORIZED, text));
-        };
-        caller.key = Some(key.clone());
-    }
+    let checked = token::check(&signing_key, text, now()).map_err(refused)?;
+    let caller = match checked.purpose {
+        Purpose::ApiKey(id) => {
+            let key = catalog.api_keys.get(&id);
+            let key = key.filter(|key| key.is_signed() && key.user == user.id);
+            key_holder(Some(user), key, parts)?
+        }
+        Purpose::Use | Purpose::Join => RestCaller::new(checked.id, user.clone(), parts),
+    };
     Ok((caller, checked.purpose))
+}
+
+/// Returns the caller with a verified API key. Fails if there is none, or no user who may log in.
+fn key_holder(
+    user: Option<&Arc<User>>,
+    key: Option<&Arc<ApiKey>>,
+    parts: &Parts,
+) -> Result<RestCaller, Failure> {
+    let key = key.filter(|key| !key.has_expired((now() * 1e6) as i64));
+    let (Some(user), Some(key)) = (user, key) else {
+        let text = "the API key is wrong, revoked or expired, or its user may not log in";
+        return Err(Failure::error(StatusCode::UNAUTHORIZED, text));
+    };
+    Ok(RestCaller {
+        key: Some(key.clone()),
+        ..RestCaller::new(user.id, user.clone(), parts)
+    })
 }
 
 /// Returns the ticket with which the console names its session.

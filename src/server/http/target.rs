@@ -10,7 +10,6 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 use pyql_auth::header::Credentials;
-use pyql_auth::token;
 use pyql_backup::message::{JobRequest, Restore};
 use pyql_catalog::placement::Tombstone;
 use pyql_catalog::{Catalog, User};
@@ -22,7 +21,7 @@ use super::backups;
 use super::console::{QUERY, REQUEST_BYTES_MAX};
 use super::credentials::credentials;
 use super::job_nodes::job_of;
-use super::request::ticket;
+use super::request::{claimed_bearer, ticket};
 
 /// The member of a query of the console that names its data cluster.
 #[derive(Deserialize)]
@@ -139,7 +138,7 @@ pub(super) fn looks_like_write(body: &[u8]) -> bool {
 fn claimed_user<'a>(catalog: &'a Catalog, parts: &Parts) -> Option<&'a Arc<User>> {
     match credentials(&parts.headers).ok()? {
         Credentials::Password { user, .. } => catalog.user_named(&user),
-        Credentials::Token(text) => catalog.principal(token::claimed_id(&text)?),
+        Credentials::Token(text) => claimed_bearer(catalog, &text),
     }
 }
 

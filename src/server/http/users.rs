@@ -243,10 +243,7 @@ async fn local_token(http: Http, _: AdminWithoutQuorum) -> Result<Response, Fail
     )
 }
 
-pub(super) fn signing_key(
-    http: &Http,
-    caller: &RestCaller,
-) -> Result<[u8; token::KEY_BYTES], Failure> {
+fn signing_key(http: &Http, caller: &RestCaller) -> Result<[u8; token::KEY_BYTES], Failure> {
     let catalog = http.services.catalog();
     let key = token_key(&catalog, &caller.user);
     key.ok_or_else(|| {
@@ -258,11 +255,7 @@ pub(super) fn signing_key(
 }
 
 fn signed(name: &str, token: Option<String>) -> Result<Response, Failure> {
-    let token = token.ok_or_else(unsigned)?;
-    Ok(ok(&json!({ name: token })))
-}
-
-pub(super) fn unsigned() -> Failure {
     let text = "the token could not be signed";
-    Failure::message(StatusCode::INTERNAL_SERVER_ERROR, text)
+    let token = token.ok_or_else(|| Failure::message(StatusCode::INTERNAL_SERVER_ERROR, text))?;
+    Ok(ok(&json!({ name: token })))
 }

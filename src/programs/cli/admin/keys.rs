@@ -1,5 +1,6 @@
 //! The command `pyql keys`.
 
+use std::io::Write;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -15,8 +16,9 @@ const STATUS: &str = "/pyql/keys";
 const SWITCH_MAX: Duration = Duration::from_secs(15);
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
-const EFFECT: &str =
-    "invalidates all REST tokens, API keys, join tokens, agent tokens and console sessions";
+const EFFECT: &str = "invalidates all REST tokens, join tokens, agent tokens and console sessions";
+
+const NEEDS: &str = "A rotation needs an admin and a quorum. It is safe to repeat.";
 
 const ROTATED: &str = "\
 Rotated the cluster key. Earlier tokens and console sessions are invalid.
@@ -27,10 +29,11 @@ A removed node's disk still holds its rows and all password hashes: change weak 
 pub(crate) enum Action {
     /// Replaces the cluster key, and the key and token of every agent
     ///
-    /// Remove the node first. SQL connections, passwords and replication keep working. REST tokens,
-    /// API keys, join tokens, agent tokens and console sessions become invalid, because the old disk
-    /// could reveal or forge them. A node or agent that is down switches when it returns. The exit
-    /// code is 1 if an agent has not switched yet.
+    /// Remove the node first. SQL connections, passwords, API keys and replication keep working. REST
+    /// tokens, join tokens, agent tokens and console sessions become invalid, because the old disk
+    /// could reveal or forge them. So do API keys of version 0.6.0, which are listed first. A node or
+    /// agent that is down switches when it returns. The exit code is 1 if an agent has not switched
+    /// yet.
     #[command(after_help = examples(&["nodes remove 3", "keys rotate"]))]
     Rotate(Confirmation),
     /// Shows which agents have the current key. The exit code is 1 unless all do
@@ -43,9 +46,11 @@ impl Action {
         let (status, heading) = match self {
             Action::Status => (client.get(STATUS).await?, ""),
             Action::Rotate(confirmation) => {
+                let listed = client.get("/auth/api-keys").await;
+                warn_of_ending_keys(&listed.map_err(|error| error.hint(NEEDS))?);
                 confirmation.ask(EFFECT)?;
                 let rotated = client.post("/pyql/keys/rotate", json!({})).await;
-                rotated.map_err(|error| error.hint("A rotation needs an admin, a quorum, and pyql 0.5 on all nodes. It is safe to repeat."))?;
+                rotated.map_err(|error| error.hint(NEEDS))?;
                 let status = wait_for_agents(client).await;
                 let hint = "The cluster key was rotated. Check the agents with `pyql keys status`.";
                 (status.map_err(|error| error.hint(hint))?, ROTATED)
@@ -72,6 +77,20 @@ impl Action {
         let hint =
             "An agent switches as soon as the nodes reach it. Check with `pyql keys status`.";
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
+    }
+}
+
+/// Shows those of the listed API keys that a rotation ends. Standard output is left to the result.
+fn warn_of_ending_keys(listed: &Json) {
+    let keys = listed["keys"].as_array().into_iter().flatten();
+    let ending = keys.filter(|key| key["survives_rotation"] != true);
+    let ending: Vec<_> = ending.cloned().collect();
+    if !ending.is_empty() {
+        let _ = writeln!(
+            std::io::stderr(),
+            "The rotation ends these API keys of version 0.6.0. New keys survive it.\n{}",
+            table(&["id", "name", "user", "database"], &ending)
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! The audit log of SQL statements, and `log_statement`.
 
 use pyql_auth::audit::AuditEntry;
-use pyql_auth::token;
+use pyql_auth::{api_key, token};
 use pyql_base::error::Error;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::visit::is_volatile;
@@ -85,8 +85,11 @@ fn shown_arguments(
         let value = evaluate(argument, parameters, &context).ok()?;
         let mut printed = String::new();
         text::output(&value, &parameter.ty, env.io_for(&[]), &mut printed);
-        // A token or a URL with a password may be in the wrong place.
-        if !value.is_null() && !printed.contains('@') && token::claimed_id(&printed).is_none() {
+        // A token, an API key or a URL with a password may be in the wrong place.
+        let may_be_secret = printed.contains('@')
+            || token::claimed_id(&printed).is_some()
+            || api_key::claimed_id(&printed).is_some();
+        if !value.is_null() && !may_be_secret {
             shown.push(format!("{}={printed}", parameter.name));
         }
     }
