@@ -512,10 +512,12 @@ pub(crate) fn deviations(name: &str) -> Option<(u16, &'static str)> {
         "select unknown column" | "select unknown where column" | "key GET word" => {
             (400, "message")
         }
-        "select bad JSON" | "select empty body" | "insert bad JSON" | "update bad JSON" => {
-            (400, "error")
-        }
-        "insert bad JSON on the table route" => (400, "message"),
+        "select bad JSON"
+        | "select empty body"
+        | "insert bad JSON"
+        | "insert bad JSON on the table route"
+        | "update bad JSON"
+        | "key POST bad JSON" => (400, "error"),
         "select no content type" => (200, "data"),
         "insert no content type" | "update int to null" => (200, "consistency"),
         "insert README keys (afterHours)"

@@ -86,7 +86,7 @@ async fn post_word(
 ) -> Result<Response, Failure> {
     match word.as_str() {
         "select" => {
-            let body = body.json_or_error()?;
+            let body = body.json()?;
             read(&served, &database, &table, RowSelection::Some(&body)).await
         }
         "create" => tables::create(&served, &database, &body).await,
@@ -149,7 +149,7 @@ async fn write(
     body: &Body,
 ) -> Result<Response, Failure> {
     let (_, table) = served.table(database, table).await?;
-    let input = body.json_or_error()?;
+    let input = body.json()?;
     let written = served.write(change, &table, &input).await?;
     Ok(ok(&json!({ "message": written })))
 }

@@ -82,7 +82,7 @@ pub(super) async fn create(
 ) -> Result<Response, Failure> {
     served.check_name(database)?;
     served.refuse_replica()?;
-    let body = body.json_or_error()?;
+    let body = body.json()?;
     let created = async {
         let (table, sql) = pyql_json::create_table(&body)?;
         let schema = served.schema().await?;

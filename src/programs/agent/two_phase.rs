@@ -65,7 +65,7 @@ async fn store_or_end(
                 input: write.clone(),
                 time: time.as_f64().unwrap_or(0.0),
                 since: Instant::now(),
-                bytes: body.0.len(),
+                bytes: body.len(),
             };
             served.transactions.store(transaction, waiting)?;
             Ok(ok(&json!({"txn": transaction.to_string()})))

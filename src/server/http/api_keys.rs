@@ -81,8 +81,7 @@ impl WantedKey {
     fn parse(body: &Body) -> Result<WantedKey, Failure> {
         let wrong =
             |text: String| Failure::request(&Error::new(SqlState::INVALID_PARAMETER_VALUE, text));
-        let wanted: WantedKey =
-            serde_json::from_slice(&body.0).map_err(|error| wrong(error.to_string()))?;
+        let wanted: WantedKey = body.parse()?;
         let name = &wanted.name;
         if !(1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) || name.contains(char::is_control) {
             return Err(wrong(format!(

@@ -42,12 +42,11 @@ pub(super) fn routes() -> Router {
 }
 
 async fn begin(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
-    if body.0.len() > REQUEST_BYTES_MAX {
+    if body.len() > REQUEST_BYTES_MAX {
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }
-    let request: JobRequest = serde_json::from_slice(&body.0)
-        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let request: JobRequest = body.parse()?;
     let job = http.node.backups.begin(
         &http.services,
         &caller.user,
@@ -100,9 +99,7 @@ async fn check(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody) 
 
 /// Like [`finish`], with the owner's [`Approval`].
 async fn confirm(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
-    let approval = serde_json::from_slice(&body.0)
-        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    begin_step(&http, &caller, id, JobCall::Finish(approval)).await
+    begin_step(&http, &caller, id, JobCall::Finish(body.parse()?)).await
 }
 
 /// Passes a call to a restore, unless that still works on an earlier one.

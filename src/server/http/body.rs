@@ -1,16 +1,20 @@
 //! The body of a request as JSON, and the settings with which its values are
 //! read.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
+use encoding_rs::UTF_8;
 use http_body_util::BodyExt;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::offload_if_large;
 use pyql_json::Json;
 use pyql_types::settings::{Io, Settings};
+use serde::de::DeserializeOwned;
 
 use super::admission::{Admission, BodyMemory};
 use super::error::Failure;
@@ -26,55 +30,98 @@ const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
 /// The seconds from 1970-01-01 to 2000-01-01, which is the epoch of timestamps.
 const UNIX_TO_2000_SECONDS: f64 = 946_684_800.0;
 
-/// The JSON body of a request, and the key of its user's quotas. The memory for parsing it is
-/// reserved. Each route parses it itself, because the error responses differ.
+/// The JSON body of a request. The memory for parsing it is reserved.
 #[derive(Default)]
-pub struct Body(pub Vec<u8>, Arc<str>);
+pub struct Body {
+    bytes: Vec<u8>,
+    /// The key of its user's quotas.
+    user: Arc<str>,
+}
 
 /// The body of a request that is not JSON.
 pub(super) struct BinaryBody(pub(super) Vec<u8>);
 
 impl Body {
-    /// Parses the body as JSON. The error is the reason why it is invalid.
-    pub fn json(&self) -> Result<Json, String> {
-        if self.0.trim_ascii().is_empty() {
-            return Err("empty body".to_owned());
-        }
-        let parsed = offload_if_large(&self.1, self.0.len(), || Json::parse(&self.0));
-        let parsed = parsed.map_err(|error| error.to_string())?;
-        let parsed = parsed.map_err(|error| error.to_string())?;
-        audit::note_body(&parsed);
-        Ok(parsed)
+    /// The length in bytes.
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Whether the request has no body.
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// Parses the body. Fails with status 400, the cause and its position if it is no `T` in JSON.
+    pub(super) fn parse<T: DeserializeOwned + Send>(&self) -> Result<T, Failure> {
+        let parsed = offload_if_large(&self.user, self.len(), || parse(&self.bytes));
+        let parsed = parsed.map_err(|error| Failure::request(&error))?;
+        parsed.map_err(|cause| {
+            let text = format!("expected json input for request: {cause}");
+            Failure::error(StatusCode::BAD_REQUEST, text)
+        })
+    }
+
+    /// Parses a body of any shape, and notes in the audit log what is no secret in it.
+    pub fn json(&self) -> Result<Json, Failure> {
+        let json = self.parse()?;
+        audit::note_body(&json);
+        Ok(json)
     }
 
     /// Parses a body that may have only these members.
     pub fn json_of(&self, members: &[&str]) -> Result<Json, Failure> {
-        let json = self.json_or_error()?;
+        let json = self.json()?;
         let checked = json.check_members(members);
         checked.map_err(|error| Failure::request(&error))?;
         Ok(json)
     }
 
-    /// Parses the body. Fails with status 400 if it is not JSON.
-    pub fn json_or_error(&self) -> Result<Json, Failure> {
-        self.json().map_err(|error| {
-            let text = format!("expected json input for request: {error}");
-            Failure::error(StatusCode::BAD_REQUEST, text)
-        })
-    }
-
     /// Returns the body as text, to be included in a response.
-    pub fn echo(&self) -> String {
-        String::from_utf8_lossy(&self.0).into_owned()
+    pub fn echo(&self) -> Cow<'_, str> {
+        text_of(&self.bytes).unwrap_or_default()
     }
+}
+
+/// Parses the bytes of a body. The error has the cause and its position.
+pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let text = text_of(bytes)?;
+    if text.trim_ascii().is_empty() {
+        return Err("empty body".to_owned());
+    }
+    serde_json::from_str(&text).map_err(|error| error.to_string())
+}
+
+/// Decodes a body, which is UTF-8 unless it begins with the byte order mark of UTF-16.
+pub(super) fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if !is_malformed {
+        return Ok(text);
+    }
+    let valid = text.split(char::REPLACEMENT_CHARACTER).next();
+    let lines = valid.unwrap_or_default().split('\n');
+    let (line, start) = lines.enumerate().last().unwrap_or_default();
+    Err(format!(
+        "invalid {} at line {} column {}",
+        encoding.name(),
+        line + 1,
+        start.len() + 1
+    ))
 }
 
 impl<S: Send + Sync> FromRequest<S> for Body {
     type Rejection = Failure;
 
     async fn from_request(request: Request, _: &S) -> Result<Body, Failure> {
+        let (parts, body) = request.into_parts();
+        let admission = admission_of(&parts)?;
         let mut size = JsonSize::default();
-        receive(request, |part| size.add(part)).await
+        let body = receive(admission, body, |part| size.add(part)).await?;
+        // The estimate holds only for UTF-8.
+        if let Ok(Cow::Owned(converted)) = text_of(&body.bytes) {
+            reserve_for_json(admission, &converted)?;
+        }
+        Ok(body)
     }
 }
 
@@ -82,18 +129,23 @@ impl<S: Send + Sync> FromRequest<S> for BinaryBody {
     type Rejection = Failure;
 
     async fn from_request(request: Request, _: &S) -> Result<BinaryBody, Failure> {
-        Ok(BinaryBody(receive(request, |_| 0).await?.0))
+        let (parts, body) = request.into_parts();
+        let body = receive(admission_of(&parts)?, body, |_| 0).await?;
+        Ok(BinaryBody(body.bytes))
     }
+}
+
+fn admission_of(parts: &Parts) -> Result<&Arc<Admission>, Failure> {
+    Admission::of(&parts.extensions).map_err(|error| Failure::request(&error))
 }
 
 /// Receives a body within the limits of its sender. `parsed_size` gets each part, and returns the
 /// memory for parsing all parts so far.
 async fn receive(
-    request: Request,
+    admission: &Arc<Admission>,
+    mut body: axum::body::Body,
     mut parsed_size: impl FnMut(&[u8]) -> usize,
 ) -> Result<Body, Failure> {
-    let (parts, mut body) = request.into_parts();
-    let admission = Admission::of(&parts.extensions).map_err(|error| Failure::request(&error))?;
     let user = admission.user_key();
     let length_max = user
         .as_ref()
@@ -135,10 +187,11 @@ async fn receive(
         .await
         .map_err(late)??;
     admission.keep(memory);
-    Ok(Body(bytes, user.unwrap_or_default()))
+    let user = user.unwrap_or_default();
+    Ok(Body { bytes, user })
 }
 
-/// Reserves the memory for parsing JSON that a body has inside a string.
+/// Reserves the memory for parsing JSON that a body has inside a string, or in another encoding.
 pub(super) fn reserve_for_json(admission: &Admission, text: &str) -> Result<(), Failure> {
     let mut memory = admission.body_memory();
     reserve(

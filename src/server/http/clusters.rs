@@ -103,7 +103,7 @@ pub(super) async fn create_table(
     let NamedCluster::Data(cluster) = caller.home(http, name)? else {
         return Err(views::read_only("tables"));
     };
-    let body = body.json_or_error()?;
+    let body = body.json()?;
     let (table, sql) = pyql_json::create_table(&body).map_err(|error| Failure::request(&error))?;
     // An earlier attempt of this request may have created it.
     let is_resent = caller.attempt.is_some_and(|attempt| attempt.lost.is_some());

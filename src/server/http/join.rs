@@ -527,11 +527,8 @@ async fn join_node(http: &Http, caller: &RestCaller, body: &Body) -> Result<Resp
     if !account::is_admin(&caller.user) {
         return Err(Failure::unauthorized());
     }
-    let record: NodeRecord = serde_json::from_slice(&body.0).map_err(|error| {
-        let text = format!("expected the description of a node: {error}");
-        Failure::error(StatusCode::BAD_REQUEST, text)
-    })?;
-    let sent = body.json_or_error()?;
+    let record: NodeRecord = body.parse()?;
+    let sent = body.json()?;
     // During an upgrade, a node of another version may tell more than this one knows.
     if record.version == Version::current() {
         check_all_read(&sent, &json!(record)).map_err(|error| Failure::request(&error))?;

@@ -100,19 +100,17 @@ async fn set_local_key(http: Http, _: AdminWithoutQuorum, body: Body) -> Result<
 }
 
 /// Derives a key from random bytes and the body's key, if there is a body. A key that is sent twice
-/// therefore revives no old token, and a shell's history reveals no key. No error quotes the body.
+/// therefore revives no old token, and a shell's history reveals no key. No error quotes the key.
 fn new_key(http: &Http, body: &Body, member: &str) -> Result<[u8; 32], Failure> {
     let mut random = [0; 32];
     http.services.runtime().random_bytes(&mut random);
-    if body.0.is_empty() {
+    if body.is_empty() {
         return Ok(random);
     }
     let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
-    let json = body
-        .json()
-        .ok()
-        .filter(|json| json.check_members(&[member]).is_ok());
-    let Some(key) = json.as_ref().and_then(|json| json.get(member)?.as_text()) else {
+    let json = body.json()?;
+    let key = json.get(member).and_then(pyql_json::Json::as_text);
+    let (Some(key), Ok(())) = (key, json.check_members(&[member])) else {
         return Err(wrong(format!(
             "invalid location or key: send an object with only the text {member}, or no body for a random key"
         )));

@@ -15,7 +15,6 @@ use pyql_catalog::{Cluster, User};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::NodeId;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Http;
@@ -109,7 +108,7 @@ async fn change(
     if !cluster.is_administered_by(&caller.user) {
         return Err(Failure::unauthorized());
     }
-    begun(admin.set_placement(&cluster, &parsed(&body)?).await)
+    begun(admin.set_placement(&cluster, &body.parse()?).await)
 }
 
 async fn move_leader(
@@ -119,7 +118,7 @@ async fn move_leader(
     body: Body,
 ) -> RouteResult {
     let cluster = visible(&http, &user, &name)?;
-    let LeaderMove { node } = parsed(&body)?;
+    let LeaderMove { node } = body.parse()?;
     begun(http.admin(&user)?.move_leader(&cluster, node).await)
 }
 
@@ -130,7 +129,7 @@ async fn move_replica(
     body: Body,
 ) -> RouteResult {
     let cluster = visible(&http, &user, &name)?;
-    let ReplicaMove { from_node, to_node } = parsed(&body)?;
+    let ReplicaMove { from_node, to_node } = body.parse()?;
     begun(
         http.admin(&user)?
             .move_replica(&cluster, from_node, to_node)
@@ -145,7 +144,7 @@ async fn recover(
     body: Body,
 ) -> RouteResult {
     let cluster = visible(&http, &user, &name)?;
-    let Recover { dry_run } = parsed(&body)?;
+    let Recover { dry_run } = body.parse()?;
     let admin = http.admin(&user)?;
     let recovery = http.services.recover_cluster(&admin, &cluster, dry_run);
     let recovery = recovery.await.map_err(|error| Failure::request(&error))?;
@@ -157,7 +156,7 @@ async fn show_default(http: Http, _: RestCaller) -> Response {
 }
 
 async fn set_default(http: Http, Admin(user): Admin, body: Body) -> RouteResult {
-    let DefaultPlacement { voters, existing } = parsed(&body)?;
+    let DefaultPlacement { voters, existing } = body.parse()?;
     let admin = http.admin(&user)?;
     begun(admin.set_default_voters(voters, existing).await)
 }
@@ -167,7 +166,7 @@ async fn balancer(http: Http, _: RestCaller) -> Response {
 }
 
 async fn pause(http: Http, Admin(user): Admin, body: Body) -> RouteResult {
-    let Balancer { paused } = parsed(&body)?;
+    let Balancer { paused } = body.parse()?;
     let changed = http
         .admin(&user)?
         .change(CatalogCommand::PauseBalancer(paused))
@@ -188,11 +187,6 @@ fn visible(http: &Http, user: &User, name: &str) -> Result<Arc<Cluster>, Failure
             format!("several users have a cluster {name}; use owner%2F{name}"),
         )),
     }
-}
-
-fn parsed<T: DeserializeOwned>(body: &Body) -> Result<T, Failure> {
-    serde_json::from_slice(&body.0)
-        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
 fn begun(result: Result<Option<String>, Error>) -> RouteResult {

@@ -6,11 +6,9 @@
 
 use axum::Router;
 use axum::extract::{Path, Query};
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use pyql_base::error::{Error, Result};
-use pyql_catalog::ClusterState;
 use pyql_json::{Json, RowSelection, WriteKind};
 use pyql_session::Reply;
 use serde_json::json;
@@ -130,7 +128,7 @@ async fn post_table(
         expect_none(&parameters)?;
         return clusters::create_table(&http, &caller, &cluster, &body).await;
     }
-    let insert = (WriteKind::Insert, Route::Table, options_of(parameters)?);
+    let insert = (WriteKind::Insert, options_of(parameters)?);
     write(&http, &caller, &cluster, &table, insert, &body).await
 }
 
@@ -141,7 +139,7 @@ async fn put_table(
     Query(parameters): Parameters,
     body: Body,
 ) -> Result<Response, Failure> {
-    let insert = (WriteKind::Insert, Route::Table, options_of(parameters)?);
+    let insert = (WriteKind::Insert, options_of(parameters)?);
     write(&http, &caller, &cluster, &table, insert, &body).await
 }
 
@@ -155,7 +153,7 @@ async fn patch_word(
     body: Body,
 ) -> Result<Response, Failure> {
     let options = options_of(parameters)?.unwrap_or(Json::Object(Vec::new()));
-    let change = (WriteKind::UpdateKey(&key), Route::Word, Some(options));
+    let change = (WriteKind::UpdateKey(&key), Some(options));
     write(&http, &caller, &cluster, &table, change, &body).await
 }
 
@@ -186,9 +184,7 @@ async fn post_word(
     let change = match word.as_str() {
         "select" => {
             expect_none(&parameters)?;
-            let wanted = body.json().map_err(|_| {
-                Failure::error(StatusCode::BAD_REQUEST, "error in cluster table select")
-            })?;
+            let wanted = body.json()?;
             return read(
                 &http,
                 &caller,
@@ -201,7 +197,7 @@ async fn post_word(
         "sync" | "recovery" => return Err(system::automatic(&caller)),
         word => WriteKind::named(word).unwrap_or(WriteKind::UpdateKey(word)),
     };
-    let change = (change, Route::Word, options_of(parameters)?);
+    let change = (change, options_of(parameters)?);
     write(&http, &caller, &cluster, &table, change, &body).await
 }
 
@@ -211,22 +207,9 @@ async fn delete_word(
     Path((cluster, table, word)): NamesAndWord,
     Query(parameters): Parameters,
 ) -> Result<Response, Failure> {
-    let change = (
-        WriteKind::DeleteKey(&word),
-        Route::Word,
-        options_of(parameters)?,
-    );
+    let change = (WriteKind::DeleteKey(&word), options_of(parameters)?);
     let body = Body::default();
     write(&http, &caller, &cluster, &table, change, &body).await
-}
-
-/// How a write was addressed. The responses to an invalid body differ.
-#[derive(Clone, Copy, PartialEq)]
-enum Route {
-    /// An insert through the path of the table.
-    Table,
-    /// A path that ends with the kind of the write or the key of a row.
-    Word,
 }
 
 async fn read(
@@ -269,7 +252,7 @@ async fn write(
     caller: &RestCaller,
     name: &str,
     table: &str,
-    (change, route, options): (WriteKind<'_>, Route, Option<Json>),
+    (change, options): (WriteKind<'_>, Option<Json>),
     body: &Body,
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
@@ -285,9 +268,7 @@ async fn write(
     let definition = find_relation(&cluster, name, table)?;
     let input = match change {
         WriteKind::DeleteKey(_) => Json::Null,
-        _ => body
-            .json()
-            .map_err(|error| bad_input(change, route, &cluster, table, &error))?,
+        _ => body.json()?,
     };
     if let Some(options) = options {
         let counted = async {
@@ -326,25 +307,6 @@ fn config(http: &Http, caller: &RestCaller, name: &str, table: &str) -> Result<R
         }
     };
     Ok(ok(&json!({ table: description })))
-}
-
-/// Returns the route's error for a body that is not valid JSON.
-fn bad_input(
-    change: WriteKind<'_>,
-    route: Route,
-    cluster: &ClusterState,
-    table: &str,
-    why: &str,
-) -> Failure {
-    let status = StatusCode::BAD_REQUEST;
-    match (change, route) {
-        (_, Route::Table) => Failure::message(
-            status,
-            format!("missing input for {} {table} insert", cluster.id),
-        ),
-        (WriteKind::UpdateKey(_), _) => Failure::error(status, "expected json input for request"),
-        _ => Failure::error(status, format!("expected json input for request: {why}")),
-    }
 }
 
 /// Sends the result of a select, and then ends its session.

@@ -2,7 +2,6 @@
 
 use axum::Router;
 use axum::extract::Path;
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use pyql_catalog::consent::Consent;
@@ -124,8 +123,7 @@ async fn take_step(
     body: Body,
 ) -> Result<Response, Failure> {
     data_cluster(&http, &caller, &name)?;
-    let step = serde_json::from_slice(&body.0)
-        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let step = body.parse()?;
     let order = match step {
         Step::Verify {} => Order::Verify,
         Step::CatchUp {} => Order::CatchUp,

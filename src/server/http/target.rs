@@ -18,6 +18,7 @@ use serde::Deserialize;
 use uuid::Uuid;
 
 use super::backups;
+use super::body::parse;
 use super::console::{QUERY, REQUEST_BYTES_MAX};
 use super::credentials::credentials;
 use super::job_nodes::job_of;
@@ -36,7 +37,7 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
     if path == QUERY {
         let user = catalog.users.get(&ticket(&parts.headers)?.claimed_id()?)?;
         let body = body.filter(|body| body.len() <= REQUEST_BYTES_MAX)?;
-        let query: ConsoleQuery = serde_json::from_slice(body).ok()?;
+        let query: ConsoleQuery = parse(body).ok()?;
         return named(catalog, &query.database, user);
     }
     if let Some(request) = job_request(parts, body) {
@@ -106,7 +107,7 @@ fn job_request(parts: &Parts, body: Option<&[u8]>) -> Option<JobRequest> {
         return None;
     }
     job_of(parts.uri.path())?;
-    serde_json::from_slice(body.filter(|body| body.len() <= backups::REQUEST_BYTES_MAX)?).ok()
+    parse(body.filter(|body| body.len() <= backups::REQUEST_BYTES_MAX)?).ok()
 }
 
 /// Whether a route may only read the rows or the schema of a data cluster.

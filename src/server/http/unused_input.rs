@@ -6,6 +6,7 @@ use axum::body::HttpBody;
 use axum::extract::{FromRequest, MatchedPath, Request};
 use axum::http::{Method, StatusCode};
 
+use super::body::text_of;
 use super::error::Failure;
 
 /// The maximum length of a body without content, and the timeout for receiving it.
@@ -30,8 +31,10 @@ impl<S: Send + Sync> FromRequest<S> for NoBody {
 
 async fn expect_nothing(body: axum::body::Body) -> Result<(), Failure> {
     let read = tokio::time::timeout(BODY_LIMIT, axum::body::to_bytes(body, NOTHING_BYTES_MAX));
-    if let Ok(Ok(bytes)) = read.await {
-        let visible = bytes.into_iter().filter(|byte| !byte.is_ascii_whitespace());
+    if let Ok(Ok(bytes)) = read.await
+        && let Ok(text) = text_of(&bytes)
+    {
+        let visible = text.bytes().filter(|byte| !byte.is_ascii_whitespace());
         if matches!(&visible.collect::<Vec<_>>()[..], b"" | b"null" | b"{}") {
             return Ok(());
         }

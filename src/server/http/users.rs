@@ -61,7 +61,7 @@ async fn register(
             )));
         }
     };
-    let body = body.json_or_error()?;
+    let body = body.json()?;
     let Json::Object(members) = &body else {
         return Err(wrong("expected an object".to_owned()));
     };
@@ -204,10 +204,7 @@ async fn limited_join_token(
     caller: RestCaller,
     body: Body,
 ) -> Result<Response, Failure> {
-    let scope = serde_json::from_slice(&body.0);
-    let scope =
-        scope.map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    issue_join_token(http, caller, scope).await
+    issue_join_token(http, caller, body.parse()?).await
 }
 
 /// Returns a join token with the id of the user's service account.

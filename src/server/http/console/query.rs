@@ -86,12 +86,11 @@ pub(super) async fn answer(
     Extension(admission): Extension<Arc<Admission>>,
     body: Body,
 ) -> Result<Response, Failure> {
-    if body.0.len() > REQUEST_BYTES_MAX {
+    if body.len() > REQUEST_BYTES_MAX {
         let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes; use psql");
         return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
-    let mut request: QueryRequest = serde_json::from_slice(&body.0)
-        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let mut request: QueryRequest = body.parse()?;
     request.place = caller.place;
     if request.pyql.is_some() {
         reserve_for_json(&admission, &request.text)?;

@@ -33,8 +33,9 @@ struct SignIn {
 
 /// Checks a password. Returns a ticket, and sets the cookie with its signature.
 pub(super) async fn begin(http: Http, parts: Parts, body: Body) -> Result<Response, Failure> {
-    // The parser's message may quote the password.
-    let asked: SignIn = serde_json::from_slice(&body.0).map_err(|_| {
+    // Unlike a syntax error, the error for a wrong shape may quote the password.
+    body.json()?;
+    let asked: SignIn = body.parse().map_err(|_| {
         Failure::error(
             StatusCode::BAD_REQUEST,
             "expected user, password and seconds",

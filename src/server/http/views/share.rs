@@ -31,7 +31,7 @@ pub(crate) async fn write(
         return Err(read_only(table));
     }
     let input = match change {
-        WriteKind::Update | WriteKind::UpdateKey(_) => body.json_or_error()?,
+        WriteKind::Update | WriteKind::UpdateKey(_) => body.json()?,
         _ => return Err(read_only(table)),
     };
     let admin = http.admin(&caller.user)?;
