@@ -23,7 +23,7 @@ const CONCURRENT_HASHES: usize = 4;
 /// The maximum time that a request waits until its password can be hashed.
 const HASH_WAIT: Duration = Duration::from_secs(5);
 
-const AUTHENTICATION: HeaderName = HeaderName::from_static("authentication");
+pub(super) const AUTHENTICATION: HeaderName = HeaderName::from_static("authentication");
 const BEARER: &[u8] = b"Bearer ";
 
 /// Returns the credentials of a request, which are not verified yet.

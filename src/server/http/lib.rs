@@ -23,6 +23,7 @@ pub mod audit;
 mod backups;
 mod batch;
 pub mod body;
+mod challenge;
 pub mod checkup;
 mod clock;
 mod clusters;

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::admission::{Admission, HttpLimits};
+use super::challenge::Challenges;
 use super::write_timeout::Stalling;
 use super::{audit, error, problem, refused_routes, request_id, unused_input};
 
@@ -174,6 +175,7 @@ impl<A: RequestHandler> Server<A> {
         let admission = Admission::begin(&self.limits, &self.slot, request.extensions_mut());
         let answering = self.answering.clone();
         let wants_problems = problem::is_wanted(request.headers());
+        let challenges = Challenges::of(&request);
         async move {
             let mut response = if lacks_tls && !answering.is_open(request.uri().path()) {
                 error::needs_tls()
@@ -183,6 +185,7 @@ impl<A: RequestHandler> Server<A> {
             if wants_problems {
                 response = Box::pin(problem::convert(response)).await;
             }
+            challenges.add_to(&mut response);
             Ok(response)
         }
     }
