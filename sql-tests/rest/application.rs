@@ -58,7 +58,7 @@ POST table/lines/select | {"select": ["qty"], "aggregate": {"qty": ["sum", "qty"
 POST table/lines/select | {"select": ["cart"], "aggregate": {"n": ["count", "*"]}, "order": ["n"], "limit": 1, "after": null} | 400 | 0A000
 POST table/lines/delete?count=true | {"where": [["or", []]]} | 400 | 42601
 POST table/lines/delete?count=true | {"where": [["or", [{"qty": 1}, {}]]]} | 400 | 42601
-POST table/lines/delete?count=true | {"where": [["not", [["qty", "in", []]]]]} | 200 | {"count": 0}
+POST table/lines/delete?count=true | {"where": [["not", [["qty", "in", []]]]]} | 400 | every row
 POST table/lines/update | {"set": {"qty": 1.00000000000000000001}, "where": {"cart": "a"}} | 400 | 22P02
 GET table/products?after= | | 400 | needs a limit
 GET table/products?limit=1&offset=1&after= | | 400 | no offset

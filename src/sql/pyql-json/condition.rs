@@ -55,12 +55,38 @@ enum Test {
     },
 }
 
+/// What a statement does with the rows that match.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    Read,
+    Write,
+}
+
 /// Parses an object of equalities, or a list of such objects, of
 /// `[column, operator, value]` and of groups such as `["or", […]]`.
 pub fn conditions(json: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Condition>> {
+    parse(json, scope, Purpose::Read, io)
+}
+
+/// Parses the conditions of an update or a delete. Fails if there are none, or if one is true for
+/// every row because its list is empty, since the statement would change those rows by mistake.
+pub fn write_conditions(json: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Condition>> {
+    let conditions = parse(json, scope, Purpose::Write, io)?;
+    if conditions.is_empty() {
+        return Err(Error::new(
+            SqlState::SYNTAX_ERROR,
+            "where must not be empty: it would mean every row",
+        ));
+    }
+    Ok(conditions)
+}
+
+fn parse(json: &Json, scope: &Scope, purpose: Purpose, io: Io<'_>) -> Result<Vec<Condition>> {
     let mut parser = WhereParser {
         scope,
         io,
+        purpose,
+        is_negated: false,
         listed: 0,
         tests: 0,
     };
@@ -81,6 +107,9 @@ pub fn conditions(json: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Conditio
 struct WhereParser<'a> {
     scope: &'a Scope,
     io: Io<'a>,
+    purpose: Purpose,
+    /// Whether the current item is inside an odd number of groups `"not"`.
+    is_negated: bool,
     /// The number of values in lists so far.
     listed: usize,
     /// The number of conditions on columns so far.
@@ -118,6 +147,8 @@ impl WhereParser<'_> {
             Error::new(SqlState::SYNTAX_ERROR, message)
         };
         let mut parts = Vec::new();
+        let outside = self.is_negated;
+        self.is_negated ^= word == "not";
         for item in items {
             let conditions = self.item(item, depth)?;
             if conditions.is_empty() {
@@ -125,6 +156,7 @@ impl WhereParser<'_> {
             }
             parts.push(Condition(Node::All(conditions)));
         }
+        self.is_negated = outside;
         Ok(Condition(match word {
             _ if parts.is_empty() => return Err(empty()),
             "or" => Node::Any(parts),
@@ -185,11 +217,41 @@ impl WhereParser<'_> {
                 Test::Compare(operator, value, ty)
             }
         };
+        self.check_exclusion(name, &test)?;
         self.counted(Condition(Node::Column(ColumnTest {
             table,
             column,
             test,
         })))
+    }
+
+    /// Refuses a test that excludes values, and would surprise its author: with null it excludes
+    /// every row, and with an empty list none.
+    fn check_exclusion(&self, name: &str, test: &Test) -> Result<()> {
+        let (is_negative, has_null, is_empty) = match test {
+            Test::Compare(operator @ ("=" | "<>"), value, _) => {
+                (*operator == "<>", value.is_null(), false)
+            }
+            Test::In { values, negated } => {
+                let has_null = values.iter().any(|(value, _)| value.is_null());
+                (*negated, has_null, values.is_empty())
+            }
+            _ => return Ok(()),
+        };
+        let excludes = is_negative || self.is_negated;
+        let name = serde_json::Value::from(name);
+        let message = if excludes && has_null {
+            format!(
+                "no value of {name} differs from null in a comparison: for IS NOT NULL, write [\"not\", [{{{name}: null}}]]"
+            )
+        } else if excludes && is_empty && self.purpose == Purpose::Write {
+            format!(
+                "the list of excluded values of {name} must not be empty in an update or a delete: it would mean every row"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(SqlState::SYNTAX_ERROR, message))
     }
 }
 
@@ -313,10 +375,12 @@ impl ColumnTest {
                 translation.sql.push_str(&format!("{name} {operator} "));
                 translation.push_parameter(value, ty);
             }
-            // An empty list matches no row, even if negated. The original
-            // system does the same, and it is the safe choice for a delete.
-            // Unlike FALSE, NULL also matches no row inside "not".
-            Test::In { values, .. } if values.is_empty() => translation.sql.push_str("NULL"),
+            // SQL has no empty list, and in SQLite a column can hide the words TRUE and FALSE.
+            Test::In { values, negated } if values.is_empty() => {
+                translation
+                    .sql
+                    .push_str(if negated { "1 = 1" } else { "1 = 0" });
+            }
             Test::In { values, negated } => {
                 translation.sql.push_str(&name);
                 translation
@@ -350,7 +414,7 @@ impl ColumnTest {
         let value = row.get(self.column).unwrap_or(&Value::Null);
         match &self.test {
             Test::IsNull => Some(value.is_null()),
-            Test::In { values, .. } if values.is_empty() => None,
+            Test::In { values, negated } if values.is_empty() => Some(*negated),
             _ if value.is_null() => None,
             Test::Compare(operator, operand, _) => {
                 (!operand.is_null()).then(|| ordered(operator, compare(value, operand)))

@@ -31,7 +31,7 @@ use pyql_types::{Type, Value};
 
 use paging::{PAGING_MEMBERS, Paging};
 
-pub use condition::{Condition, conditions};
+pub use condition::{Condition, conditions, write_conditions};
 pub use cursor::Page;
 pub use define::{RESERVED_PREFIX, check_description, create_table};
 pub use describe::describe;
@@ -286,7 +286,7 @@ pub fn update(table: &Arc<Table>, body: &Json, io: Io<'_>) -> Result<Translation
         ));
     };
     let scope = Scope::of(table);
-    let conditions = some_conditions(condition, &scope, io)?;
+    let conditions = write_conditions(condition, &scope, io)?;
     render_update(&scope, set, conditions, io)
 }
 
@@ -310,7 +310,7 @@ pub fn delete(table: &Arc<Table>, body: &Json, io: Io<'_>) -> Result<Translation
         )
     })?;
     let scope = Scope::of(table);
-    let conditions = some_conditions(condition, &scope, io)?;
+    let conditions = write_conditions(condition, &scope, io)?;
     Ok(render_delete(&scope, conditions))
 }
 
@@ -415,19 +415,6 @@ fn render_delete(scope: &Scope, conditions: Vec<Condition>) -> Translation {
     let mut translation = Translation::of(format!("DELETE FROM {}", relation(scope.base())));
     translation.push_where(scope, conditions);
     translation
-}
-
-/// Parses the conditions of a write. Fails if there are none, since the
-/// statement would change every row by mistake.
-fn some_conditions(condition: &Json, scope: &Scope, io: Io<'_>) -> Result<Vec<Condition>> {
-    let conditions = conditions(condition, scope, io)?;
-    if conditions.is_empty() {
-        return Err(Error::new(
-            SqlState::SYNTAX_ERROR,
-            "where must not be empty: it would mean every row",
-        ));
-    }
-    Ok(conditions)
 }
 
 /// Returns the conditions for the row with this key, as a URL has it. The values of a key of

@@ -324,7 +324,6 @@ fn conditions_become_tests_with_parameters() {
             "order_num IN (1, 2, Null)",
         ),
         (r#"[["order_num","not in",[1]]]"#, "order_num NOT IN (1)"),
-        (r#"[["order_num","in",[]]]"#, "NULL"),
         (r#"[["order_num","in",1]]"#, "42601"),
         (r#"[["trans","like","*a_b*"]]"#, "trans LIKE «%a\\_b%»"),
         (r#"[["trans","like","50%"]]"#, "trans LIKE «%50\\%%»"),
@@ -352,6 +351,29 @@ fn conditions_become_tests_with_parameters() {
 }
 
 #[test]
+fn empty_lists_are_constants_and_null_cannot_be_excluded() {
+    let cases = [
+        (r#"[["order_num","in",[]]]"#, "1 = 0"),
+        (r#"[["order_num","not in",[]]]"#, "1 = 1"),
+        (r#"[["not",[["order_num","in",[]]]]]"#, "NOT (1 = 0)"),
+        (r#"[["trans","!=",null]]"#, "42601"),
+        (r#"[["trans","<>",null]]"#, "42601"),
+        (r#"[["trans","<",null]]"#, "trans < Null"),
+        (r#"[["not",[["trans","=",null]]]]"#, "42601"),
+        (r#"[["not",[["trans","!=",null]]]]"#, "42601"),
+        (r#"[["order_num","not in",[6,null]]]"#, "42601"),
+        (r#"[["not",[["or",[["order_num","in",[null]]]]]]]"#, "42601"),
+        (
+            r#"[["not",[{"trans":null}]],["trans","=",null]]"#,
+            "NOT (trans IS NULL) AND trans = Null",
+        ),
+    ];
+    for (condition, expected) in cases {
+        assert_eq!(filtered(condition), expected, "{condition}");
+    }
+}
+
+#[test]
 fn groups_of_conditions_follow_the_logic_of_sql() {
     let schema = schema();
     let scope = Scope::of(table(&schema, "departments").unwrap());
@@ -362,7 +384,8 @@ fn groups_of_conditions_follow_the_logic_of_sql() {
         (r#"["not",[{"name":"a"}]]"#, false),
         (r#"["not",[{"name":"a"},{"id":2}]]"#, true),
         (r#"["not",[["or",[{"name":"a"},{"id":2}]]]]"#, false),
-        (r#"["not",[["id","in",[2,null]]]]"#, false),
+        (r#"["not",[["name","in",[]]]]"#, true),
+        (r#"["name","not in",[]]"#, true),
     ];
     for (group, expected) in cases {
         let parsed = with_io(|io| conditions(&json(&format!("[{group}]")), &scope, io));
@@ -415,6 +438,11 @@ fn writes() {
             "DELETE FROM stocks WHERE stocks.order_num < 3",
         ),
         (remove("{}"), "42601"),
+        (remove(r#"{"where":[["price","not in",[]]]}"#), "42601"),
+        (
+            remove(r#"{"where":[["price","in",[]]]}"#),
+            "DELETE FROM stocks WHERE 1 = 0",
+        ),
         (remove(r#"{"where":[]}"#), "42601"),
         (remove(r#"{"where":{"nope":1}}"#), "42703"),
         (
@@ -501,7 +529,7 @@ fn conditions_hold_for_rows() {
         (r#"[["id","=",null]]"#, false),
         (r#"[["id","in",[6,7]]]"#, true),
         (r#"[["id","not in",[6]]]"#, true),
-        (r#"[["id","not in",[6,null]]]"#, false),
+        (r#"[["id","in",[7,null]]]"#, true),
         (r#"[["id","in",[]]]"#, false),
         (r#"[["name","like","ale"]]"#, true),
         (r#"[["name","like","S*s"]]"#, true),

@@ -136,10 +136,7 @@ pub(super) fn sharing(
         return Err(wrong("only access of clusters can be set"));
     }
     let allowed = allowed_users(catalog, access)?;
-    let conditions = with_io(|io| pyql_json::conditions(&condition, &scope, io))?;
-    if conditions.is_empty() {
-        return Err(wrong("where must not be empty: it would mean every row"));
-    }
+    let conditions = with_io(|io| pyql_json::write_conditions(&condition, &scope, io))?;
     let mut found = Vec::new();
     for cluster in catalog.clusters.values() {
         let row = cluster_row(cluster);
