@@ -16,7 +16,6 @@ use pyql_http::encode::RowEncoder;
 use pyql_http::error::{Failure, ok};
 use pyql_http::stream;
 use pyql_json::{Json, RowSelection, WriteKind};
-use serde_json::json;
 
 use super::local::Local;
 use super::served::ServedDatabase;
@@ -107,7 +106,7 @@ async fn delete_word(
 ) -> Result<Response, Failure> {
     let (_, table) = served.table(&database, &table).await?;
     let deleted = served.write(WriteKind::DeleteKey(&key), &table, &Json::Null);
-    Ok(ok(&json!({"message": deleted.await?})))
+    Ok(ok(&deleted.await?))
 }
 
 async fn read(
@@ -150,6 +149,5 @@ async fn write(
 ) -> Result<Response, Failure> {
     let (_, table) = served.table(database, table).await?;
     let input = body.json()?;
-    let written = served.write(change, &table, &input).await?;
-    Ok(ok(&json!({ "message": written })))
+    Ok(ok(&served.write(change, &table, &input).await?))
 }

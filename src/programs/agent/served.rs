@@ -229,20 +229,23 @@ impl ServedDatabase {
         *self.schema.lock().await = None;
     }
 
-    /// Executes a write. Returns the message for the client.
+    /// Executes a write. Returns the body of the response.
     pub(super) async fn write(
         &self,
         change: WriteKind<'_>,
         table: &Arc<Table>,
         input: &Json,
-    ) -> Result<&'static str, Failure> {
+    ) -> Result<serde_json::Value, Failure> {
         self.refuse_replica()?;
+        if change.inserts_nothing(input) {
+            return Ok(json!({"message": change.done(), "count": 0}));
+        }
         let written = async {
             let statement = with_io(|io| change.statement(table, input, io))?;
             self.database.execute(statement).await
         };
         let written = written.await.map_err(|error| Failure::request(&error));
-        written.map(|()| change.done())
+        written.map(|()| json!({"message": change.done()}))
     }
 
     /// Finds the table that a path names.

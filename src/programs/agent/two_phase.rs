@@ -104,7 +104,7 @@ async fn commit(
         served.write(write.change, &table, &write.input).await
     };
     let (status, content) = match written.await {
-        Ok(done) => (StatusCode::OK, json!({ "message": done })),
+        Ok(done) => (StatusCode::OK, done),
         Err(failure) => (failure.status, failure.body),
     };
     if status == StatusCode::SERVICE_UNAVAILABLE {

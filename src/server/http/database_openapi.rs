@@ -222,7 +222,7 @@ impl<'a> DescribedTable<'a> {
             operations.push(("/{key}", "get", self.operation("get", &[], None)));
         }
         if !self.insertable.is_empty() {
-            let rows = json!({"type": "array", "items": form("new"), "minItems": 1});
+            let rows = json!({"type": "array", "items": form("new")});
             let insert = self.write("insert", &["on_conflict", "conflict_columns"], Some(rows));
             operations.push(("/insert", "post", insert));
         }

@@ -292,9 +292,13 @@ async fn write(
         body,
     };
     let done = change.done();
-    write
+    let mut answer = write
         .run(|io| change.statement(definition, &input, io), done)
-        .await
+        .await?;
+    if change.inserts_nothing(&input) {
+        answer["count"] = 0.into();
+    }
+    Ok(ok(&answer))
 }
 
 /// Handles `GET …/config`.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::response::Response;
 use pyql_base::error::{Error, Result};
 use pyql_json::Translation;
 use pyql_plan::Plan;
@@ -14,7 +13,7 @@ use pyql_types::settings::Io;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
-use super::error::{Failure, ok};
+use super::error::Failure;
 use super::plans::PlanCache;
 use super::request::RestCaller;
 use super::{Http, request_id};
@@ -171,18 +170,18 @@ pub(super) struct TableWrite<'a> {
 }
 
 impl TableWrite<'_> {
-    /// Runs the statement. The response reports success for each in-sync
+    /// Runs the statement. The body that it returns reports success for each in-sync
     /// endpoint, because a write is acknowledged once all of them have applied
     /// it.
     pub(super) async fn run(
         &self,
         translate: impl FnOnce(Io<'_>) -> Result<Translation>,
         done: &str,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Json, Failure> {
         let result = run(self.http, self.caller, self.name, translate).await;
         let endpoints = endpoints(self.http);
         match result {
-            Ok(()) => Ok(ok(&acknowledged(&endpoints, done))),
+            Ok(()) => Ok(acknowledged(&endpoints, done)),
             Err(error) => {
                 let body = self.body.echo();
                 Err(Failure::write(&error, &endpoints, self.table, &body))

@@ -219,7 +219,10 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
         }
     }
     let head = format!("INSERT INTO {}", relation(table));
-    if columns.is_empty() && rows.len() == 1 {
+    if rows.is_empty() {
+        // The statement still checks the privileges, and uses up its request id.
+        return Ok(Translation::of(format!("{head} SELECT WHERE false")));
+    } else if columns.is_empty() && rows.len() == 1 {
         return Ok(Translation::of(format!("{head} DEFAULT VALUES")));
     } else if columns.is_empty() {
         columns.extend(table.visible().map(|(_, column)| column).take(1));
@@ -254,7 +257,7 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
 /// The rows of an insert, which has one row or a list.
 fn rows_of(input: &Json) -> &[Json] {
     match input {
-        Json::List(rows) if !rows.is_empty() => rows,
+        Json::List(rows) => rows,
         row => std::slice::from_ref(row),
     }
 }

@@ -7,8 +7,8 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_types::settings::Io;
 
 use crate::{
-    Json, Query, Translation, delete, delete_key, insert, query, select, select_all, select_key,
-    update, update_key,
+    Json, Query, Translation, delete, delete_key, insert, query, rows_of, select, select_all,
+    select_key, update, update_key,
 };
 
 /// The rows that a read requests.
@@ -92,6 +92,11 @@ impl WriteKind<'_> {
             WriteKind::UpdateKey(key) => update_key(table, key, input, io),
             WriteKind::DeleteKey(key) => delete_key(table, key, io),
         }
+    }
+
+    /// Whether this write inserts an empty list of rows.
+    pub fn inserts_nothing(self, input: &Json) -> bool {
+        self == WriteKind::Insert && rows_of(input).is_empty()
     }
 
     /// The message for the client after the write has succeeded.

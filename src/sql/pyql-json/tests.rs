@@ -424,7 +424,8 @@ fn writes() {
         ),
         (row(r#"{"order_num":7.5}"#), "22P02"),
         (row(r#"{"afterHours":true}"#), "42703"),
-        (row("[]"), "42601"),
+        (row("[]"), "INSERT INTO stocks SELECT WHERE false"),
+        (row("[[]]"), "42601"),
         (row("{\"trans\":\"a\\u0000\"}"), "22021"),
         (
             change(r#"{"set":{"price":null,"trans":"a"},"where":{"order_num":1}}"#),

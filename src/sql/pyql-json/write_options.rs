@@ -61,7 +61,7 @@ fn on_conflict(
         None => return Ok(" ON CONFLICT DO NOTHING".to_owned()),
     };
     let names = joined(target.iter().map(|name| quote(name)));
-    if !updates {
+    if !updates || rows_of(input).is_empty() {
         return Ok(format!(" ON CONFLICT ({names}) DO NOTHING"));
     }
     let mut assigned = assigned_columns(table, input, &target)?;
