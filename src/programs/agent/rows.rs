@@ -12,7 +12,7 @@ use axum::routing::get;
 use pyql_base::error::Error;
 use pyql_endpoint::RowStream;
 use pyql_http::body::{Body, with_io};
-use pyql_http::encode::RowEncoder;
+use pyql_http::encode::{JsonText, RowEncoder};
 use pyql_http::error::{Failure, ok};
 use pyql_http::stream;
 use pyql_json::{Json, RowSelection, WriteKind};
@@ -124,12 +124,16 @@ async fn read(
         let statement = statement?;
         let keys = statement.keys.clone();
         if let Some((types, rows)) = served.replica.select(&statement).await? {
-            let encoder = RowEncoder::new(keys.iter().map(String::as_str), types.into_iter());
+            let encoder = RowEncoder::new(
+                keys.iter().map(String::as_str),
+                types.into_iter(),
+                JsonText::Embedded,
+            );
             return stream::data(encoder, rows, async { Ok(()) }).await;
         }
         let selected = served.database.select(statement).await?;
         let types = selected.types.into_iter();
-        let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
+        let encoder = RowEncoder::new(keys.iter().map(String::as_str), types, JsonText::Embedded);
         let rows = RowStream::Flowing(selected.rows);
         let sent = async {
             let sent = selected.sending.await;

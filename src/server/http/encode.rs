@@ -2,8 +2,7 @@
 //!
 //! Numbers keep all their digits. Values that JSON cannot represent (NaN,
 //! infinities) are strings. If a text column contains a complete JSON object or
-//! array, it is returned as that value, because clients' objects are stored as
-//! text.
+//! array, the table routes return it as that value, because clients' objects are stored as text.
 
 use std::sync::Arc;
 
@@ -31,6 +30,16 @@ pub struct RowEncoder {
     names: Option<Arc<Context>>,
     /// The names of the columns as a JSON array, if rows are arrays of texts instead of objects.
     columns: Option<String>,
+    json_text: JsonText,
+}
+
+/// How a text that is a complete JSON object or array is returned.
+#[derive(Clone, Copy, PartialEq)]
+pub enum JsonText {
+    /// As that object or array, as on the table routes.
+    Embedded,
+    /// As a string, like any other text.
+    Quoted,
 }
 
 impl RowEncoder {
@@ -38,6 +47,7 @@ impl RowEncoder {
     pub fn new<'a>(
         keys: impl Iterator<Item = &'a str>,
         types: impl Iterator<Item = Type>,
+        json_text: JsonText,
     ) -> RowEncoder {
         let mut members: Vec<(&str, usize, Type)> = keys
             .zip(types)
@@ -58,6 +68,7 @@ impl RowEncoder {
             settings: Settings::default(),
             names: None,
             columns: None,
+            json_text,
         }
     }
 
@@ -72,6 +83,7 @@ impl RowEncoder {
             settings: settings.clone(),
             names: None,
             columns: Some(names.collect::<serde_json::Value>().to_string()),
+            json_text: JsonText::Quoted,
         }
     }
 
@@ -112,7 +124,7 @@ impl RowEncoder {
                 _ if is_texts && !value.is_null() => print_text(&self.printed(value, ty), out),
                 // An element of an array stays a string, or it would come back as a dimension.
                 Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text)
-                    if is_structure(text) =>
+                    if self.json_text == JsonText::Embedded && is_structure(text) =>
                 {
                     out.push_str(text.trim());
                 }
@@ -165,6 +177,7 @@ impl RowEncoder {
                 RowEncoder::new(
                     fields.clone().map(|field| field.0.as_str()),
                     fields.map(|field| field.1.clone()),
+                    self.json_text,
                 )
                 .row(values, out);
             }
@@ -346,7 +359,11 @@ mod tests {
             ("{[1]}", Type::Array(Box::new(Type::Text)), "[\"[1]\"]"),
         ];
         for (text, ty, expected) in cases {
-            let encoder = RowEncoder::new(["v"].into_iter(), [ty.clone()].into_iter());
+            let encoder = RowEncoder::new(
+                ["v"].into_iter(),
+                [ty.clone()].into_iter(),
+                JsonText::Embedded,
+            );
             let mut out = String::new();
             encoder.row(&[input(text, &ty)], &mut out);
             assert_eq!(out, format!("{{\"v\":{expected}}}"), "{text} as {ty}");
@@ -365,6 +382,7 @@ mod tests {
         let encoder = RowEncoder::new(
             ["b", "a\"", "B"].into_iter(),
             [Type::Bool, Type::Bool, Type::Bool].into_iter(),
+            JsonText::Quoted,
         );
         let mut out = String::new();
         encoder.row(

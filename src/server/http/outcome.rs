@@ -10,7 +10,7 @@ use pyql_session::{Reply, Session, Tag};
 use pyql_types::Row;
 use pyql_types::collation::Collator;
 
-use super::encode::RowEncoder;
+use super::encode::{JsonText, RowEncoder};
 use super::request::RestCaller;
 use super::{Http, stream, write};
 
@@ -79,7 +79,11 @@ pub(super) async fn append(
     });
     let mut data = DataWriter {
         collators: collators.collect(),
-        encoder: RowEncoder::new(statement.keys.iter().map(String::as_str), types),
+        encoder: RowEncoder::new(
+            statement.keys.iter().map(String::as_str),
+            types,
+            JsonText::Embedded,
+        ),
         page: page.as_ref(),
         written: 0,
         last: None,

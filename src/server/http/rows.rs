@@ -14,7 +14,7 @@ use pyql_session::Reply;
 use serde_json::json;
 
 use super::body::Body;
-use super::encode::RowEncoder;
+use super::encode::{JsonText, RowEncoder};
 use super::error::{Failure, ok};
 use super::request::{NamedCluster, RestCaller, ServedCluster, find_relation};
 use super::run_site::declined;
@@ -316,7 +316,7 @@ fn config(http: &Http, caller: &RestCaller, name: &str, table: &str) -> Result<R
 /// Sends the result of a select, and then ends its session.
 async fn send_rows(running: RunningStatement, keys: &[String]) -> Result<Response> {
     let types = running.plan.columns.iter().map(|column| column.ty.clone());
-    let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
+    let encoder = RowEncoder::new(keys.iter().map(String::as_str), types, JsonText::Embedded);
     let rows = match running.reply {
         Reply::Rows { rows, .. } => rows,
         _ => return Err(Error::internal("a select gave no rows")),

@@ -19,7 +19,7 @@ use pyql_types::{Type, Value};
 use serde_json::json;
 
 use super::body::Body;
-use super::encode::RowEncoder;
+use super::encode::{JsonText, RowEncoder};
 use super::error::{Failure, ok};
 use super::request::RestCaller;
 use super::run_site::declined;
@@ -163,7 +163,7 @@ async fn respond(running: RunningStatement, as_texts: bool) -> Result<Response> 
             let encoder = if as_texts {
                 RowEncoder::of_texts(&plan.columns, session.settings())
             } else {
-                RowEncoder::new(names, types().cloned())
+                RowEncoder::new(names, types().cloned(), JsonText::Quoted)
             };
             let encoder = encoder.with_names(session.env().naming(&mut types())?);
             let end = async {

@@ -13,7 +13,7 @@ use pyql_session::Reply;
 use serde_json::json;
 
 use super::Http;
-use super::encode::RowEncoder;
+use super::encode::{JsonText, RowEncoder};
 use super::error::{Failure, ok};
 use super::request::{KnownUser, RestCaller};
 use super::write::{RunningStatement, open, start};
@@ -153,7 +153,11 @@ pub(super) async fn status_text(
 async fn append_rows(running: RunningStatement, text: &mut String) -> Result<()> {
     let columns = &running.plan.columns;
     let names = columns.iter().map(|column| column.name.as_str());
-    let encoder = RowEncoder::new(names, columns.iter().map(|column| column.ty.clone()));
+    let encoder = RowEncoder::new(
+        names,
+        columns.iter().map(|column| column.ty.clone()),
+        JsonText::Quoted,
+    );
     let Reply::Rows {
         rows: RowStream::Ready(rows),
         ..

@@ -23,7 +23,7 @@ use pyql_types::Row;
 
 use super::Http;
 use super::body::with_io;
-use super::encode::RowEncoder;
+use super::encode::{JsonText, RowEncoder};
 use super::error::Failure;
 use rows::States;
 
@@ -90,7 +90,7 @@ fn answer(
         asked(&view.table(), wanted).map_err(|error| Failure::read(&error))?;
     let rows = catalog_rows(view, catalog, states).map_err(|error| Failure::read(&error))?;
     let types = columns.iter().map(|at| view.columns()[*at].1.clone());
-    let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
+    let encoder = RowEncoder::new(keys.iter().map(String::as_str), types, JsonText::Embedded);
     let mut text = String::from("{\"data\":[");
     let mut first = true;
     for row in rows.iter().chain(live) {
