@@ -4,13 +4,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result};
 use pyql_base::runtime::TaskSet;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::database::Database;
 use pyql_http::body::with_io;
 use pyql_http::error::Failure;
-use pyql_json::{Json, WriteKind};
+use pyql_json::{Json, Spellings, StoredJson, WriteKind};
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
 use uuid::Uuid;
@@ -241,11 +241,32 @@ impl ServedDatabase {
             return Ok(json!({"message": change.done(), "count": 0}));
         }
         let written = async {
-            let statement = with_io(|io| change.statement(table, input, io))?;
+            let stored = StoredJson::Read(self.spellings(change, table, input).await?);
+            let statement = with_io(|io| change.statement(table, input, &stored, io))?;
             self.database.execute(statement).await
         };
         let written = written.await.map_err(|error| Failure::request(&error));
         written.map(|()| json!({"message": change.done()}))
+    }
+
+    /// Reads how the rows of an update spell the JSON that it assigns. Not every database can
+    /// compare texts as JSON itself.
+    async fn spellings(
+        &self,
+        change: WriteKind<'_>,
+        table: &Arc<Table>,
+        input: &Json,
+    ) -> Result<Spellings> {
+        let mut spellings = Spellings::default();
+        if let Some(query) = with_io(|io| spellings.query(change, table, input, io))? {
+            let mut selected = self.database.select(query).await?;
+            while let Some(rows) = selected.rows.recv().await {
+                rows?.into_iter().try_for_each(|row| spellings.add(row))?;
+            }
+            let sent = selected.sending.await;
+            sent.map_err(|error| Error::internal(error.to_string()))??;
+        }
+        Ok(spellings)
     }
 
     /// Finds the table that a path names.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, ErrorCause, Result, SqlState, StatementNotice};
 use pyql_base::runtime::Instant;
-use pyql_catalog::actor::Roles;
+use pyql_catalog::actor::{Actor, Roles};
 use pyql_catalog::api_key::ApiKey;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, User};
@@ -114,8 +114,13 @@ impl Environment {
         self.database.schema(self.block.schema())
     }
 
+    /// Returns the role with whose privileges statements run now.
+    pub fn actor(&self) -> &Arc<Actor> {
+        self.identity.actor()
+    }
+
     /// Returns the catalog with the role changes of the open transaction.
-    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+    pub fn catalog(&self) -> Arc<Catalog> {
         let draft = self.block.roles.catalog().cloned();
         draft.unwrap_or_else(|| self.services.catalog())
     }

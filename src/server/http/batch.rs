@@ -111,5 +111,6 @@ fn translate(session: &Session, caller: &RestCaller, request: &Json) -> Result<Q
         .ok_or_else(|| wrong("action must be select, insert, update or delete"))?;
     caller.check_writes()?;
     request.check_members(&[MEMBERS, WRITE_OPTIONS].concat())?;
-    pyql_json::write(kind, table, body, request, io).map(Query::from)
+    let stored = write::stored_json(session)?;
+    pyql_json::write(kind, table, body, request, &stored, io).map(Query::from)
 }

@@ -10,7 +10,7 @@ use axum::response::Response;
 use axum::routing::get;
 use pyql_base::error::{Error, Result};
 use pyql_json::{Json, RowSelection, WriteKind};
-use pyql_session::Reply;
+use pyql_session::{Reply, Session};
 use serde_json::json;
 
 use super::body::Body;
@@ -19,7 +19,7 @@ use super::error::{Failure, ok};
 use super::request::{NamedCluster, RestCaller, ServedCluster, find_relation};
 use super::run_site::declined;
 use super::unused_input::{TABLE, TABLE_WORD, unknown_parameter};
-use super::write::{RunningStatement, TableWrite, open, start};
+use super::write::{RunningStatement, TableWrite, open, start, stored_json};
 use super::{Http, clusters, outcome, stream, system, views};
 
 pub(super) fn routes() -> Router {
@@ -274,7 +274,8 @@ async fn write(
         let counted = async {
             let mut session = open(http, caller, name).await?;
             let io = session.env().io();
-            let statement = pyql_json::write(change, definition, &input, &options, io)?;
+            let stored = stored_json(&session)?;
+            let statement = pyql_json::write(change, definition, &input, &options, &stored, io)?;
             // A write whose rows cannot be returned must not commit.
             if !statement.keys.is_empty() {
                 session.begin_implicit();
@@ -291,10 +292,11 @@ async fn write(
         table,
         body,
     };
-    let done = change.done();
-    let mut answer = write
-        .run(|io| change.statement(definition, &input, io), done)
-        .await?;
+    let translate = |session: &Session| {
+        let stored = stored_json(session)?;
+        change.statement(definition, &input, &stored, session.env().io())
+    };
+    let mut answer = write.run(translate, change.done()).await?;
     if change.inserts_nothing(&input) {
         answer["count"] = 0.into();
     }

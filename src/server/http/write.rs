@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
-use pyql_json::Translation;
+use pyql_catalog::group::Format;
+use pyql_json::{Spellings, StoredJson, Translation};
 use pyql_plan::Plan;
 use pyql_plan::statement::Statement;
 use pyql_session::{Reply, Session};
 use pyql_types::Value;
-use pyql_types::settings::Io;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
@@ -145,15 +145,25 @@ pub(super) fn plan(
     Ok(plan)
 }
 
-/// Runs a statement that returns no rows. `translate` reads its values with the session's settings.
+/// Returns the way in which the writes of a session keep the bytes of stored JSON.
+pub(super) fn stored_json(session: &Session) -> Result<StoredJson> {
+    let env = session.env();
+    // A replica on a node of 0.6.0 could not evaluate the comparison.
+    if env.catalog().common_format() < Format::V0_7 {
+        return Ok(StoredJson::Read(Spellings::default()));
+    }
+    Ok(StoredJson::Compared(env.schema()?, env.actor().clone()))
+}
+
+/// Runs a statement that returns no rows. `translate` gets the session in which it will run.
 pub(super) async fn run(
     http: &Http,
     caller: &RestCaller,
     cluster: &str,
-    translate: impl FnOnce(Io<'_>) -> Result<Translation>,
+    translate: impl FnOnce(&Session) -> Result<Translation>,
 ) -> Result<()> {
     let session = open(http, caller, cluster).await?;
-    let statement = translate(session.env().io())?;
+    let statement = translate(&session)?;
     let running = start(http, caller, session, statement).await?;
     running.session.close().await;
     Ok(())
@@ -175,7 +185,7 @@ impl TableWrite<'_> {
     /// it.
     pub(super) async fn run(
         &self,
-        translate: impl FnOnce(Io<'_>) -> Result<Translation>,
+        translate: impl FnOnce(&Session) -> Result<Translation>,
         done: &str,
     ) -> Result<Json, Failure> {
         let result = run(self.http, self.caller, self.name, translate).await;

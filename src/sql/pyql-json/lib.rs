@@ -17,6 +17,7 @@ mod json;
 mod paging;
 mod query;
 mod request;
+mod stored_json;
 mod value;
 mod write_options;
 
@@ -39,6 +40,7 @@ pub use join::Scope;
 pub use json::Json;
 pub use query::{Query, query};
 pub use request::{RowSelection, WriteKind};
+pub use stored_json::{Spellings, StoredJson};
 pub use value::{convert, of_type};
 pub use write_options::{WRITE_OPTIONS, write};
 
@@ -279,29 +281,19 @@ fn given_values<'a>(table: &'a Table, row: &'a Json) -> Result<Vec<(&'a Column, 
     Ok(values)
 }
 
-/// Translates `{"set": {…}, "where": …}`. Both members are required and must
-/// not be empty.
-pub fn update(table: &Arc<Table>, body: &Json, io: Io<'_>) -> Result<Translation> {
+/// Parses `{"set": {…}, "where": …}`, and returns `set` with the conditions. Both members are required.
+fn update_members<'a>(
+    table: &Arc<Table>,
+    body: &'a Json,
+    io: Io<'_>,
+) -> Result<(&'a Json, Vec<Condition>)> {
     let (Some(set), Some(condition)) = (body.get("set"), body.get("where")) else {
         return Err(Error::new(
             SqlState::SYNTAX_ERROR,
             "missing key-values set: {\"column_name\": \"value\"} and where: {\"column_name\": \"value\"}",
         ));
     };
-    let scope = Scope::of(table);
-    let conditions = write_conditions(condition, &scope, io)?;
-    render_update(&scope, set, conditions, io)
-}
-
-/// Updates the row with this key.
-pub(crate) fn update_key(
-    table: &Arc<Table>,
-    key: &str,
-    set: &Json,
-    io: Io<'_>,
-) -> Result<Translation> {
-    let conditions = key_conditions(table, key, io)?;
-    render_update(&Scope::of(table), set, conditions, io)
+    Ok((set, write_conditions(condition, &Scope::of(table), io)?))
 }
 
 /// Translates `{"where": …}`, which is required and must not be empty.
@@ -386,8 +378,8 @@ fn render_count(scope: &Scope, conditions: Vec<Condition>) -> Translation {
 
 fn render_update(
     scope: &Scope,
-    set: &Json,
-    conditions: Vec<Condition>,
+    (set, conditions): (&Json, Vec<Condition>),
+    stored: &StoredJson,
     io: Io<'_>,
 ) -> Result<Translation> {
     let members = match set {
@@ -408,7 +400,7 @@ fn render_update(
         let column = column(table, name)?;
         translation.sql.push_str(&quote(&column.name));
         translation.sql.push_str(" = ");
-        translation.push_parameter(convert(value, column, io)?, column.ty.without_modifier());
+        stored.push_updated((table, column), value, io, &mut translation)?;
     }
     translation.push_where(scope, conditions);
     Ok(translation)

@@ -7,8 +7,8 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_types::settings::Io;
 
 use crate::{
-    Json, Query, Translation, delete, delete_key, insert, query, rows_of, select, select_all,
-    select_key, update, update_key,
+    Condition, Json, Query, Scope, StoredJson, Translation, delete, delete_key, insert,
+    key_conditions, query, render_update, rows_of, select, select_all, select_key, update_members,
 };
 
 /// The rows that a read requests.
@@ -83,15 +83,36 @@ impl WriteKind<'_> {
     }
 
     /// Returns the statement for this write.
-    pub fn statement(self, table: &Arc<Table>, input: &Json, io: Io<'_>) -> Result<Translation> {
-        self.check_members(input)?;
-        match self {
-            WriteKind::Insert => insert(table, input, io),
-            WriteKind::Update => update(table, input, io),
-            WriteKind::Delete => delete(table, input, io),
-            WriteKind::UpdateKey(key) => update_key(table, key, input, io),
-            WriteKind::DeleteKey(key) => delete_key(table, key, io),
+    pub fn statement(
+        self,
+        table: &Arc<Table>,
+        input: &Json,
+        stored: &StoredJson,
+        io: Io<'_>,
+    ) -> Result<Translation> {
+        if let Some(update) = self.updated_rows(table, input, io)? {
+            return render_update(&Scope::of(table), update, stored, io);
         }
+        match self {
+            WriteKind::Delete => delete(table, input, io),
+            WriteKind::DeleteKey(key) => delete_key(table, key, io),
+            _ => insert(table, input, io),
+        }
+    }
+
+    /// Checks the members of the input. For an update, returns the new values and the conditions.
+    pub(crate) fn updated_rows<'j>(
+        self,
+        table: &Arc<Table>,
+        input: &'j Json,
+        io: Io<'_>,
+    ) -> Result<Option<(&'j Json, Vec<Condition>)>> {
+        self.check_members(input)?;
+        Ok(match self {
+            WriteKind::Update => Some(update_members(table, input, io)?),
+            WriteKind::UpdateKey(key) => Some((input, key_conditions(table, key, io)?)),
+            WriteKind::Insert | WriteKind::Delete | WriteKind::DeleteKey(_) => None,
+        })
     }
 
     /// Whether this write inserts an empty list of rows.

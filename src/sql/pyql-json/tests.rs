@@ -407,7 +407,11 @@ fn writes() {
     let schema = schema();
     let stocks = table(&schema, "stocks").unwrap();
     let row = |text: &str| with_io(|io| shown(insert(stocks, &json(text), io)));
-    let change = |text: &str| with_io(|io| shown(update(stocks, &json(text), io)));
+    let stored = StoredJson::Read(Spellings::default());
+    let written = |kind: WriteKind<'_>, text: &str| {
+        with_io(|io| shown(kind.statement(stocks, &json(text), &stored, io)))
+    };
+    let change = |text: &str| written(WriteKind::Update, text);
     let remove = |text: &str| with_io(|io| shown(delete(stocks, &json(text), io)));
     let cases = [
         (
@@ -452,7 +456,7 @@ fn writes() {
         ),
         (with_io(|io| shown(delete_key(stocks, "abc", io))), "22P02"),
         (
-            with_io(|io| shown(update_key(stocks, "7", &json(r#"{"price":1}"#), io))),
+            written(WriteKind::UpdateKey("7"), r#"{"price":1}"#),
             "UPDATE stocks SET price = Float(1.0) WHERE stocks.order_num = 7",
         ),
     ];

@@ -160,7 +160,7 @@ fn integer(number: &Number, ty: &Type, io: Io<'_>) -> Result<Value> {
     text::input(&text, ty, io)
 }
 
-fn printed(json: &Json) -> String {
+pub(super) fn printed(json: &Json) -> String {
     let mut out = String::new();
     json.print(&mut out);
     out

@@ -8,7 +8,9 @@ use pyql_catalog::schema::Table;
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 
-use crate::{Json, Scope, Translation, WriteKind, column, given_values, rows_of, selection};
+use crate::{
+    Json, Scope, StoredJson, Translation, WriteKind, column, given_values, rows_of, selection,
+};
 
 /// The names of the options that [`write()`] reads.
 pub const WRITE_OPTIONS: &[&str] = &["returning", "on_conflict", "conflict_columns"];
@@ -19,14 +21,14 @@ pub fn write(
     table: &Arc<Table>,
     input: &Json,
     options: &Json,
+    stored: &StoredJson,
     io: Io<'_>,
 ) -> Result<Translation> {
-    let mut translation = kind.statement(table, input, io)?;
+    let mut translation = kind.statement(table, input, stored, io)?;
     match (options.get("on_conflict"), options.get("conflict_columns")) {
         (None, None) => {}
         (Some(action), target) if kind == WriteKind::Insert => {
-            let clause = on_conflict(table, input, action, target)?;
-            translation.sql.push_str(&clause);
+            push_on_conflict(table, input, (action, target), stored, &mut translation)?;
         }
         (Some(_), _) => return Err(wrong("on_conflict applies only to an insert")),
         (None, Some(_)) => return Err(wrong("conflict_columns needs on_conflict")),
@@ -43,13 +45,14 @@ pub fn write(
     Ok(translation)
 }
 
-/// Returns the clause ON CONFLICT of an insert.
-fn on_conflict(
+/// Appends the clause ON CONFLICT to an insert.
+fn push_on_conflict(
     table: &Table,
     input: &Json,
-    action: &Json,
-    target: Option<&Json>,
-) -> Result<String> {
+    (action, target): (&Json, Option<&Json>),
+    stored: &StoredJson,
+    translation: &mut Translation,
+) -> Result<()> {
     let updates = match action.as_text() {
         Some("update") => true,
         Some("ignore") => false,
@@ -58,22 +61,28 @@ fn on_conflict(
     let target = match target {
         Some(names) => named_columns(table, names)?,
         None if updates => primary_key(table)?,
-        None => return Ok(" ON CONFLICT DO NOTHING".to_owned()),
+        None => {
+            translation.sql.push_str(" ON CONFLICT DO NOTHING");
+            return Ok(());
+        }
     };
     let names = joined(target.iter().map(|name| quote(name)));
     if !updates || rows_of(input).is_empty() {
-        return Ok(format!(" ON CONFLICT ({names}) DO NOTHING"));
+        translation.sql += &format!(" ON CONFLICT ({names}) DO NOTHING");
+        return Ok(());
     }
     let mut assigned = assigned_columns(table, input, &target)?;
     // A row that has nothing but its key is still counted and returned.
     if assigned.is_empty() {
         assigned.extend(target.first());
     }
-    let assignments = assigned.into_iter().map(quote);
-    let assignments = joined(assignments.map(|name| format!("{name} = excluded.{name}")));
-    Ok(format!(
-        " ON CONFLICT ({names}) DO UPDATE SET {assignments}"
-    ))
+    translation.sql += &format!(" ON CONFLICT ({names}) DO UPDATE SET ");
+    for (number, name) in assigned.into_iter().enumerate() {
+        let separator = if number == 0 { "" } else { ", " };
+        translation.sql += &format!("{separator}{} = ", quote(name));
+        stored.push_upserted((table, column(table, name)?), rows_of(input), translation);
+    }
+    Ok(())
 }
 
 fn named_columns<'a>(table: &'a Table, names: &Json) -> Result<Vec<&'a str>> {

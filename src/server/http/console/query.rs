@@ -30,6 +30,7 @@ use crate::body::{Body, reserve_for_json};
 use crate::error::Failure;
 use crate::request::RestCaller;
 use crate::run_site::{RunSite, declined, needs_leader};
+use crate::write::stored_json;
 use crate::{Http, request_id};
 
 /// The maximum length of a request. Longer scripts are for psql.
@@ -246,7 +247,7 @@ fn translate(session: &Session, text: &str, target: &PyqlTarget) -> Result<Trans
             Err(Error::unsupported("after in the console").hint("Use offset."))
         }
         ("select", _) => pyql_json::query(&schema, table, &body, io).map(|query| query.statement),
-        (_, Some(change)) => change.statement(table, &body, io),
+        (_, Some(change)) => change.statement(table, &body, &stored_json(session)?, io),
         (other, None) => Err(wrong(format!("unknown action {other}"))),
     }
 }

@@ -92,6 +92,7 @@ pub mod routine_name;
 pub mod routine_text;
 mod row_address;
 pub mod rows;
+pub mod same_json;
 mod sample;
 pub mod search;
 mod sequence;

@@ -32,6 +32,7 @@ const NODE_TOPICS: &[&[&[Definition]]] = &[
         super::information_schema::TABLE,
         super::input::TABLE,
         super::privilege::PARAMETERS,
+        super::same_json::TABLE,
     ],
     &[super::monitor::STATEMENTS, super::trigram::TABLE],
 ];

@@ -103,6 +103,7 @@ const RECENT: &[&[Definition]] = &[
     super::hashtext::INTEGERS,
     super::information_schema::TABLE,
     super::input::TABLE,
+    super::same_json::TABLE,
     json_build::STRICT_AGGREGATES,
     privilege::PARAMETERS,
     super::reduce::TABLE,
