@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::harness::sandbox::ServerLog;
 use crate::rest;
+use crate::rest::everyday_input::challenges;
 
 /// The time limit for an answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -70,6 +71,16 @@ POST /table/old/select {"count": true} => 200 {"data": [{"count": 3}]}
 POST /table/old/select {"select": ["id"], "order": [{"id": "desc"}], "offset": 1} => 200 {"data": [{"id": 5}, {"id": 1}]}
 POST /table/old/select {"select": ["id"], "limit": 1, "offset": 1} => 200 {"data": [{"id": 5}]}
 POST /table/old/delete {"where": [["id", ">", 1]]} => 200 {"message": "OK"}
+POST /table/old [] => 200 {"message": "items added", "count": 0}
+POST /table/old/select {"select": ["id"], "where": [["name", "not in", []], ["not", [["id", "in", []]]]]} => 200 {"data": [{"id": 1}]}
+POST /table/old/delete {"where": [["name", "not in", []]]} => 400 42601
+POST /table/old/select {"select": ["id"], "where": [["name", "!=", null]]} => 400 42601
+POST /table/stocks [{"order_num": 11, "trans": "{\"b\":\"é\",\"a\":1.10}"}, {"order_num": 12, "trans": "{\"a\":1.1,\"b\":\"é\"}"}, {"order_num": 13, "trans": "{\"b\":\"É\",\"a\":1.10}"}] => 200 message
+POST /table/stocks/update {"set": {"qty": 1, "trans": {"a": 1.1, "b": "é"}}, "where": [["order_num", ">", 10]]} => 200 message
+POST /table/stocks/select {"select": ["order_num"], "where": [["trans", "in", ["{\"b\":\"é\",\"a\":1.10}", "{\"a\":1.1,\"b\":\"é\"}"]], {"qty": 1}, ["order_num", "<", 13]]} => 200 {"data": [{"order_num": 11}, {"order_num": 12}]}
+POST /table/stocks/select {"select": ["order_num"], "where": {"order_num": 13, "trans": {"a": 1.1, "b": "é"}}} => 200 {"data": [{"order_num": 13}]}
+POST /table/old/1 {"doc": {"a": [1.0]}} => 200 message
+POST /table/old/select {"select": ["id"], "where": [["doc", "like", "[1]"]]} => 200 {"data": [{"id": 1}]}
 POST /table/old {"id": 2, "day": "never"} => 400 error
 POST /table/create {"made": {"columns": [{"name": "id", "type": "str", "mods": ""}, {"name": "ok", "type": "bool", "mods": "DEFAULT 1 NOT NULL"}, {"name": "bin", "type": "blob", "mods": "UNIQUE"}], "primary_key": "id"}} => 200 {"message": "table made created successfully "}
 POST /table/made {"id": "a/b", "bin": "AQI="} => 200 {"message": "items added"}
@@ -339,6 +350,8 @@ impl Agent {
             .as_str()
             .unwrap_or_default();
         let token = format!("Token {token}");
+        let anonymous = self.client.get(format!("{}/db/company/tables", self.base));
+        assert_eq!(challenges(anonymous).await, "Basic Bearer");
         let cases = [
             (rest::basic("demo", "demo1235"), 401),
             (rest::basic("other", "demo1234"), 401),

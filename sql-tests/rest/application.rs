@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::random_requests;
+use super::{everyday_input, random_requests};
 use crate::harness::group::{Group, PASSWORD};
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, run};
@@ -188,6 +188,7 @@ async fn shop_through_a_follower() -> Vec<String> {
     let api = Api::new(&group.nodes[1].url(), "company", "demo", "demo1234");
     let mut wrong = api.check(SHOP_CASES).await;
     wrong.extend(api.check(OTHER_CASES).await);
+    wrong.extend(everyday_input::check_rows(&api, &client).await);
     check_problems(&api).await;
     random_requests::compare_with_sql(&api, &client, 150).await;
     wrong
@@ -216,6 +217,7 @@ async fn shop_through_the_proxy(engine: Engine) -> Vec<String> {
         run(&client, OTHER_RELATIONS).await;
         wrong.extend(api.check(OTHER_CASES).await);
     }
+    wrong.extend(everyday_input::check_rows(&api, &client).await);
     random_requests::compare_with_sql(&api, &client, 60).await;
     wrong
 }

@@ -8,6 +8,7 @@ pub(crate) mod agent;
 mod api_keys;
 mod application;
 mod clients;
+mod everyday_input;
 mod generated_client;
 mod random_requests;
 
