@@ -11,6 +11,7 @@ mod encrypted;
 pub(crate) mod external_only;
 mod faults;
 pub(crate) mod files;
+mod forwarding;
 mod joining;
 mod large;
 pub(crate) mod mixed;

@@ -60,9 +60,14 @@ impl Testbed {
 
     /// Starts the node with further flags.
     pub(crate) async fn start_with(extra: &[&str]) -> Testbed {
+        Testbed::start_at("127.0.0.1:0", extra).await
+    }
+
+    /// Like [`Testbed::start_with`], and listens for other nodes on this address.
+    pub(crate) async fn start_at(peer: &str, extra: &[&str]) -> Testbed {
         let directory = crate::directory();
         let password = format!("--admin-password={PASSWORD}");
-        let flags = ["--peer", "127.0.0.1:0", "--init", &password];
+        let flags = ["--peer", peer, "--init", &password];
         let flags: Vec<_> = flags
             .iter()
             .chain(extra)

@@ -93,6 +93,17 @@ async fn use_new_feature() -> Result<(), String> {
     until("the leader knows the agent's version", async || {
         ask(1, DATABASE, NEW_FEATURE).await.map(drop)
     })
+    .await?;
+
+    // Only the node that forwards the calls can see that the agent's port is closed.
+    stage.kill(&[ENDPOINT]);
+    until(
+        "the leader knows why the agent does not answer",
+        async || {
+            let found = ask(1, "pyql", "SELECT concat(reason) FROM pyql.replicas").await?;
+            require(found.concat().contains("Connection refused"), found)
+        },
+    )
     .await
 }
 

@@ -18,6 +18,7 @@ mod transport;
 pub use fetching::RowFetcher;
 pub use remote::{Expectation, ExpectedCopy, Remote};
 pub use transport::{
-    AgentRoute, AgentTransport, CONNECT_MAX, InProcessAgent, InProcessKey, IndirectCall, Transport,
-    is_address, reaches_in_process, register_in_process, unregister_in_process,
+    AgentRoute, AgentTransport, CONNECT_MAX, ForwardingBudget, ForwardingCharge, ForwardingRefusal,
+    InProcessAgent, InProcessKey, IndirectCall, Transport, is_address, reaches_in_process,
+    register_in_process, unregister_in_process,
 };

@@ -9,7 +9,7 @@
 
 use std::io;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use pyql_base::runtime::timeout_scale;
 use pyql_types::id::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -17,12 +17,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::pool::ConnectionPool;
 
 /// The maximum size of a call or an answer. Log entries and parts of copies are the largest.
-const FRAME_BYTES_MAX: usize = 64 << 20;
+pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// The codes of answers.
+/// The codes of answers. A caller takes a code that it does not know for [`INVALID`].
 const ANSWERED: u8 = 0;
 const INVALID: u8 = 1;
 const REMOVED: u8 = 2;
+const FAILED: u8 = 3;
 
 /// The part of a node that answers a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +77,21 @@ pub enum CallRefusal {
     /// The caller was removed from the cluster.
     #[error("this node was removed from its cluster")]
     Removed,
+    /// The service has failed. Has the cause, in the service's own encoding.
+    #[error("the call has failed on the other node")]
+    Failed(Vec<u8>),
+}
+
+impl CallRefusal {
+    /// The refusal with which a call has failed; `None` if the other node has not answered.
+    pub fn of(error: &io::Error) -> Option<&CallRefusal> {
+        error.get_ref()?.downcast_ref()
+    }
 }
 
 /// Whether a call has failed because the other node knows that this one was removed.
 pub fn says_removed(error: &io::Error) -> bool {
-    error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&CallRefusal::Removed)
+    CallRefusal::of(error) == Some(&CallRefusal::Removed)
 }
 
 /// The end of a connection at which calls arrive.
@@ -105,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingCalls<S> {
     /// Sends the result of `answering`. Drops that and fails if the caller leaves first.
     pub async fn answer(
         &mut self,
-        answering: impl Future<Output = Result<Vec<u8>, CallRefusal>>,
+        answering: impl Future<Output = Result<Bytes, CallRefusal>>,
     ) -> io::Result<()> {
         let answer = tokio::select! {
             biased;
@@ -115,11 +126,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingCalls<S> {
         let (code, bytes) = match answer {
             Ok(bytes) if bytes.len() > FRAME_BYTES_MAX => {
                 tracing::warn!(bytes = bytes.len(), "an answer for a node is too large");
-                (INVALID, Vec::new())
+                (INVALID, Bytes::new())
             }
             Ok(bytes) => (ANSWERED, bytes),
-            Err(CallRefusal::Invalid) => (INVALID, Vec::new()),
-            Err(CallRefusal::Removed) => (REMOVED, Vec::new()),
+            Err(CallRefusal::Invalid) => (INVALID, Bytes::new()),
+            Err(CallRefusal::Removed) => (REMOVED, Bytes::new()),
+            Err(CallRefusal::Failed(cause)) => (FAILED, cause.into()),
         };
         write_frame(&mut self.0, code, &bytes).await
     }
@@ -150,6 +162,7 @@ pub(super) async fn call(
     match answer.code {
         ANSWERED => Ok(answer.bytes),
         REMOVED => Err(io::Error::other(CallRefusal::Removed)),
+        FAILED => Err(io::Error::other(CallRefusal::Failed(answer.bytes))),
         _ => Err(io::Error::other(CallRefusal::Invalid)),
     }
 }

@@ -37,7 +37,7 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-pub use calls::{CallRefusal, IncomingCalls, Service, says_removed};
+pub use calls::{CallRefusal, FRAME_BYTES_MAX, IncomingCalls, Service, says_removed};
 pub use client::{Answer, Body, body};
 use client::{Client, client};
 use connect::Connector;

@@ -42,7 +42,7 @@ async fn serve(listener: TcpListener, peers: Arc<Peers>) {
         let mut incoming = IncomingCalls(stream);
         while let Ok((_, bytes)) = incoming.next().await {
             let is_last = bytes.is_empty();
-            if incoming.answer(async { Ok(bytes) }).await.is_err() || is_last {
+            if incoming.answer(async { Ok(bytes.into()) }).await.is_err() || is_last {
                 break;
             }
         }

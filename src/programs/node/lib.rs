@@ -39,6 +39,7 @@ use pyql_endpoint::Host;
 use pyql_executor::memory;
 use pyql_listener::logins::Logins;
 use pyql_local_endpoint::{applied_by_most, open_embedded};
+use pyql_manager::indirect_route::IndirectRoutes;
 use pyql_manager::restoring::restores_in;
 use pyql_manager::retention::LogRetention;
 use pyql_manager::{GroupServices, Groups, Leaders, NodeParts, SystemLink};
@@ -210,7 +211,7 @@ impl Node {
             pg: pg.clone(),
             connections: peer::PeerConnections::new(&limits.http),
             statements: Threads::current(),
-            indirect_routes: Default::default(),
+            indirect_routes: IndirectRoutes::new(&self.parts.space.limits),
             may_be_second_cluster: self.membership.may_be_second_cluster,
         });
         let acceptor = peers.acceptor().map_err(refused_certificate)?;

@@ -47,7 +47,7 @@ use pyql_types::{Row, chunk};
 use tokio::sync::Notify;
 
 use super::calls::{ReplicaClient, SHORT_MAX, unexpected};
-use super::transport::{IndirectAnswer, IndirectCall, Transport};
+use super::transport::{ForwardingCharge, IndirectAnswer, IndirectCall, Transport};
 use copies::RemoteCopies;
 use reads::RemoteReads;
 
@@ -147,8 +147,12 @@ impl Remote {
 
     /// Forwards a call of the leader, and returns the encoded answer for the leader.
     #[boxed_async]
-    pub async fn pass_on(&self, indirect: IndirectCall) -> Result<Vec<u8>, Fault> {
-        let answer = self.calls.transport.call(indirect.call).await?;
+    pub async fn pass_on(
+        &self,
+        indirect: IndirectCall,
+        charge: &mut ForwardingCharge,
+    ) -> Result<Vec<u8>, Fault> {
+        let answer = self.calls.transport.forward(indirect.call, charge).await?;
         if !indirect.wants_format {
             return Ok(answer);
         }

@@ -26,6 +26,7 @@ use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;
 
 use super::bounds;
+use super::forwarding::ForwardingCharge;
 use super::in_process::{self, InProcessAgent};
 use super::resolver::{Admits, FORBIDDEN, Resolver, literal};
 
@@ -195,6 +196,15 @@ impl AgentTransport {
 
     /// Sends a call as a request of its own.
     pub(super) async fn post(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        self.post_charged(call, None).await
+    }
+
+    /// Like [`AgentTransport::post`]. If the call is forwarded, its `charge` must cover the answer.
+    pub(super) async fn post_charged(
+        &self,
+        call: Vec<u8>,
+        mut charge: Option<&mut ForwardingCharge>,
+    ) -> Result<Vec<u8>, Fault> {
         if self.follows_leader() {
             let reason =
                 "the leading node has no connection to this database: check its --db and --mirror";
@@ -226,6 +236,10 @@ impl AgentTransport {
                 return Err(self.unreachable("its answer is too long"));
             }
             bytes.extend_from_slice(&part);
+            if let Some(charge) = &mut charge {
+                let covered = charge.cover_answer(length, bytes.capacity());
+                covered.map_err(|refusal| self.unreachable(&refusal.to_string()))?;
+            }
         }
         Ok(bytes)
     }

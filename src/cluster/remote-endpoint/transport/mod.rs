@@ -2,6 +2,7 @@
 
 mod agent;
 mod bounds;
+mod forwarding;
 mod in_process;
 mod resolver;
 mod route;
@@ -17,6 +18,7 @@ use uuid::Uuid;
 
 pub use agent::{AgentTransport, CONNECT_MAX, is_address};
 pub(crate) use bounds::{shortened, with_short_fault};
+pub use forwarding::{ForwardingBudget, ForwardingCharge, ForwardingRefusal};
 pub use in_process::{
     InProcessAgent, InProcessKey, reaches_in_process, register_in_process, unregister_in_process,
 };
@@ -99,6 +101,18 @@ impl Transport {
                 message::encode(&outcome)
             }
         }
+    }
+
+    /// Like [`Transport::call`], for a leader that cannot reach the agent itself.
+    pub(super) async fn forward(
+        &self,
+        bytes: Vec<u8>,
+        charge: &mut ForwardingCharge,
+    ) -> Result<Vec<u8>, Fault> {
+        let Transport::Agent(transport, _) = self else {
+            return Err(Fault::Failed("the replica has no agent".to_owned()));
+        };
+        transport.post_charged(bytes, Some(charge)).await
     }
 
     /// Like [`Transport::call`], for a delivery of entries.

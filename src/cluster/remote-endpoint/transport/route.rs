@@ -10,7 +10,7 @@ use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::group::Format;
 use pyql_endpoint::{Fault, message};
 use pyql_macros::Msgpack;
-use pyql_rpc::{Peers, Service};
+use pyql_rpc::{CallRefusal, Peers, Service};
 use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -151,7 +151,9 @@ impl AgentRoute {
         })?;
         let unreachable = |reason| Fault::Unreachable(format!("{}: {reason}", transport.address()));
         let answer = peers.call(node, Service::Indirect, bytes).await;
-        let answer = answer.map_err(|error| unreachable(error.to_string()))?;
+        let answer = answer.map_err(|error| {
+            forwarded_fault(&error).unwrap_or_else(|| unreachable(error.to_string()))
+        })?;
         if !wants_format {
             return Ok(answer);
         }
@@ -159,5 +161,13 @@ impl AgentRoute {
             message::decode(&answer).map_err(|fault| unreachable(fault.to_string()))?;
         transport.set_format(format);
         Ok(answer)
+    }
+}
+
+/// The fault with which a call has failed on the node that was to forward it.
+fn forwarded_fault(error: &std::io::Error) -> Option<Fault> {
+    match CallRefusal::of(error)? {
+        CallRefusal::Failed(cause) => message::decode(cause).ok(),
+        CallRefusal::Invalid | CallRefusal::Removed => None,
     }
 }

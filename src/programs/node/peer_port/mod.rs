@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -276,7 +276,7 @@ impl PeerServer {
             };
             let Ok((service, bytes)) = call else { return };
             let _busy = slot.busy();
-            let answering = self.answer_call(service, &bytes, caller);
+            let answering = self.answer_call(service, bytes, caller);
             if incoming.answer(answering).await.is_err() {
                 return;
             }
@@ -287,13 +287,14 @@ impl PeerServer {
     async fn answer_call(
         &self,
         service: Service,
-        bytes: &[u8],
+        call: Vec<u8>,
         caller: NodeId,
-    ) -> Result<Vec<u8>, CallRefusal> {
+    ) -> Result<Bytes, CallRefusal> {
         if self.is_removed(caller) {
             return Err(CallRefusal::Removed);
         }
         let parts = self.groups.parts();
+        let bytes = call.as_slice();
         let answer = match service {
             Service::Log => parts.logs.receive(bytes).await,
             Service::Replica => parts.host.receive(bytes, &parts.metrics).await,
@@ -301,13 +302,16 @@ impl PeerServer {
             Service::Roster => self.register(bytes, caller).await,
             Service::Outcome => self.outcome(bytes).await,
             Service::Report => self.groups.node_services.answer_node(bytes).await,
-            Service::Indirect => self.indirect_routes.pass_on(parts, bytes).await,
+            Service::Indirect => {
+                let answer = self.indirect_routes.pass_on(parts, call).await?;
+                return Ok(Bytes::from_owner(answer));
+            }
             Service::Clones => self.groups.node_services.answer_clone_call(bytes),
             Service::Stable => self.wait_until_stable(bytes).await,
             Service::Reach => pyql_manager::proxies::answer_reach(parts, bytes).await,
             Service::Jobs => self.http.has_job(bytes),
         };
-        answer.ok_or(CallRefusal::Invalid)
+        answer.map(Bytes::from).ok_or(CallRefusal::Invalid)
     }
 
     fn is_removed(&self, node: NodeId) -> bool {

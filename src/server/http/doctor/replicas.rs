@@ -103,7 +103,8 @@ pub(super) fn agents(checkup: &Checkup) -> Vec<Finding> {
         let finding = Finding::warning(
             format!("the agent of database {database} at {address} is unavailable ({failure})"),
             "Replication to or from the external replica has stopped.",
-            "Start the agent and its database server. The replica then catches up automatically. \
+            "Start the agent and its database server. If they run, restore the leader's network link \
+             to the agent. The replica then catches up automatically. \
              Remove the replica only if it is gone for good:",
         );
         Some(finding.with_commands(removal).explaining(address))
