@@ -57,11 +57,14 @@ pub(crate) async fn writers_pass_a_slow_index() -> Vec<String> {
     let too_large = [
         (long, ""),
         ("CREATE INDEX ON facts (name)", "54000"),
-        ("CREATE INDEX ON facts (name) WHERE id > 7", "54000"),
+        ("CREATE INDEX ON facts (name) WHERE id < 7", "54000"),
+        ("CREATE INDEX later ON facts (name) WHERE id > 7", ""),
+        ("UPDATE facts SET id = 9999 WHERE id = 0", "54000"),
+        ("DROP INDEX later", ""),
         ("CREATE UNIQUE INDEX ON facts (lower(name))", "54000"),
         ("UPDATE facts SET name = repeat('x', 175) WHERE id = 0", ""),
         (
-            "CREATE UNIQUE INDEX ON facts (array_fill(true, ARRAY[length(name)])) WHERE id = 0",
+            "CREATE UNIQUE INDEX ON facts (repeat(name, 2000)) WHERE id = 0",
             "54000",
         ),
         ("DELETE FROM facts WHERE id = 0", ""),

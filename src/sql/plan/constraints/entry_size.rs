@@ -1,43 +1,40 @@
 //! The maximum size of index entries. PostgreSQL has one, MySQL a slightly
-//! larger one, SQLite has none.
+//! larger one for keys, SQLite has none.
 //!
 //! It applies while a data cluster has a replica in a database server, which
 //! could not store the row otherwise. PostgreSQL compresses long values first, and MySQL does not.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
 use pyql_catalog::index_method::IndexMethod;
-use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Table};
+use pyql_catalog::schema::{CommentTarget, Index, IndexKey, PrimaryKey, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::binding::{self, Binding};
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_types::id::ObjectId;
 use pyql_types::packed::Kind;
 use pyql_types::packed::vector::Vector;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, ordered};
 
-use super::KeyPart;
+use super::datum::{self, Compression};
+use super::{KeyPart, Unique};
 
 /// The maximum number of bytes in a B-tree entry of PostgreSQL.
 pub const ENTRY_BYTES_MAX: usize = 2704;
+
+/// The same for BRIN, where one page must hold the smallest and the largest values of a range.
+const BRIN_BYTES_MAX: usize = 4072;
 
 /// The number of bytes of an entry besides its values.
 pub const HEADER_BYTES: usize = 16;
 
 /// The bytes for the length and alignment of a value. A value of fixed size takes twice as many.
 pub const WORD: usize = 8;
-
-/// The length from which PostgreSQL tries to compress a value in an index.
-const COMPRESSED_BYTES_MIN: usize = 507;
-
-/// The longest repetition that pglz encodes in two bytes and in three, and its greatest distance.
-const SHORT_MATCH_MAX: usize = 17;
-const MATCH_MAX: usize = 273;
-const DISTANCE_MAX: usize = 4094;
-
-/// pglz gives up if it has found no repetition within this much of its output.
-const FIRST_MATCH_BYTES_MAX: usize = 1024;
 
 /// Which engines limit the index entries of a data cluster. By default, none does.
 #[derive(Default)]
@@ -62,119 +59,169 @@ impl EntryLimit {
         self.has_postgres.load(Ordering::Relaxed) || self.has_mysql.load(Ordering::Relaxed)
     }
 
-    fn check<'a>(
+    /// Fails with 54000 if an engine cannot store an entry. `compared` has the values by which pyql
+    /// compares it, and `stored` those that PostgreSQL keeps. They differ in the keys of collations.
+    fn check(
         &self,
-        index: &str,
-        values: impl Iterator<Item = (&'a Value, Layout)> + Clone,
+        index: &LimitedIndex,
+        compared: &[Value],
+        stored: &[(&Value, &Layout)],
     ) -> Result<()> {
-        let mut bytes = entry_bytes(values.clone().map(|(value, _)| value));
-        if bytes > ENTRY_BYTES_MAX && !self.has_mysql.load(Ordering::Relaxed) {
-            bytes = bytes_in_postgres(values);
+        let too_large = |message: String| {
+            Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .hint("A replica in a PostgreSQL or MySQL database cannot index larger values."))
+        };
+        let name = &index.name;
+        let too_large_for_tree = |bytes: usize| {
+            too_large(format!(
+                "index row size {bytes} exceeds btree version 4 maximum {ENTRY_BYTES_MAX} for index \
+                 \"{name}\""
+            ))
+        };
+
+        // MySQL indexes only the beginning of long values, unless they must be unique.
+        if index.is_unique && self.has_mysql.load(Ordering::Relaxed) && !fits(compared.iter()) {
+            return too_large_for_tree(entry_bytes(compared.iter()));
         }
-        if bytes <= ENTRY_BYTES_MAX {
+        if !self.has_postgres.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let message = format!(
-            "index row size {bytes} exceeds btree version 4 maximum {ENTRY_BYTES_MAX} for index \
-             \"{index}\""
-        );
-        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-            .hint("A replica in a PostgreSQL or MySQL database cannot index larger values."))
+        let bytes = bytes_in_postgres(stored)?;
+        match index.method {
+            IndexMethod::Brin if bytes > BRIN_BYTES_MAX => too_large(format!(
+                "index row size {bytes} exceeds maximum {BRIN_BYTES_MAX} for index \"{name}\""
+            )),
+            IndexMethod::Brin => Ok(()),
+            _ if bytes > ENTRY_BYTES_MAX => too_large_for_tree(bytes),
+            _ => Ok(()),
+        }
     }
 }
 
 /// How PostgreSQL stores the values of one column of an index.
-#[derive(Clone, Copy)]
-enum Layout {
-    /// In this many bytes, which begin at a multiple of `alignment`.
-    Fixed { bytes: usize, alignment: usize },
-    /// After their length, as with STORAGE PLAIN or EXTERNAL.
-    Uncompressed,
-    /// Like `Uncompressed`, but long values are compressed.
-    Compressed,
+#[derive(Clone)]
+struct Layout {
+    ty: Type,
+    /// `None` for STORAGE PLAIN or EXTERNAL.
+    compression: Option<Compression>,
 }
 
 impl Layout {
-    /// `storage` is the letter of `pg_attribute.attstorage`, if the user has set it.
-    fn of(ty: &Type, storage: Option<char>) -> Layout {
-        match (usize::try_from(ty.length()), storage) {
-            (Ok(bytes), _) if *ty == Type::Uuid => Layout::Fixed {
-                bytes,
-                alignment: 1,
-            },
-            (Ok(bytes), _) => Layout::Fixed {
-                bytes,
-                alignment: bytes.next_power_of_two().min(WORD),
-            },
-            (_, Some('p' | 'e')) => Layout::Uncompressed,
-            _ => Layout::Compressed,
+    /// The layout of a type whose storage the user has not chosen.
+    fn of(ty: &Type) -> Layout {
+        Layout {
+            ty: ty.clone(),
+            compression: Some(Compression::Pglz),
         }
     }
 
     /// Where a value ends that is stored after `start` bytes. The size is exact for fixed sizes and
     /// for uncompressed texts and bytes, and an estimate otherwise.
-    fn end_of(self, value: &Value, start: usize) -> usize {
-        const LENGTH_BYTES: usize = 4;
+    fn end_of(&self, value: &Value, start: usize) -> Result<usize> {
+        use datum::LENGTH_BYTES;
         const SHORT_BYTES_MAX: usize = 126;
-        let content: &[u8] = match (value, self) {
-            (Value::Null, _) => return start,
-            (_, Layout::Fixed { bytes, alignment }) => {
-                return start.next_multiple_of(alignment) + bytes;
-            }
-            (Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text), _) => {
-                text.as_bytes()
-            }
-            (Value::Bytes(bytes), _) => bytes,
-            (other, _) => return start + size(other),
+        if value.is_null() {
+            return Ok(start);
+        }
+        if let Some((bytes, alignment)) = datum::fixed_size(&self.ty) {
+            return Ok(start.next_multiple_of(alignment) + bytes);
+        }
+        let Some(content) = datum::content(value, &self.ty)? else {
+            return Ok(start + size(value));
         };
         if content.len() <= SHORT_BYTES_MAX {
-            return start + 1 + content.len();
+            return Ok(start + 1 + content.len());
         }
-        let compressed = match self {
-            Layout::Compressed => compressed_bytes(content),
-            _ => None,
-        };
+        let compressed = (self.compression)
+            .and_then(|compression| compression.size_of(&content, BRIN_BYTES_MAX));
         let stored = compressed.map_or(content.len(), |bytes| LENGTH_BYTES + bytes);
-        start.next_multiple_of(LENGTH_BYTES) + LENGTH_BYTES + stored
+        Ok(start.next_multiple_of(LENGTH_BYTES) + LENGTH_BYTES + stored)
+    }
+}
+
+/// An index that stores its values, and not only their hashes.
+struct LimitedIndex {
+    id: ObjectId,
+    name: String,
+    method: IndexMethod,
+    is_unique: bool,
+    /// The positions of its plain columns.
+    columns: Vec<usize>,
+    /// Whether one of these columns can have long values.
+    has_long_values: bool,
+    /// The condition of a partial index.
+    predicate: Option<StoredSql>,
+}
+
+impl LimitedIndex {
+    fn of_primary_key(table: &Table) -> Option<LimitedIndex> {
+        let PrimaryKey::Declared { id, name, .. } = &table.key else {
+            return None;
+        };
+        let columns = table.key_positions();
+        Some(LimitedIndex {
+            id: *id,
+            name: name.clone(),
+            method: IndexMethod::Btree,
+            is_unique: true,
+            has_long_values: has_long_values(table, &columns),
+            columns,
+            predicate: None,
+        })
+    }
+
+    fn of(index: &Index, table: &Table) -> LimitedIndex {
+        let columns = index.columns.iter().filter_map(|part| match &part.key {
+            IndexKey::Column(id) => table.position(*id),
+            IndexKey::Expression(..) => None,
+        });
+        let columns: Vec<_> = columns.collect();
+        LimitedIndex {
+            id: index.id,
+            name: index.name.clone(),
+            method: index.options.method,
+            is_unique: index.unique,
+            has_long_values: has_long_values(table, &columns),
+            columns,
+            predicate: index.predicate.clone(),
+        }
     }
 }
 
 /// The indexes of a table whose entries may be too large.
 pub(super) struct EntrySizes {
-    indexes: Vec<(String, Vec<usize>)>,
+    table: Arc<Table>,
+    indexes: Vec<LimitedIndex>,
     limit: Arc<EntryLimit>,
     /// The layout of each column of the table.
     layouts: Vec<Layout>,
 }
 
 impl EntrySizes {
-    pub(super) fn new(table: &Table, schema: &Schema, limit: Arc<EntryLimit>) -> EntrySizes {
-        let declared = match &table.key {
-            PrimaryKey::Declared { name, .. } => Some((name.clone(), table.key_positions())),
-            _ => None,
-        };
-        let trees = table
+    pub(super) fn new(table: &Arc<Table>, schema: &Schema, limit: Arc<EntryLimit>) -> EntrySizes {
+        let others = table
             .built_indexes()
-            .filter(|index| index.options.method != IndexMethod::Hash);
-        let others = trees.map(|index| {
-            let columns = index.columns.iter().filter_map(|part| match &part.key {
-                IndexKey::Column(id) => table.position(*id),
-                IndexKey::Expression(..) => None,
-            });
-            (index.name.clone(), columns.collect())
-        });
-        let varies = |position: &usize| has_any_length(&table.columns[*position].ty);
-        let indexes: Vec<_> = declared.into_iter().chain(others).collect();
+            .filter(|index| index.options.method != IndexMethod::Hash)
+            .map(|index| LimitedIndex::of(index, table));
+        let indexes = LimitedIndex::of_primary_key(table)
+            .into_iter()
+            .chain(others);
         let layouts = table.columns.iter().map(|column| {
             let target = CommentTarget::Column(table.id, column.id);
             let properties = schema.properties.get(&target);
-            Layout::of(&column.ty, properties.and_then(|set| set.storage))
+            let compression = match properties.map(|set| (set.storage, set.compression)) {
+                Some((Some('p' | 'e'), _)) => None,
+                Some((_, Some('l'))) => Some(Compression::Lz4),
+                _ => Some(Compression::Pglz),
+            };
+            Layout {
+                ty: column.ty.clone(),
+                compression,
+            }
         });
         EntrySizes {
-            indexes: indexes
-                .into_iter()
-                .filter(|(_, positions)| positions.iter().any(varies))
-                .collect(),
+            table: table.clone(),
+            indexes: indexes.collect(),
             limit,
             layouts: layouts.collect(),
         }
@@ -185,42 +232,81 @@ impl EntrySizes {
         self.limit.applies()
     }
 
-    /// Whether the column at this position is in an index whose entries may be too large.
+    /// Whether a new value in the column at this position may give a row too large an entry: the
+    /// column is in the index, or decides whether the row is.
     pub(super) fn covers(&self, position: usize) -> bool {
-        self.indexes
-            .iter()
-            .any(|(_, positions)| positions.contains(&position))
+        let is_used_by = |sql: &StoredSql| sql.uses_column(self.table.columns[position].id);
+        self.with_long_values().any(|index| {
+            index.columns.contains(&position) || index.predicate.as_ref().is_some_and(is_used_by)
+        })
     }
 
-    /// Fails with 54000 if the row has a value that is too large for an index.
-    pub(super) fn check(&self, row: &Row) -> Result<()> {
-        if self.indexes.is_empty() || !self.applies() {
+    fn with_long_values(&self) -> impl Iterator<Item = &LimitedIndex> {
+        self.indexes.iter().filter(|index| index.has_long_values)
+    }
+
+    /// Fails with 54000 if the row has a value that is too large for an index which has the row.
+    pub(super) fn check(&self, row: &Row, context: &Context) -> Result<()> {
+        if !self.applies() {
             return Ok(());
         }
-        for (name, positions) in &self.indexes {
-            let values = positions
+        for index in self.with_long_values() {
+            let values = index.columns.iter().map(|position| &row[*position]);
+            if fits(values.clone()) || !self.has_row(index, row, context)? {
+                continue;
+            }
+            let layouts = index
+                .columns
                 .iter()
-                .map(|position| (&row[*position], self.layouts[*position]));
-            self.limit.check(name, values)?;
+                .map(|position| &self.layouts[*position]);
+            let stored: Vec<_> = values.clone().zip(layouts).collect();
+            let compared: Vec<_> = values.cloned().collect();
+            self.limit.check(index, &compared, &stored)?;
         }
         Ok(())
     }
 
-    /// Like [`EntrySizes::check`] for the values of one index entry.
+    /// Whether an index has an entry for a row. Few rows are large enough for that to matter, so the
+    /// condition is only bound here.
+    fn has_row(&self, index: &LimitedIndex, row: &Row, context: &Context) -> Result<bool> {
+        let Some(predicate) = &index.predicate else {
+            return Ok(true);
+        };
+        let binding = Binding {
+            schema: &context.schema,
+            system: &context.system,
+            context,
+        };
+        let (condition, relation) = binding::table_expression(predicate, &self.table, &binding)?;
+        let scope = RowScope {
+            relation,
+            row,
+            parameters: &[],
+        };
+        Ok(evaluate(&condition, &scope, context)? == Value::Bool(true))
+    }
+
+    /// Like [`EntrySizes::check`] for the entry in a unique key with expressions. `texts` has its
+    /// `values` with texts in place of the keys of collations.
     pub(super) fn check_values(
         &self,
-        index: &str,
-        parts: &[KeyPart],
+        unique: &Unique,
         values: &[Value],
+        texts: &[Value],
     ) -> Result<()> {
-        if !self.applies() {
+        if !self.applies() || fits(values.iter()) && fits(texts.iter()) {
             return Ok(());
         }
-        let layouts = parts.iter().map(|part| match part {
-            KeyPart::Column(position) => self.layouts[*position],
-            KeyPart::Expression(expression, ..) => Layout::of(&expression.ty, None),
+        let Some(index) = self.indexes.iter().find(|index| index.id == unique.object) else {
+            return Ok(());
+        };
+        let layouts = unique.parts.iter().map(|part| match part {
+            KeyPart::Column(position) => self.layouts[*position].clone(),
+            KeyPart::Expression(expression, ..) => Layout::of(&expression.ty),
         });
-        self.limit.check(index, values.iter().zip(layouts))
+        let layouts: Vec<_> = layouts.collect();
+        let stored: Vec<_> = texts.iter().zip(&layouts).collect();
+        self.limit.check(index, values, &stored)
     }
 }
 
@@ -234,43 +320,18 @@ fn entry_bytes<'a>(values: impl Iterator<Item = &'a Value>) -> usize {
 }
 
 /// The size of an entry as PostgreSQL's `index_form_tuple` lays it out.
-fn bytes_in_postgres<'a>(values: impl Iterator<Item = (&'a Value, Layout)> + Clone) -> usize {
-    let has_nulls = values.clone().any(|(value, _)| value.is_null());
-    let header = if has_nulls { HEADER_BYTES } else { WORD };
-    let end = values.fold(header, |start, (value, layout)| layout.end_of(value, start));
-    end.next_multiple_of(WORD)
+fn bytes_in_postgres(values: &[(&Value, &Layout)]) -> Result<usize> {
+    let has_nulls = values.iter().any(|(value, _)| value.is_null());
+    let mut end = if has_nulls { HEADER_BYTES } else { WORD };
+    for (value, layout) in values {
+        end = layout.end_of(value, end)?;
+    }
+    Ok(end.next_multiple_of(WORD))
 }
 
-/// About the size that pglz gives a value. `None` if it saves less than the quarter that PostgreSQL
-/// asks for, or too little for an entry.
-fn compressed_bytes(bytes: &[u8]) -> Option<usize> {
-    const MATCH_MIN: usize = 4;
-    if bytes.len() < COMPRESSED_BYTES_MIN {
-        return None;
-    }
-    let bits_max = 8 * ENTRY_BYTES_MAX.min(bytes.len() / 4 * 3);
-    let start = |at: usize| bytes.get(at..at + MATCH_MIN);
-    let mut latest: HashMap<&[u8], usize> = HashMap::new();
-    let mut bits = 0;
-    let mut at = 0;
-    let mut has_match = false;
-    while at < bytes.len() && bits < bits_max {
-        if !has_match && bits >= 8 * FIRST_MATCH_BYTES_MAX {
-            return None;
-        }
-        let earlier = start(at).and_then(|own| latest.get(own).copied());
-        let near = earlier.filter(|earlier| at - earlier <= DISTANCE_MAX);
-        let length = near.map_or(1, |earlier| {
-            let pairs = bytes[at..].iter().zip(&bytes[earlier..]).take(MATCH_MAX);
-            pairs.take_while(|(own, other)| own == other).count()
-        });
-        has_match |= length > 1;
-        // One more bit tells a byte from a repetition.
-        bits += 1 + 8 * (1 + usize::from(length > 1) + usize::from(length > SHORT_MATCH_MAX));
-        latest.extend((at..at + length).filter_map(|own| Some((start(own)?, own))));
-        at += length;
-    }
-    (bits < bits_max).then(|| bits.div_ceil(8))
+fn has_long_values(table: &Table, positions: &[usize]) -> bool {
+    let mut types = positions.iter().map(|at| &table.columns[*at].ty);
+    types.any(has_any_length)
 }
 
 fn has_any_length(ty: &Type) -> bool {
@@ -316,42 +377,74 @@ fn size(value: &Value) -> usize {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_large_entries_are_refused() {
-        let text = |length| Value::text("x".repeat(length));
+    /// Whether these engines refuse an entry of a B-tree.
+    fn is_refused(engines: &[EngineKind], is_unique: bool, entry: &[(&Value, &Layout)]) -> bool {
         let limit = EntryLimit::default();
-        limit.set([EngineKind::Postgres, EngineKind::Mysql].into_iter());
-        let refused = |values: &[Value]| {
-            let values = values.iter().map(|value| (value, Layout::Compressed));
-            limit.check("i", values).is_err()
+        limit.set(engines.iter().copied());
+        let index = LimitedIndex {
+            id: ObjectId(1),
+            name: "i".to_owned(),
+            method: IndexMethod::Btree,
+            is_unique,
+            columns: Vec::new(),
+            has_long_values: true,
+            predicate: None,
         };
-        assert!(!refused(&[text(2600), Value::Int(1)]));
-        assert!(refused(&[text(2700)]));
-        assert!(refused(&[text(1400), text(1400)]));
-        assert!(!refused(&[Value::Null]));
+        let compared: Vec<_> = entry.iter().map(|(value, _)| (*value).clone()).collect();
+        limit.check(&index, &compared, entry).is_err()
+    }
 
-        limit.set([EngineKind::Postgres].into_iter());
+    fn text(length: usize) -> Value {
+        Value::text("x".repeat(length))
+    }
+
+    const UNCOMPRESSED: Layout = Layout {
+        ty: Type::Text,
+        compression: None,
+    };
+
+    #[test]
+    fn mysql_limits_only_unique_keys() {
+        let layout = Layout::of(&Type::Text);
+        let refused = |is_unique, values: &[Value]| {
+            let entry: Vec<_> = values.iter().map(|value| (value, &layout)).collect();
+            is_refused(
+                &[EngineKind::Postgres, EngineKind::Mysql],
+                is_unique,
+                &entry,
+            )
+        };
+        assert!(!refused(true, &[text(2600), Value::Int(1)]));
+        assert!(refused(true, &[text(2700)]));
+        assert!(refused(true, &[text(1400), text(1400)]));
+        assert!(!refused(true, &[Value::Null]));
+        assert!(!refused(false, &[text(2700)]));
+        assert!(refused(false, &[text(300_000)]));
+    }
+
+    #[test]
+    fn postgresql_compresses_entries() {
+        let compressed = Layout::of(&Type::Text);
+        let refused =
+            |value, layout| is_refused(&[EngineKind::Postgres], true, &[(&value, layout)]);
         let numbers = |length| {
             let pairs = (0..u16::MAX).flat_map(u16::to_be_bytes);
             Value::Bytes(pairs.skip(512).take(length).collect())
         };
-        let uncompressed = [(&text(2700), Layout::Uncompressed)];
-        assert!(limit.check("i", uncompressed.into_iter()).is_err());
-        assert!(!refused(&[text(200_000)]));
-        assert!(refused(&[text(300_000)]));
-        assert!(!refused(&[numbers(2692)]));
-        assert!(refused(&[numbers(2693)]));
+        let uncompressed = UNCOMPRESSED;
+        assert!(refused(text(2700), &uncompressed));
+        assert!(!refused(text(200_000), &compressed));
+        assert!(refused(text(300_000), &compressed));
+        assert!(!refused(numbers(2692), &compressed));
+        assert!(refused(numbers(2693), &compressed));
     }
 
     #[test]
     fn largest_entries_are_those_of_postgresql() {
-        let limit = EntryLimit::default();
-        limit.set([EngineKind::Postgres].into_iter());
         let longest_text_after = |ty: &Type, first: &Value| {
-            let layouts = [Layout::of(ty, None), Layout::of(&Type::Text, Some('e'))];
             (2600..ENTRY_BYTES_MAX).rfind(|length| {
-                let values = [first.clone(), Value::text("x".repeat(*length))];
-                limit.check("i", values.iter().zip(layouts)).is_ok()
+                let entry = [(first, &Layout::of(ty)), (&text(*length), &UNCOMPRESSED)];
+                !is_refused(&[EngineKind::Postgres], false, &entry)
             })
         };
         // The lengths are those that PostgreSQL 15 accepts.
@@ -364,16 +457,5 @@ mod tests {
         ] {
             assert_eq!(longest_text_after(&ty, &first), Some(length), "{first:?}");
         }
-    }
-
-    #[test]
-    fn value_that_repeats_itself_only_late_is_not_compressed() {
-        let value = |unique: usize| {
-            let pairs = (256..u16::MAX).flat_map(u16::to_be_bytes);
-            let all: Vec<u8> = pairs.take(unique).chain([7; 5000]).collect();
-            compressed_bytes(&all)
-        };
-        assert!(value(500).is_some());
-        assert!(value(1000).is_none());
     }
 }

@@ -3,6 +3,7 @@
 //! These are NOT NULL, CHECK, unique keys and foreign keys, and the queries
 //! that look up keys on a replica. [`violation`] has their errors.
 
+mod datum;
 pub mod entry_size;
 pub mod exclusion;
 mod footprint;
@@ -322,7 +323,7 @@ impl Rules {
         for entries in &self.entry_tables {
             entries.values(row, context)?;
         }
-        self.sizes.check(row)
+        self.sizes.check(row, &self.context)
     }
 
     /// Fails if the table is a partition to which the row does not belong.
@@ -358,14 +359,14 @@ impl Rules {
             || self.sizes.applies() && parts.any(|part| matches!(part, KeyPart::Expression(..)))
     }
 
-    /// Whether a value of the column at this position may be too large for an index.
+    /// Whether a new value in the column at this position may make an index entry too large.
     pub fn limits_size_at(&self, position: usize) -> bool {
         self.sizes.applies() && self.sizes.covers(position)
     }
 
     /// Checks only the sizes of a row's index entries.
     pub fn check_entries(&self, row: &Row) -> Result<()> {
-        self.sizes.check(row)?;
+        self.sizes.check(row, &self.context)?;
         self.unique_keys(row).map(drop)
     }
 
@@ -427,11 +428,12 @@ impl Rules {
         let mut keys = Vec::with_capacity(self.uniques.len());
         for (position, unique) in self.uniques.iter().enumerate() {
             if let Some(values) = self.unique_values(unique, row)? {
+                let texts = self.texts(unique, &values, row)?;
                 // Keys of columns alone were checked with the whole row.
                 let is_computed = |part: &KeyPart| matches!(part, KeyPart::Expression(..));
                 if unique.parts.iter().any(is_computed) {
-                    self.sizes
-                        .check_values(&unique.name, &unique.parts, &values)?;
+                    let texts = texts.as_ref().unwrap_or(&values);
+                    self.sizes.check_values(unique, &values, texts)?;
                 }
                 let hash = |values: &[Value]| LockKey::of(self.table.id, unique.id, values);
                 let identity = hash(&values);
@@ -441,7 +443,7 @@ impl Rules {
                     lock: exclusion
                         .map_or(identity, |exclusion| hash(&exclusion.equal_values(&values))),
                     identity,
-                    texts: self.texts(unique, &values, row)?,
+                    texts,
                     values,
                 });
             }
