@@ -27,6 +27,20 @@ update u set n = 2 where id = 2;
 alter table u drop changed;
 update u set n = 3;
 
+-- assigned-time [maria maria+pg mysql] ON UPDATE CURRENT_TIMESTAMP spares a column that the statement assigns
+-- before: create table t (id int primary key, views int, edited timestamp not null default '2001-01-01' on update current_timestamp, seen datetime(3) on update current_timestamp(3)); insert into t (id, views) values (1, 0), (2, 0), (3, 0), (4, 0), (5, 0);
+-- reference: create table t (id int primary key, views int, edited timestamptz default '2001-01-01', seen timestamp(3)); insert into t (id, views) values (1, 0), (2, 0), (3, 0), (4, 0), (5, 0);
+update t set views = views + 1, edited = edited, seen = seen where id = 1;
+update t set views = 1, edited = '2001-01-01', seen = null where id in (2, 3);
+insert into t (id, views) values (4, 1) on conflict (id) do update set views = excluded.views, edited = t.edited, seen = t.seen;
+select * from t;
+-- direct: select count(*) from t where edited < '2002-01-01' and seen is null
+update t set views = 1, edited = edited where id = 5;
+-- returns 5: select id from t where edited < '2002-01-01' and seen is not null;
+update t set views = 2, seen = seen where id = 1;
+-- returns 1: select id from t where edited > '2002-01-01' and seen is null;
+update t set edited = default, seen = null;
+
 -- checked-columns [maria+pg mysql+pg] checks with quotes and backslashes follow their columns
 -- flags: --set-aside
 -- before: create table t (id int primary key, n int check (n > 0), host varchar(40), s varchar(9), constraint h check (host regexp '^[a-z]+\\.[a-z]+$'), constraint q check (s <> 'it''s é'), g int as (n * 2) stored);

@@ -118,7 +118,13 @@ impl WriteExecutor<'_> {
                 continue;
             };
             match (self.fire(due, Vec::new()).await?, &mut new) {
-                (Value::Record(fields), Some(new)) => armed.take_record(&fields, new),
+                (Value::Record(fields), Some(new)) => {
+                    let kept = assigned_times(armed, new, set);
+                    armed.take_record(&fields, new);
+                    for (position, time) in kept {
+                        new[position] = time;
+                    }
+                }
                 (Value::Record(_), None) => {}
                 _ => return Ok(false),
             }
@@ -375,6 +381,22 @@ impl WriteExecutor<'_> {
             self.context.run_alone(&invocation)
         }
     }
+}
+
+/// The values that a trigger must leave alone, with their positions. MySQL's ON UPDATE CURRENT_TIMESTAMP
+/// spares a column that the statement assigns, which the function of its trigger cannot see.
+fn assigned_times(armed: &EnabledTrigger, row: &Row, set: &[usize]) -> Vec<(usize, Value)> {
+    if armed.trigger.name != ASSIGNING_TRIGGER {
+        return Vec::new();
+    }
+    let is_time = |position: &usize| {
+        let ty = &armed.table.columns[*position].ty;
+        matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_))
+    };
+    let times = set.iter().copied().filter(is_time);
+    times
+        .map(|position| (position, row[position].clone()))
+        .collect()
 }
 
 /// `suppress_redundant_updates_trigger()`: returns the new row, or NULL if it equals the old one.
