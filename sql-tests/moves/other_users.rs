@@ -29,7 +29,7 @@ const RECORDER: &str = "
     ALTER TABLE counter ENABLE ALWAYS TRIGGER note";
 
 /// Transactions, each with the changes that a subscriber gets from PostgreSQL itself.
-const TRANSACTIONS: [(&str, &str); 5] = [
+const TRANSACTIONS: [(&str, &str); 8] = [
     (
         "BEGIN; INSERT INTO outbox VALUES ('z', 1); DELETE FROM outbox; \
          INSERT INTO counter VALUES (1, 0); INSERT INTO outbox VALUES ('y', 1); DELETE FROM outbox; COMMIT",
@@ -52,6 +52,13 @@ const TRANSACTIONS: [(&str, &str); 5] = [
     (
         "BEGIN; INSERT INTO outbox VALUES ('p', 7); DELETE FROM outbox WHERE id = 'p'; PREPARE TRANSACTION 'p'",
         "Ip Dp",
+    ),
+    ("UPDATE counter SET n = n", "U1"),
+    ("UPDATE counter SET n = 0 WHERE id = 1", "U1"),
+    (
+        "BEGIN; INSERT INTO outbox VALUES ('b', 3) ON CONFLICT (id) DO UPDATE SET n = excluded.n; \
+         UPDATE outbox SET id = id WHERE n = 1; UPDATE outbox SET n = n WHERE id = 'b'; COMMIT",
+        "Ub Ua Ub",
     ),
 ];
 
@@ -171,6 +178,39 @@ async fn subscribers() {
     for url in [source, whole] {
         assert_eq!(directly(url, rows).await, "1 80 2 0 a 1 b 3 c 2 1");
     }
+}
+
+/// A lossy type, a key that no UPDATE can set, no key, and more rows than are written one by one.
+async fn updates_without_a_change() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.create("shop").await;
+    let tables = "CREATE TABLE many (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, x float8, n int); \
+        INSERT INTO many (x, n) SELECT '-0', n FROM generate_series(1, 150) n; \
+        CREATE TABLE keyless (n int); INSERT INTO keyless VALUES (1), (1); ALTER TABLE keyless REPLICA IDENTITY FULL; \
+        CREATE PUBLICATION events FOR TABLE many, keyless";
+    directly(&source, tables).await;
+    let proxy = Proxied::start(&source, &[&server.create("copy").await]).await;
+    let client = proxy.client().await;
+    let admin = as_superuser(&source);
+    let slot = "SELECT pg_create_logical_replication_slot('events', 'pgoutput')";
+    directly(&admin, slot).await;
+    let updates = "SELECT count(*) FROM pg_logical_slot_get_binary_changes('events', NULL, NULL, \
+        'proto_version', '1', 'publication_names', 'events') WHERE get_byte(data, 0) = ascii('U')";
+    for (sql, count) in [
+        ("UPDATE many SET n = n WHERE id = 1", "1"),
+        ("UPDATE many SET n = n", "150"),
+        ("UPDATE many SET n = least(n, 75)", "150"),
+        ("UPDATE many SET n = n WHERE id = 0", "0"),
+        ("UPDATE keyless SET n = n", "2"),
+    ] {
+        run(&client, sql).await;
+        assert_eq!(directly(&admin, updates).await, count, "{sql}");
+    }
+    let zeros = "SELECT count(*) FROM many WHERE x::text = '-0'";
+    assert_eq!(directly(&source, zeros).await, "150");
+    proxy.await_sync().await;
+    let log = proxy.log.text();
+    assert!(!log.contains("differ"), "{log}");
 }
 
 async fn publication_after_the_start() {
@@ -463,6 +503,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
+    update_that_changes_no_value_is_published: updates_without_a_change().await,
     proxy_lets_no_client_in_before_its_import: early_clients().await,
     first_check_runs_no_code_of_another_database: false_scheduler().await,
     subscribers_get_each_change_under_the_proxy_and_after_it: subscribers().await,

@@ -241,6 +241,26 @@ impl ServerTable {
         })
     }
 
+    /// Queues an update that sets a column to itself, in the rows that have the same values at `key`.
+    pub(crate) fn touch(
+        &self,
+        session: &mut Session,
+        key: &[usize],
+        position: usize,
+        rows: &[Row],
+    ) -> usize {
+        let column = &self.columns[position].name;
+        queue(session, rows, |rows| {
+            let sql = format!(
+                "UPDATE ONLY {} AS t SET {column} = t.{column} FROM {}{}",
+                self.name,
+                self.unnested(key, 1, rows),
+                self.joined_by(key, rows)
+            );
+            (sql, self.values(key, rows))
+        })
+    }
+
     /// Queues the deletion of the rows that have one of these lists of values at `key`.
     pub(crate) fn delete(&self, session: &mut Session, key: &[usize], lists: &[Row]) -> usize {
         queue(session, lists, |lists| {

@@ -64,6 +64,8 @@ pub enum Action {
     Insert,
     /// Sets the columns at these positions in the rows with the same keys.
     Update(Vec<usize>),
+    /// Sets the column at this position to itself in the rows with the same keys.
+    Touch(usize),
     /// Removes the rows with the same keys.
     Delete,
 }
@@ -99,7 +101,7 @@ pub fn texts(syntax: &Syntax, statement: &Statement) -> Result<Vec<Text>> {
                 .collect()
         }
         Action::Insert => table.insert(syntax, rows),
-        Action::Update(_) | Action::Delete => {
+        Action::Update(_) | Action::Touch(_) | Action::Delete => {
             let each = rows.iter().map(|row| {
                 let key: Row = table
                     .key
@@ -249,6 +251,13 @@ impl Target {
             EngineKind::Postgres => "ONLY ",
             EngineKind::Mysql | EngineKind::Sqlite => "",
         };
+        if let Action::Touch(position) = action {
+            let table = &self.name;
+            let column = &self.columns[*position].name;
+            return Ok(format!(
+                "UPDATE {only}{table} SET {column} = {column} WHERE {condition}"
+            ));
+        }
         let Action::Update(positions) = action else {
             return Ok(format!("DELETE FROM {only}{} WHERE {condition}", self.name));
         };

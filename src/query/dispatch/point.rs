@@ -114,6 +114,8 @@ impl PointContext<'_> {
             // The partition of the row is not known without reading it.
             Statement::Update(update) if update.table.includes_partitions() => Ok(None),
             Statement::Delete(delete) if delete.table.includes_partitions() => Ok(None),
+            // Subscribers get an update that changes no value only if the log has its row.
+            Statement::Update(update) if self.schema.is_published(update.table.id) => Ok(None),
             // Replicas run no routines.
             Statement::Insert(insert) if has_triggers(&insert.table) => Ok(None),
             Statement::Update(update)

@@ -252,6 +252,7 @@ fn queue(
         }
         Action::Insert => Ok(table.insert(session, rows)),
         Action::Update(set) => Ok(table.update(session, key, set, rows)),
+        Action::Touch(position) => Ok(table.touch(session, key, *position, rows)),
         Action::Delete => {
             let keys: Vec<_> = rows
                 .iter()

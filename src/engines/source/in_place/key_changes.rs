@@ -103,6 +103,7 @@ impl Writer {
             deleted,
             updated,
             inserted,
+            ..
         } = std::mem::take(paired);
         let (before, after): (Vec<Row>, Vec<Row>) = updated.into_iter().unzip();
         let mut old: BTreeMap<_, _> = deleted.into_iter().chain(before).map(keyed).collect();

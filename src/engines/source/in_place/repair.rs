@@ -392,8 +392,8 @@ pub(super) fn pair(table: &Table, old: Vec<Row>, new: Vec<Row>) -> RowChanges {
         // These rows lack their hidden keys.
         return RowChanges {
             deleted: old,
-            updated: Vec::new(),
             inserted: new,
+            ..RowChanges::default()
         };
     }
     let key = |row: &Row| encode_key(&key_of(table, row));

@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::batches;
 use pyql_engine::{Reason, StorageError};
 use pyql_types::Row;
 use pyql_types::encode::row_hash;
+use pyql_types::id::TableId;
 
 use super::key_changes::passes_keys_on;
 use super::locate::{Bookmark, SEARCHED_MAX, addresses};
@@ -30,12 +32,37 @@ pub(super) struct RowChanges {
     /// The rows before and after.
     pub(super) updated: Vec<(Row, Row)>,
     pub(super) inserted: Vec<Row>,
+    /// The updated rows that keep all their values, and are written all the same.
+    pub(super) touched: Vec<Row>,
 }
 
 impl RowChanges {
     /// Whether a row is deleted or updated.
     pub(super) fn has_old_rows(&self) -> bool {
         !self.deleted.is_empty() || !self.updated.is_empty()
+    }
+
+    /// In a published table, has the updated rows written that keep all their values, so that
+    /// subscribers get them.
+    pub(super) fn touch_if_published(&mut self, schema: &Schema, table: TableId) {
+        if !schema.is_published(table) {
+            return;
+        }
+        let is_unchanged = |(old, new): &mut (Row, Row)| row_hash(old) == row_hash(new);
+        let unchanged = self.updated.extract_if(.., is_unchanged);
+        self.touched.extend(unchanged.map(|(_, new)| new));
+    }
+
+    /// The actions that write the changes, with their rows. Deletions come first and insertions last,
+    /// so that a unique value is free before another row takes it.
+    pub(super) fn into_actions(self, layout: &Layout) -> Vec<(Action, Vec<Row>)> {
+        let mut actions = vec![(Action::Delete, self.deleted)];
+        actions.extend(touching(layout).map(|touch| (touch, self.touched)));
+        for (set, (_, new)) in updates(layout, self.updated) {
+            actions.push((Action::Update(set), new));
+        }
+        actions.push((Action::Insert, self.inserted));
+        actions
     }
 
     /// Whether an updated row changes in a column that only an INSERT can set.
@@ -55,6 +82,16 @@ pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
         defaulted: layout.defaulted.clone(),
         is_fenced,
     }
+}
+
+/// The action for [`RowChanges::touched`]; `None` if the table has no column that an UPDATE can set.
+fn touching(layout: &Layout) -> Option<Action> {
+    let is_assignable = |column: &StoredColumn| column.assignment == Assignment::WhenChanged;
+    layout
+        .columns
+        .iter()
+        .position(is_assignable)
+        .map(Action::Touch)
 }
 
 pub(super) fn with_columns(layout: &Layout, columns: Arc<[StoredColumn]>) -> Layout {
@@ -126,7 +163,7 @@ fn inputs_to_refresh(layout: &Layout, old: &Row, new: &Row) -> Vec<usize> {
     all
 }
 
-pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
+fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
     let mut updates = Updates::new();
     for (old, new) in rows {
         let refreshing = inputs_to_refresh(layout, &old, &new);
@@ -168,6 +205,11 @@ pub(super) async fn write_from(
     };
     let deleted = &changes.deleted;
     writer.send(&Action::Delete, deleted, deleted).await?;
+    if let Some(touch) = touching(layout) {
+        writer
+            .send(&touch, &changes.touched, &changes.touched)
+            .await?;
+    }
     let pairs = changes.updated.iter().cloned();
     let (replaced, mut updated): (Vec<_>, Vec<_>) =
         pairs.partition(|pair| needs_insert(layout, pair));

@@ -313,6 +313,13 @@ impl Writer {
         Ok(())
     }
 
+    /// The log takes a table that is imported again for new and empty, but the source has its rows
+    /// already. The hidden table of the import's progress is not the user's at all.
+    fn skips_rows_of(&self, table: TableId) -> bool {
+        let schema = &self.tables.schema;
+        self.altering.is_reimport && stores_rows(schema, table) || schema.is_progress_table(table.0)
+    }
+
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
     pub(super) async fn write_table(
         &mut self,
@@ -328,10 +335,7 @@ impl Writer {
             table.id
         )?;
 
-        // The log takes a table that is imported again for new and empty, but the source has its
-        // rows already. The hidden table of the import's progress is not the user's at all.
-        let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
-        if keeps_rows || self.tables.schema.is_progress_table(table.id.0) {
+        if self.skips_rows_of(table.id) {
             return Ok(());
         }
 
@@ -378,6 +382,7 @@ impl Writer {
         let changes_keys = self.pair_new_keys(changes, &mut paired).await?;
         self.check_spellings(&layout, &paired).await?;
         let exchanges_values = paired.updated.len() > changes.updated.len();
+        paired.touch_if_published(&self.tables.schema, table.id);
         let replaces_rows = paired.needs_insert(&layout);
         let connection = &mut *self.tables.connection;
         let returned = read_back::take_returned(connection.syntax(), &layout, &mut paired);
@@ -428,28 +433,19 @@ impl Writer {
         self.read_back(&layout, &doubtful).await
     }
 
-    /// The fast path. Deletions come first and insertions last, so that a unique value is free before
-    /// another row takes it.
+    /// The fast path.
     async fn queue_rows(
         &mut self,
         layout: &Layout,
         is_fenced: bool,
         changes: RowChanges,
     ) -> Result<()> {
-        let batch = &mut self.batch;
         let connection = &mut *self.tables.connection;
         let target = &rows::target(layout, is_fenced);
-        batch
-            .queue(connection, target, Action::Delete, &changes.deleted)
-            .await?;
-        for (set, (_, new)) in rows::updates(layout, changes.updated) {
-            batch
-                .queue(connection, target, Action::Update(set), &new)
-                .await?;
+        for (action, rows) in changes.into_actions(layout) {
+            self.batch.queue(connection, target, action, &rows).await?;
         }
-        batch
-            .queue(connection, target, Action::Insert, &changes.inserted)
-            .await
+        Ok(())
     }
 
     pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
