@@ -278,6 +278,9 @@ async fn table_without_a_key_is_not_scanned_for_each_piece() {
             "{EVENTS}; INSERT INTO events SELECT i, repeat('e', 2000) FROM generate_series(1, {rows}) AS i"
         );
         let source = server.create("shop").await;
+        // The server counts each worker of a parallel plan as a scan.
+        let no_workers = "ALTER DATABASE shop SET max_parallel_workers_per_gather = 0";
+        directly(&source, no_workers).await;
         directly(&source, &fill).await;
         let started = Proxied::try_start(&source, &[], &["--transaction-memory=1MB"]).await;
         let mut proxy = started.expect("it starts");

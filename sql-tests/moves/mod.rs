@@ -53,6 +53,7 @@ mod round_trip;
 mod scale;
 pub(crate) mod server_objects;
 pub(crate) mod shards;
+mod sizes;
 pub(crate) mod sources;
 mod survivors;
 mod terms;

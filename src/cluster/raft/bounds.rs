@@ -191,7 +191,7 @@ fn check_list(bytes: usize) -> Result<()> {
 }
 
 /// The error 54000 for a command of more than `limit` bytes.
-pub fn entry_too_large(limit: usize) -> Error {
+fn entry_too_large(limit: usize) -> Error {
     too_large(format!("one log entry holds at most {limit} bytes"))
 }
 

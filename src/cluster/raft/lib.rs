@@ -106,7 +106,7 @@ use self::snapshot_chunks::PartialSnapshot;
 use self::state_machine::StateMachine;
 
 pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview, preview_checked};
-pub use bounds::{MAX_COMMAND_BYTES, check_bounds, encoded_size, entry_too_large};
+pub use bounds::{MAX_COMMAND_BYTES, check_bounds, encoded_size};
 pub use catalog_budget::check_quota;
 pub use catalog_lease::CatalogLease;
 pub use connectivity::Connectivity;

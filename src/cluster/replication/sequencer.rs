@@ -659,7 +659,8 @@ impl SequencerTask {
         let mut chunks = Vec::new();
         let tables: BTreeSet<TableId> = writes.iter().flat_map(Write::tables).copied().collect();
         let mut rest = chunks::split(writes);
-        let last = rest.pop().unwrap_or_default();
+        let last = rest.pop_if(|writes| chunks::suits_last_entry(writes));
+        let last = last.unwrap_or_default();
         for writes in rest {
             match log_chunk(&self.log, self.cluster, (id, chunks.len()), &writes).await {
                 Ok(chunk) => chunks.push(chunk),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_raft::command::{ChunkEntry, Command};
-use pyql_raft::{Log, MAX_COMMAND_BYTES, entry_too_large};
+use pyql_raft::{Log, MAX_COMMAND_BYTES};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{ClusterId, TransactionId};
@@ -21,8 +21,7 @@ pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// So its chunks are compressed only while they are a small part of the free space.
 const FREE_BYTES_PER_COMPRESSED_CHUNK: u64 = 8 * ENTRY_BYTES_MAX as u64;
 
-/// Logs a chunk at a position in its transaction. It has no effect yet. Fails with 54000 for a row of more than
-/// [`MAX_COMMAND_BYTES`], which a MySQL replica need not accept, unless the data cluster has a source.
+/// Logs a chunk at a position in its transaction. It has no effect yet.
 pub async fn log_chunk(
     log: &Log,
     cluster: ClusterId,
@@ -30,30 +29,7 @@ pub async fn log_chunk(
     writes: &[Write],
 ) -> Result<ChunkRef> {
     let bytes = chunk::pack(writes)?;
-    let has_source = log.with_cluster(|cluster| cluster.schema.source.is_some()) == Some(true);
-    if bytes.len() > MAX_COMMAND_BYTES && !has_source {
-        return Err(entry_too_large(MAX_COMMAND_BYTES));
-    }
-    propose(log, ChunkEntry { cluster, of, bytes }, position, writes).await
-}
-
-/// Like [`log_chunk`] for rows that a data cluster has had before. Only the log limits their size.
-pub async fn log_restored_chunk(
-    log: &Log,
-    cluster: ClusterId,
-    (of, position): (TransactionId, usize),
-    writes: &[Write],
-) -> Result<ChunkRef> {
-    let bytes = chunk::pack(writes)?;
-    propose(log, ChunkEntry { cluster, of, bytes }, position, writes).await
-}
-
-async fn propose(
-    log: &Log,
-    mut entry: ChunkEntry,
-    position: usize,
-    writes: &[Write],
-) -> Result<ChunkRef> {
+    let mut entry = ChunkEntry { cluster, of, bytes };
     let needed = (position as u64 + 1) * FREE_BYTES_PER_COMPRESSED_CHUNK;
     let has_room = log.node.disk_bytes().is_none_or(|[free, _]| free >= needed);
     if has_room {
@@ -109,6 +85,13 @@ fn assigned_size(assignment: &Assignment) -> usize {
         Assigned::Expression { text, parameters } => text.len() + estimated_bytes(parameters),
     };
     value + 8
+}
+
+/// Whether the last part of a [`split`] transaction belongs into its last entry. A large row may only
+/// fit into a chunk, but no chunk can hold a point update or delete.
+pub fn suits_last_entry(writes: &[Write]) -> bool {
+    let is_point = |write: &Write| matches!(write, Write::Update { .. } | Write::Delete { .. });
+    size_of(writes) <= MAX_COMMAND_BYTES / 2 || writes.iter().any(is_point)
 }
 
 /// Splits writes into chunks of about an entry's size, in the same order.

@@ -3,7 +3,7 @@
 use pyql_base::error::Result;
 use pyql_raft::command::ChunkList;
 use pyql_replication::cluster::DataCluster;
-use pyql_transaction::chunks::{ENTRY_BYTES_MAX, log_restored_chunk};
+use pyql_transaction::chunks::{ENTRY_BYTES_MAX, log_chunk};
 use pyql_types::Row;
 use pyql_types::id::{TableId, TransactionId};
 use pyql_types::value::estimated_bytes;
@@ -91,7 +91,7 @@ impl<'a> ChunkWriter<'a> {
     async fn log(&mut self) -> Result<()> {
         let writes = std::mem::take(&mut self.writes);
         let place = (self.list.of, self.list.chunks.len());
-        let chunk = log_restored_chunk(&self.cluster.log, self.cluster.id, place, &writes).await?;
+        let chunk = log_chunk(&self.cluster.log, self.cluster.id, place, &writes).await?;
         self.list.chunks.push(chunk);
         self.bytes = 0;
         Ok(())

@@ -348,7 +348,8 @@ async fn page(
         if entry_limit.applies() && !rows.is_empty() {
             let context = Arc::new(constant_context(&schema));
             if let Some(rules) = rules_of(&table, &context, &entry_limit)? {
-                rows.iter().try_for_each(|row| rules.check_entries(row))?;
+                rows.iter()
+                    .try_for_each(|row| rules.check_entries(row, &context))?;
             }
         }
         Ok(rows)

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Result, SqlState};
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
@@ -228,6 +228,7 @@ impl PointContext<'_> {
             }
             rules.generated.fill(None, &mut row, self.context)?;
             rules.check(&row, self.context)?;
+            rules.check_size(None, &row)?;
 
             // The locks make the write wait for open transactions that hold one of its keys, or are
             // removing a row that it references.
@@ -444,9 +445,12 @@ fn concerns_key(rules: &Rules, position: usize) -> bool {
             .any(|child| child.parent_positions.contains(&position))
 }
 
-/// Submits a point write and waits for its outcome. Returns `None` if the write has
-/// `used_sequence` values and would have to wait for another transaction, which may restart the
-/// sequence.
+/// Submits a point write and waits for its outcome. Returns `None` if the write has had no effect, and
+/// must be evaluated instead:
+///
+/// - It has `used_sequence` values and would have to wait for another transaction, which may restart
+///   the sequence.
+/// - It is an update that is too large for a log entry, or whose row gets too large for a point write.
 pub(crate) async fn run(
     caller: &PointContext<'_>,
     point: PointWrite,
@@ -462,6 +466,7 @@ pub(crate) async fn run(
         // A write that need not wait is not to carry this large future.
         Box::pin(wait_for_locks(caller, &point, wait_limits)).await?
     };
+    let is_update = matches!(point.write, Write::Update { .. });
     let order = CommitRequest {
         id: caller.cluster.ids.next(),
         content: CommitContent::Writes(vec![point.write]),
@@ -486,7 +491,15 @@ pub(crate) async fn run(
         cancel,
         wait_limits.lock_timeout,
     )
-    .await?;
+    .await;
+    let decided = match decided {
+        Err(StatementError::Error(error))
+            if is_update && error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED =>
+        {
+            return Ok(None);
+        }
+        decided => decided?,
+    };
     let rows = decided
         .1
         .result

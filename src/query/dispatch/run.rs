@@ -373,8 +373,7 @@ async fn autocommit(
             &call.wait_limits,
         )
         .await;
-        // Without a result, the write would have had to wait while holding sequence values, and
-        // runs as a transaction instead.
+        // Without a result, the write has had no effect, and runs as a transaction instead.
         if let Some(done) = done? {
             call.used_sequence.store(false, Ordering::Relaxed);
             return Ok(wrote(call, done.rows, done.returning));

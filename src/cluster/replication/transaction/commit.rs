@@ -194,6 +194,10 @@ impl OpenTransaction {
         mut bulk: SpilledWrites,
         cancel: &CancellationToken,
     ) -> Result<(Option<Build>, Option<ChunkedCommit>)> {
+        // The last entry has less room than a chunk.
+        if bulk.is_due() {
+            bulk.send().await?;
+        }
         let mut load = None;
         if self.draft.changes().is_empty() && self.has_room_to_build() {
             load = Build::load(&self.cluster, &mut bulk, cancel).await?;

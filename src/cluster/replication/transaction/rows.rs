@@ -21,7 +21,7 @@ impl OpenTransaction {
     /// keys, returns that key and adds nothing.
     pub fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
         self.rows.check_unprotected(rules.table.id)?;
-        self.count_growth(rules, None, &row)?;
+        self.admit_row(rules, None, &row)?;
         self.write_set_mut().add(rules, row)
     }
 
@@ -35,7 +35,7 @@ impl OpenTransaction {
     ) -> Result<()> {
         self.rows.check_unprotected(rules.table.id)?;
         if let Some(new) = &new {
-            self.count_growth(rules, old, new)?;
+            self.admit_row(rules, old, new)?;
         }
         let mut new = new.map(|row| (rules.key_of(&row), row));
         if let Some(old) = old {
@@ -117,7 +117,9 @@ impl OpenTransaction {
         Ok(())
     }
 
-    fn count_growth(&mut self, rules: &Rules, old: Option<&Row>, new: &Row) -> Result<()> {
+    /// Checks the size of a new row, and counts it towards the limit on storage.
+    fn admit_row(&mut self, rules: &Rules, old: Option<&Row>, new: &Row) -> Result<()> {
+        rules.check_size(old, new)?;
         let bytes = self.cluster.sequencer.storage.growth(rules, old, new)?;
         self.rows.add_growth(bytes);
         Ok(())

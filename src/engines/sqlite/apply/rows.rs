@@ -21,8 +21,8 @@ use super::violation::{check_conditions, check_match, check_not_null, failure, f
 use super::{TransactionApplier, read_set};
 use crate::loose;
 
-/// A point write cannot make a row larger than this. Other writes log the whole row, so the size
-/// of a log entry bounds them in the same way.
+/// A point write cannot make a row larger than this. The leader then evaluates the statement itself,
+/// and applies the [limit for all writes](pyql_plan::constraints::row_size).
 const UPDATED_ROW_BYTES_MAX: usize = 8 << 20;
 
 /// The number of a transaction's deleted rows whose index entries are all removed at once.

@@ -14,7 +14,7 @@ use pyql_engine::StorageError;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::Report;
 use pyql_source::import::Examination;
-use pyql_source::sizes::refuse_large_rows;
+use pyql_source::sizes::report_large_rows;
 use pyql_source::standing::Standing;
 
 /// Only the nodes can tell a replica from its copies.
@@ -104,9 +104,7 @@ pub(crate) async fn forecast(
     let mut report = examined.definitions.forecast();
     let findings = connection.first_table_findings().await?;
     report.needs_consent.extend(findings);
-    report
-        .refusals
-        .extend(refuse_large_rows(&mut *connection, &examined.schema).await?);
+    report_large_rows(&mut *connection, &examined.schema, &mut report).await?;
     if let Err(unmet) = database.describe(runtime).await {
         let is_of_user = unmet.code() == Some(pyql_engine::ErrorCode::MissingPrivilege);
         let unmet = unmet.to_string();

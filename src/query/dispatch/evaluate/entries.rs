@@ -39,7 +39,8 @@ impl WriteExecutor<'_> {
             while let rows = found.next().await?
                 && !rows.is_empty()
             {
-                rows.iter().try_for_each(|row| rules.check_entries(row))?;
+                rows.iter()
+                    .try_for_each(|row| rules.check_entries(row, &self.context))?;
             }
         }
         Ok(())

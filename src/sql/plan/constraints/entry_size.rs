@@ -190,6 +190,7 @@ impl LimitedIndex {
 
 /// The indexes of a table whose entries may be too large.
 pub(super) struct EntrySizes {
+    schema: Arc<Schema>,
     table: Arc<Table>,
     indexes: Vec<LimitedIndex>,
     limit: Arc<EntryLimit>,
@@ -198,7 +199,11 @@ pub(super) struct EntrySizes {
 }
 
 impl EntrySizes {
-    pub(super) fn new(table: &Arc<Table>, schema: &Schema, limit: Arc<EntryLimit>) -> EntrySizes {
+    pub(super) fn new(
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+        limit: Arc<EntryLimit>,
+    ) -> EntrySizes {
         let others = table
             .built_indexes()
             .filter(|index| index.options.method != IndexMethod::Hash)
@@ -220,6 +225,7 @@ impl EntrySizes {
             }
         });
         EntrySizes {
+            schema: schema.clone(),
             table: table.clone(),
             indexes: indexes.collect(),
             limit,
@@ -273,7 +279,7 @@ impl EntrySizes {
             return Ok(true);
         };
         let binding = Binding {
-            schema: &context.schema,
+            schema: &self.schema,
             system: &context.system,
             context,
         };
@@ -283,7 +289,11 @@ impl EntrySizes {
             row,
             parameters: &[],
         };
-        Ok(evaluate(&condition, &scope, context)? == Value::Bool(true))
+        match evaluate(&condition, &scope, context) {
+            // It calls a function that cannot run here, so the server has to decide.
+            Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => Ok(false),
+            holds => Ok(holds? == Value::Bool(true)),
+        }
     }
 
     /// Like [`EntrySizes::check`] for the entry in a unique key with expressions. `texts` has its

@@ -11,6 +11,7 @@ pub mod generated;
 pub mod lookup;
 pub mod outdated;
 mod reference;
+pub mod row_size;
 mod source_keys;
 pub mod triggers;
 pub mod violation;
@@ -323,7 +324,7 @@ impl Rules {
         for entries in &self.entry_tables {
             entries.values(row, context)?;
         }
-        self.sizes.check(row, &self.context)
+        self.sizes.check(row, context)
     }
 
     /// Fails if the table is a partition to which the row does not belong.
@@ -365,8 +366,8 @@ impl Rules {
     }
 
     /// Checks only the sizes of a row's index entries.
-    pub fn check_entries(&self, row: &Row) -> Result<()> {
-        self.sizes.check(row, &self.context)?;
+    pub fn check_entries(&self, row: &Row, context: &Context) -> Result<()> {
+        self.sizes.check(row, context)?;
         self.unique_keys(row).map(drop)
     }
 
