@@ -3,7 +3,7 @@
 use std::ffi::{CStr, c_int};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -138,6 +138,14 @@ fn cgroup_limit(root: &Path, controller: &str, read: fn(&Path) -> Option<u64>) -
         }
     }
     least
+}
+
+pub(super) fn set_tcp_user_timeout(socket: RawFd, milliseconds: u32) -> io::Result<()> {
+    let value = (&raw const milliseconds).cast();
+    let size = size_of::<u32>() as libc::socklen_t;
+    let option = libc::TCP_USER_TIMEOUT;
+    // SAFETY: the pointer is valid for reads of this size during the call.
+    check(unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, value, size) })
 }
 
 #[cfg(test)]

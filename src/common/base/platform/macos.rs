@@ -3,7 +3,7 @@
 use std::ffi::{CStr, c_int};
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use super::check;
@@ -116,6 +116,11 @@ pub(super) unsafe fn cpu_time(thread: libc::pthread_t) -> Option<Duration> {
         Duration::from_secs(time.seconds as u64) + Duration::from_micros(time.microseconds as u64)
     };
     Some(duration(info.user_time) + duration(info.system_time))
+}
+
+/// macOS has no such option.
+pub(super) fn set_tcp_user_timeout(_: RawFd, _: u32) -> io::Result<()> {
+    Ok(())
 }
 
 /// macOS has no control groups.

@@ -18,7 +18,7 @@ pub mod testing;
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("pyql runs on Linux and macOS. On Windows, use WSL or the container image.");
 
-use std::ffi::{CString, c_int};
+use std::ffi::{CStr, CString, c_int};
 use std::fs::File;
 use std::io;
 use std::os::fd::RawFd;
@@ -127,6 +127,32 @@ pub fn peek(socket: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
 pub fn user_id() -> u32 {
     // SAFETY: the call has no preconditions.
     unsafe { libc::geteuid() }
+}
+
+/// The name of a user, if the system has one for this id.
+pub fn user_name(id: u32) -> Option<String> {
+    /// The room for the texts of one entry.
+    const ENTRY_BYTES: usize = 16 << 10;
+
+    // SAFETY: the structure has only integers and pointers, for which zero is valid.
+    let mut entry: libc::passwd = unsafe { std::mem::zeroed() };
+    let mut texts = vec![0_u8; ENTRY_BYTES];
+    let mut found = std::ptr::null_mut();
+    let room = texts.as_mut_ptr().cast();
+    // SAFETY: the pointers are valid during the call, and `room` has this size.
+    unsafe { libc::getpwuid_r(id, &raw mut entry, room, ENTRY_BYTES, &raw mut found) };
+    if found.is_null() {
+        return None;
+    }
+    // SAFETY: the call has succeeded, so the name is a C string in `texts`.
+    let name = unsafe { CStr::from_ptr(entry.pw_name) };
+    Some(name.to_string_lossy().into_owned())
+}
+
+/// Ends a TCP connection whose data stay unacknowledged for this time. Zero is the system's default.
+/// Does nothing on macOS.
+pub fn set_tcp_user_timeout(socket: RawFd, milliseconds: u32) -> io::Result<()> {
+    os::set_tcp_user_timeout(socket, milliseconds)
 }
 
 /// Runs `read` while the terminal on standard input does not show what is typed.
