@@ -71,6 +71,7 @@ async fn examine(cluster: &DataCluster, schema: &Schema, source: &Source) -> Opt
         chosen: source.chosen.clone(),
         known: Arc::new(schema.adopted_by(source.database)),
         lacks_embedded: true,
+        skips_stream: true,
         keeps_collations: format >= Format::V0_6,
         has_old_nodes: pyql_replication::upgrade::has_old_readers(cluster),
         takes_large_objects: format >= Format::V0_6,

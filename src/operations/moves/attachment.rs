@@ -125,6 +125,7 @@ impl Migration {
         let copies_nothing = automatic.is_some_and(|options| options.copies_nothing);
         let mut scope = self.site.scope(&chosen, Arc::new(Schema::empty()))?;
         scope.lacks_embedded |= copies_nothing;
+        scope.skips_stream = copies_nothing;
         let definitions = agent.examine(scope).await?;
         let report = &definitions.forecast();
         if !imports_empty && definitions.tables.is_empty() && report.refusals.is_empty() {

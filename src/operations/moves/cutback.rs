@@ -29,9 +29,9 @@ impl Migration {
         let schema = self.site.schema()?;
         let chosen = self.tables_to_follow(&schema, discards).await?;
         // Schema changes through pyql have changed both sides alike.
-        let definitions = agent
-            .examine(self.site.scope(&chosen, schema.clone())?)
-            .await?;
+        let mut scope = self.site.scope(&chosen, schema.clone())?;
+        scope.skips_stream = false;
+        let definitions = agent.examine(scope).await?;
         let has_stream = definitions.report.stream_obstacles.is_empty();
         self.site.update(|source| source.number += 1).await?;
         let number = self.site.source()?.number;

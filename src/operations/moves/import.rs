@@ -79,9 +79,9 @@ impl Migration {
         } else {
             self.site.schema()?
         };
-        let mut definitions = agent
-            .examine(self.site.scope(&source.chosen, known)?)
-            .await?;
+        let mut scope = self.site.scope(&source.chosen, known)?;
+        scope.skips_stream |= scope.lacks_embedded && is_fenced(&source);
+        let mut definitions = agent.examine(scope).await?;
         let mut report = definitions.report.clone();
         let work = ImportTransaction::begin(&self.site).await?;
         if !is_fenced(&source) {

@@ -95,6 +95,7 @@ impl MoveContext {
             chosen: chosen.to_vec(),
             known,
             taken: Vec::new(),
+            skips_stream: automatic.is_some_and(|options| options.copies_nothing),
             // A leader of 0.5.0 would cut over without the latest objects.
             takes_large_objects: format >= Format::V0_6,
             lacks_embedded: definition.no_embedded

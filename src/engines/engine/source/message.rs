@@ -386,6 +386,9 @@ pub struct Scope {
     pub known: Arc<Schema>,
     /// Whether the data cluster is to have no embedded replica, and so no index over sort keys.
     pub lacks_embedded: bool,
+    /// Whether no changes will be followed, so that PostgreSQL is not asked for a replication connection.
+    #[serde(default)]
+    pub skips_stream: bool,
     /// Whether all nodes can compare keys by MySQL's collations, and search a source by them.
     #[serde(default)]
     pub keeps_collations: bool,

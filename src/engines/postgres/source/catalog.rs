@@ -107,6 +107,7 @@ impl Catalog for SourceConnection {
         crate::mirror::hide_mirrored(self).await?;
         let mut draft = definitions::read(self, scope, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
+        requirements::check_stream(self, scope, draft.report()).await?;
         intervals::check(self, &scope.known, &mut draft).await?;
         let version = self
             .list("SELECT pg_catalog.current_setting('server_version_num')")

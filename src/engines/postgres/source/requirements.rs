@@ -3,6 +3,7 @@
 use pyql_base::error::SqlState;
 use pyql_db_server::connection::Result;
 use pyql_engine::ErrorCode;
+use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::Report;
 use pyql_source::engine::Queries;
 use pyql_types::name::joined;
@@ -54,7 +55,7 @@ pub(super) async fn check(
         report.missing_privileges.push(obstacle.clone());
         report.cutover_obstacles.push(obstacle);
     }
-    check_stream(connection, report).await
+    Ok(())
 }
 
 /// Citus has no snapshot across its workers, so a copy could have the position of one transaction
@@ -119,14 +120,24 @@ pub(super) async fn may_silence_triggers(connection: &mut SourceConnection) -> R
     }
 }
 
-async fn check_stream(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
+/// Finds what keeps the source's changes from being followed.
+pub(super) async fn check_stream(
+    connection: &mut SourceConnection,
+    scope: &Scope,
+    report: &mut Report,
+) -> Result<()> {
+    if scope.skips_stream {
+        let reason = "this import needs none, so the server was not asked for one";
+        report.stream_obstacles.push(reason.to_owned());
+        return Ok(());
+    }
     let slot = connection.slot();
     let sql = format!(
-        "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size'), quote_ident(current_user), \
+        "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size'), quote_ident(current_user), current_setting('max_wal_senders'), \
          current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> {slot} AND NOT temporary) >= 2 \
              OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {slot})"
     );
-    for [level, kept, user, has_slots] in connection.texts(&sql).await? {
+    for [level, kept, user, senders, has_slots] in connection.texts(&sql).await? {
         let obstacles = &mut report.stream_obstacles;
         if level != "logical" {
             obstacles.push("wal_level is not logical. Run, and then restart the server: ALTER SYSTEM SET wal_level = logical;".to_owned());
@@ -136,7 +147,11 @@ async fn check_stream(connection: &mut SourceConnection, report: &mut Report) ->
                 "two replication slots must be free. Raise max_replication_slots.".to_owned(),
             );
         }
-        if let Err(error) = Replication::connect(&connection.config, &connection.runtime).await {
+        if senders == "0" {
+            obstacles.push("a WAL sender must be free. Raise max_wal_senders.".to_owned());
+        } else if let Err(error) =
+            Replication::connect(&connection.config, &connection.runtime).await
+        {
             // Only a refusal of the user, or by a pooler, lasts. Too many senders, for example, may not.
             let is_lasting = matches!(
                 error.code(),

@@ -106,9 +106,9 @@ impl Migration {
             return Ok(false);
         }
         let chosen = [&source.chosen[..], tables].concat();
-        let definitions = agent
-            .examine(self.site.scope(&chosen, self.site.schema()?)?)
-            .await?;
+        let mut scope = self.site.scope(&chosen, self.site.schema()?)?;
+        scope.skips_stream = true;
+        let definitions = agent.examine(scope).await?;
         check_refusals(&definitions.report)?;
         self.site.update(|source| source.chosen = chosen).await?;
         self.known = None;

@@ -61,6 +61,7 @@ impl Migration {
         scope.taken = public.map(|relation| relation.name.to_owned()).collect();
         // Their oids could be in use, and the source's tables are a replica while others arrive.
         scope.takes_large_objects = false;
+        scope.skips_stream = true;
         let has_embedded = !scope.lacks_embedded;
         let mut definitions = agent.examine(scope).await?;
         definitions

@@ -300,6 +300,7 @@ pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> 
     let of_mirrors = mirror_findings(setup).await?;
     let scope = Scope {
         lacks_embedded: true,
+        skips_stream: true,
         keeps_collations: true,
         takes_large_objects: true,
         ..Scope::default()
