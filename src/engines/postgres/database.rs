@@ -4,13 +4,12 @@
 //! that columns of any type can be written. Results of types that pyql does not
 //! know are read as text.
 
-use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use futures::TryStreamExt;
 use parking_lot::Mutex;
+use postgres_protocol::Oid;
+use postgres_types::Type as ServerType;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
@@ -27,12 +26,13 @@ use pyql_macros::boxed_async;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Row, Type, Value, text};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, mpsc};
-use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
-use tokio_postgres::{Client, RowStream, Statement};
 use uuid::Uuid;
 
 use super::config::Config;
-use super::connection::{Connection, WATCH_CLIENT};
+use super::connection::WATCH_CLIENT;
+use super::protocol::{
+    Answer, ClientError, Column, Connection, Parameter, Reply, Request, Statement,
+};
 use super::session::Session;
 use super::values::receive;
 use super::{existing, pooler};
@@ -94,11 +94,8 @@ impl PostgresDatabase {
     /// returns the database with its name. Does not connect.
     pub fn at(url: &str, runtime: &Runtime) -> Result<(PostgresDatabase, String)> {
         let mut config = Config::parse(url)?;
-        let driver = &mut config.driver;
-        driver.application_name("pyql agent");
-        driver.connect_timeout(CONNECT_MAX);
-        let name = driver.get_dbname().or(driver.get_user());
-        let name = name.unwrap_or("postgres").to_owned();
+        config.address.application_name = Some("pyql agent".to_owned());
+        let name = config.database().to_owned();
         let database = PostgresDatabase {
             config,
             runtime: runtime.clone(),
@@ -123,7 +120,8 @@ impl PostgresDatabase {
 
     /// Gives a distant server more time: the check for a pooler takes more round trips than a login.
     fn connect_timeout(&self) -> Duration {
-        CONNECT_MAX + self.probed.get().copied().unwrap_or_default()
+        let probe = self.probed.get().copied().unwrap_or_default();
+        self.config.address.time_to_connect(CONNECT_MAX + probe)
     }
 
     /// Returns an idle connection, or opens one.
@@ -132,7 +130,7 @@ impl PostgresDatabase {
         loop {
             let idle = self.idle.lock().pop();
             match idle {
-                Some(connection) if connection.client.is_closed() => {}
+                Some(connection) if connection.is_closed() => {}
                 Some(connection) => return Ok(PooledConnection { connection, slot }),
                 None => break,
             }
@@ -147,28 +145,27 @@ impl PostgresDatabase {
     }
 
     async fn connect(&self) -> Result<Connection> {
-        let connected = Connection::open(&self.config, &self.runtime).await;
+        let connected = Connection::open(&self.config.address, &self.runtime).await;
         let connection = connected.map_err(not_connected)?;
-        let client = &connection.client;
         let limit = STATEMENT_LIMIT.as_millis();
         let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
-        client.batch_execute(&settings).await.map_err(reported)?;
-        let _ = client.batch_execute(WATCH_CLIENT).await;
+        connection.run(&settings).await.map_err(reported)?;
+        let _ = connection.run(WATCH_CLIENT).await;
         Ok(connection)
     }
 
     /// Prepares a statement. Another connection is tried if the server has closed
     /// the first one in the meantime, which has no effect.
     async fn prepare(&self, statement: &Translation) -> Result<(PooledConnection, Statement)> {
-        let types: Vec<ServerType> = statement.types.iter().map(declared_type).collect();
+        let types: Vec<Oid> = statement.types.iter().map(declared_type).collect();
         loop {
             // It is not the fault of a request if the server refuses the login.
             let lent = self.acquire_connection().await.map_err(|error| {
                 tracing::warn!(%error, "no connection to the database");
                 Error::unavailable("the database cannot be used")
             })?;
-            let client = &lent.connection.client;
-            let prepared = client.prepare_typed(&statement.sql, &types);
+            let client = &lent.connection;
+            let prepared = client.prepare(&statement.sql, &types);
             let prepared = self.runtime.timeout(ANSWER_MAX, prepared).await;
             let prepared = prepared.map_err(|_| Error::unavailable(NO_ANSWER))?;
             match prepared {
@@ -200,23 +197,25 @@ impl Database for PostgresDatabase {
     async fn identify(&self, new: Uuid) -> Result<Uuid> {
         self.probed.get_or_try_init(|| self.refuse_pooler()).await?;
         let lent = self.acquire_connection().await?;
-        let client = &lent.connection.client;
+        let client = &lent.connection;
         let found = async {
             // Not every user may create a schema, even if it exists.
-            if let Ok(Some(row)) = client.query_opt(FIND_IDENTITY, &[]).await {
-                return row.try_get::<_, String>(0);
+            if let Ok(Some(found)) = client.value(FIND_IDENTITY).await {
+                return Ok(found);
             }
             // After a release, a health check must not stop the subscribers of all tables.
             let published = format!("SELECT FROM {OF_ALL_TABLES} LIMIT 1");
-            if self.was_identified.initialized()
-                && client.query_opt(published.as_str(), &[]).await?.is_some()
-            {
+            if self.was_identified.initialized() && !client.query(&published).await?.is_empty() {
                 return Ok(new.to_string());
             }
-            client.batch_execute(CREATE_IDENTITY).await?;
-            let insert = "INSERT INTO pyql.identity VALUES (0, $1) ON CONFLICT DO NOTHING";
-            client.execute(insert, &[&new.to_string()]).await?;
-            client.query_one(FIND_IDENTITY, &[]).await?.try_get(0)
+            client.run(CREATE_IDENTITY).await?;
+            let insert =
+                format!("INSERT INTO pyql.identity VALUES (0, '{new}') ON CONFLICT DO NOTHING");
+            client.run(&insert).await?;
+            client
+                .value(FIND_IDENTITY)
+                .await
+                .map(Option::unwrap_or_default)
         };
         let found = found.await.map_err(reported)?;
         self.release(lent);
@@ -263,11 +262,11 @@ impl Database for PostgresDatabase {
             (lent, prepared) = self.prepare(&statement).await?;
         }
         let types: Vec<Type> = prepared.columns().iter().map(result_type).collect();
-        let parameters = parameters(&statement);
-        let rows = lent.connection.client.query_raw(&prepared, parameters);
-        let rows = self.runtime.timeout(ANSWER_MAX, rows).await;
-        let rows = rows.map_err(|_| Error::unavailable(NO_ANSWER))?;
-        let rows = rows.map_err(reported)?;
+        let request = Request::pipeline().execute(&prepared, &parameters(&statement));
+        let mut rows = lent.connection.send(request);
+        let begun = self.runtime.timeout(ANSWER_MAX, rows.next()).await;
+        let begun = begun.map_err(|_| Error::unavailable(NO_ANSWER))?;
+        begun.map_err(reported)?;
         let (sender, receiver) = mpsc::channel(BATCHES);
         let idle = self.idle.clone();
         let known = types.clone();
@@ -291,17 +290,15 @@ impl Database for PostgresDatabase {
 
     async fn execute(&self, statement: Translation) -> Result<()> {
         let (lent, prepared) = self.prepare(&statement).await?;
-        let client = &lent.connection.client;
-        let done = client.execute_raw(&prepared, parameters(&statement));
-        match self.runtime.timeout(ANSWER_MAX, done).await {
+        let request = Request::pipeline().execute(&prepared, &parameters(&statement));
+        let mut answer = lent.connection.send(request);
+        match self.runtime.timeout(ANSWER_MAX, answer.finish()).await {
             Err(_) => Err(outcome_unknown(NO_ANSWER)),
-            Ok(Ok(_)) => {
+            Ok(Ok(())) => {
                 self.release(lent);
                 Ok(())
             }
-            Ok(Err(error)) if error.as_db_error().is_none() => {
-                Err(outcome_unknown(storage_error(error)))
-            }
+            Ok(Err(error)) if error.state().is_none() => Err(outcome_unknown(storage_error(error))),
             Ok(Err(error)) => {
                 self.release(lent);
                 Err(reported(error))
@@ -311,10 +308,10 @@ impl Database for PostgresDatabase {
 }
 
 /// The error for a connection that could not be opened.
-fn not_connected(error: tokio_postgres::Error) -> Error {
-    match error.as_db_error() {
+fn not_connected(error: ClientError) -> Error {
+    match error.state() {
         Some(_) => reported(error),
-        None if super::tls::is_mismatch(&error) => Error::new(
+        None if error.is_mismatch() => Error::new(
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
             format!("cannot connect to the database: {}", storage_error(error)),
         ),
@@ -326,25 +323,25 @@ fn not_connected(error: tokio_postgres::Error) -> Error {
 }
 
 /// Whether a connection has ended, with or without a final error from the server.
-fn has_ended(error: &tokio_postgres::Error, client: &Client) -> bool {
-    use tokio_postgres::error::SqlState;
-    match error.code() {
-        Some(code) => [SqlState::ADMIN_SHUTDOWN, SqlState::CRASH_SHUTDOWN].contains(code),
+fn has_ended(error: &ClientError, client: &Connection) -> bool {
+    match error.state() {
+        // The second is `crash_shutdown`.
+        Some(state) => matches!(&state.0, b"57P01" | b"57P02"),
         None => client.is_closed(),
     }
 }
 
 /// Sends all rows. Returns whether the result was read to its end.
 async fn send_rows(
-    rows: RowStream,
+    mut rows: Answer,
     types: &[Type],
     sender: &mpsc::Sender<Result<Vec<Row>>>,
 ) -> bool {
-    let mut rows = std::pin::pin!(rows);
     let mut batch = RowBatch::default();
     let failure = loop {
-        let row = match rows.try_next().await {
-            Ok(Some(row)) => row,
+        let row = match rows.next().await {
+            Ok(Some(Reply::Row(row))) => row,
+            Ok(Some(_)) => continue,
             Ok(None) => return sender.send(Ok(batch.rest())).await.is_ok(),
             Err(error) => break reported(error),
         };
@@ -368,7 +365,7 @@ async fn send_rows(
 /// Returns a query that reads columns of unknown types as text, if there are any.
 fn with_known_types(sql: &str, prepared: &Statement) -> Option<String> {
     let columns = prepared.columns();
-    let is_known = |column: &tokio_postgres::Column| Type::from_oid(column.type_().oid()).is_some();
+    let is_known = |column: &Column| Type::from_oid(column.type_oid).is_some();
     if columns.iter().all(is_known) {
         return None;
     }
@@ -388,20 +385,20 @@ fn with_known_types(sql: &str, prepared: &Statement) -> Option<String> {
 }
 
 /// The type of a result column, with its modifier.
-fn result_type(column: &tokio_postgres::Column) -> Type {
-    let ty = Type::from_oid(column.type_().oid()).unwrap_or(Type::Text);
-    with_modifier(ty, column.type_modifier())
+fn result_type(column: &Column) -> Type {
+    let ty = Type::from_oid(column.type_oid).unwrap_or(Type::Text);
+    with_modifier(ty, column.type_modifier)
 }
 
 /// The type that a parameter has for the server. Texts get the type of the column
 /// that they are compared with or assigned to.
-fn declared_type(ty: &Option<Type>) -> ServerType {
+fn declared_type(ty: &Option<Type>) -> Oid {
     let ty = ty.as_ref().filter(|ty| !ty.is_string());
     let found = ty.and_then(|ty| ServerType::from_oid(ty.oid()));
-    found.unwrap_or(ServerType::UNKNOWN)
+    found.unwrap_or(ServerType::UNKNOWN).oid()
 }
 
-fn parameters(statement: &Translation) -> Vec<TextParameter> {
+fn parameters(statement: &Translation) -> Vec<Parameter> {
     let settings = Settings::default();
     let io = Io {
         settings: &settings,
@@ -410,62 +407,26 @@ fn parameters(statement: &Translation) -> Vec<TextParameter> {
     let pairs = statement.parameters.iter().zip(&statement.types);
     let texts = pairs.map(|(value, ty)| {
         let ty = ty.as_ref().unwrap_or(&Type::Text);
-        TextParameter((*value != Value::Null).then(|| text::to_text(value, ty, io)))
+        Parameter::Text((*value != Value::Null).then(|| text::to_text(value, ty, io)))
     });
     texts.collect()
 }
 
-/// A parameter in the text format.
-#[derive(Debug)]
-struct TextParameter(Option<String>);
-
-impl ToSql for TextParameter {
-    fn to_sql(
-        &self,
-        _: &ServerType,
-        out: &mut BytesMut,
-    ) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
-        let Some(text) = &self.0 else {
-            return Ok(IsNull::Yes);
-        };
-        out.extend_from_slice(text.as_bytes());
-        Ok(IsNull::No)
-    }
-
-    fn accepts(_: &ServerType) -> bool {
-        true
-    }
-
-    fn encode_format(&self, _: &ServerType) -> Format {
-        Format::Text
-    }
-
-    to_sql_checked!();
-}
-
-/// Converts a driver error. One without a server message means that the connection was lost.
-fn reported(error: tokio_postgres::Error) -> Error {
-    let Some(found) = error.as_db_error() else {
-        tracing::warn!(error = %storage_error(error), "the connection broke off");
+/// Converts the error of a connection. One without a server message means that it was lost.
+fn reported(error: ClientError) -> Error {
+    let Some(found) = error.of_server() else {
+        tracing::warn!(%error, "the connection broke off");
         return Error::unavailable("the connection to the database was lost");
     };
-    let state = <[u8; 5]>::try_from(found.code().code().as_bytes());
-    let state = state.map_or(SqlState::INTERNAL_ERROR, SqlState);
-    let mut reported = Error::of_database(state, found.message().to_owned());
+    let mut reported = Error::of_database(found.state, found.message.clone());
     if reported.kind() == pyql_base::error::Kind::Internal {
         return reported;
     }
-    if let Some(detail) = found.detail() {
-        reported = reported.detail(detail);
-    }
-    if let Some(hint) = found.hint() {
-        reported = reported.hint(hint);
-    }
-    if let Some(column) = found.column() {
+    if let Some(column) = &found.column {
         reported = reported.column(column);
     }
-    if let Some(constraint) = found.constraint() {
+    if let Some(constraint) = &found.constraint {
         reported = reported.constraint(constraint);
     }
-    reported
+    found.explaining(reported)
 }

@@ -7,9 +7,9 @@ use pyql_expression::function::names::with_modifier;
 use pyql_introspection::definitions::Importance;
 use pyql_introspection::{Column, Constraint, ConstraintKind, Existing, Identity, Index, Table};
 use pyql_types::Type;
-use tokio_postgres::Row;
 
 use super::errors::RowFields;
+use super::protocol::Row;
 use super::session::Session;
 
 /// Tables and their columns. Those of extensions are not read, and neither are

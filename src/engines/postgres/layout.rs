@@ -7,9 +7,9 @@ use pyql_db_server::connection::Result;
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::quote;
-use tokio_postgres::Row;
 
 use crate::errors::RowFields;
+use crate::protocol::Row;
 use crate::session::Session;
 use crate::stored::{is_converted, server_type};
 use crate::values::Parameter;

@@ -9,8 +9,9 @@
 //! Tables of other programs are left alone unless they have the name of one of
 //! pyql's; see [`name_conflicts`].
 //!
-//! No other crate uses the driver of PostgreSQL. This one knows nothing of nodes or the log.
+//! No other crate is a client of PostgreSQL. This one knows nothing of nodes or the log.
 
+mod address;
 pub mod client;
 mod collations;
 mod config;
@@ -29,10 +30,10 @@ mod look_up;
 mod mirror;
 pub mod name_conflicts;
 mod ownership;
-mod pipeline;
 mod pooler;
 mod privileges;
 mod profile;
+mod protocol;
 mod pushdown;
 mod running;
 mod server_calls;
@@ -47,7 +48,6 @@ mod term;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod tls;
 mod translate;
 mod values;
 
@@ -58,8 +58,8 @@ use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
-use tokio_postgres::config::Host;
 
+pub use address::with_database;
 pub use config::Config;
 pub use name_conflicts::describe;
 pub use pooler::refuse_pooler;
@@ -79,23 +79,13 @@ impl Server for Config {
     }
 
     fn server_address(&self) -> String {
-        let host = match self.driver.get_hosts().first() {
-            Some(Host::Tcp(name)) => name.clone(),
-            Some(Host::Unix(path)) => path.display().to_string(),
-            None => String::new(),
-        };
-        let port = self.driver.get_ports().first().unwrap_or(&5432);
-        format!("{host}:{port}")
+        self.address.hosts[0].to_string()
     }
 
     fn location(&self) -> String {
-        let database = self
-            .driver
-            .get_dbname()
-            .or(self.driver.get_user())
-            .unwrap_or_default();
         format!(
-            "PostgreSQL database {database} at {}",
+            "PostgreSQL database {} at {}",
+            self.database(),
             self.server_address()
         )
     }

@@ -211,7 +211,7 @@ pub(crate) async fn dependents(
     let rows = session
         .fetch(&format!("{FOUND}{DEPENDENTS}"), parameters(names))
         .await?;
-    let name = |row: &tokio_postgres::Row| {
+    let name = |row: &crate::protocol::Row| {
         Ok(ObjectName {
             schema: row.field(0)?,
             ..ObjectName::flat(row.field(1)?)

@@ -3,11 +3,10 @@
 use pyql_base::runtime::Runtime;
 use pyql_db_server::pooler::{PROBE_MAX, PROBE_TIMED_OUT, SessionsSeen, turns};
 use pyql_engine::StorageError;
-use tokio_postgres::SimpleQueryMessage;
 
 use super::config::Config;
-use super::connection::Connection;
 use super::errors::storage_error;
+use super::protocol::{ClientError, Connection};
 
 /// Names the session. The time tells servers apart, if the address leads to several.
 const SESSION: &str = "SELECT pg_catalog.concat(pg_catalog.pg_backend_pid(), ' ', \
@@ -24,11 +23,12 @@ pub async fn refuse_pooler(config: &Config, runtime: &Runtime) -> Result<(), Sto
 pub(super) async fn probe(
     config: &Config,
     runtime: &Runtime,
-) -> Result<Option<SessionsSeen>, tokio_postgres::Error> {
+) -> Result<Option<SessionsSeen>, ClientError> {
     let mut connections = Vec::new();
+    let limit = config.address.time_to_connect(PROBE_MAX);
     for _ in 0..2 {
         let Ok(opened) = runtime
-            .timeout(PROBE_MAX, Connection::open(config, runtime))
+            .timeout(limit, Connection::open(&config.address, runtime))
             .await
         else {
             return Ok(None);
@@ -38,15 +38,11 @@ pub(super) async fn probe(
     let mut seen = SessionsSeen::default();
     for turn in turns() {
         // A prepared statement would stay in a pooled session.
-        let asked = connections[turn].client.simple_query(SESSION);
-        let Ok(messages) = runtime.timeout(PROBE_MAX, asked).await else {
+        let asked = connections[turn].value(SESSION);
+        let Ok(session) = runtime.timeout(PROBE_MAX, asked).await else {
             return Ok(None);
         };
-        for message in messages? {
-            if let SimpleQueryMessage::Row(row) = message {
-                seen.add(turn, row.try_get(0)?.unwrap_or_default().to_owned());
-            }
-        }
+        seen.add(turn, session?.unwrap_or_default());
     }
     Ok(Some(seen))
 }

@@ -1,12 +1,11 @@
 //! Runs translated queries, and tells the errors of a statement from those of the server.
 
-use std::future::pending;
-use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::{maybe_done, try_join};
-use futures::stream::{Fuse, iter, try_unfold};
+use futures::stream::{iter, try_unfold};
+use postgres_protocol::Oid;
+use postgres_types::Type as ServerType;
 use pyql_base::error::{Error, SqlState};
 use pyql_db_server::query::{
     PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between,
@@ -16,10 +15,9 @@ use pyql_engine::transfer::READ_BYTES;
 use pyql_expression::server;
 use pyql_types::id::Index;
 use pyql_types::{Row, Type, Value, row_bytes};
-use tokio_postgres::types::Type as ServerType;
-use tokio_postgres::{Client, RowStream, Statement};
 
 use super::errors::{RowFields, storage_error};
+use super::protocol::{self, Answer, ClientError, Connection, Request, Statement};
 use super::pushdown::QueryScope;
 use super::session::Session;
 use super::stored::server_type;
@@ -47,13 +45,36 @@ const QUICK_MAX: Duration = Duration::from_millis(25);
 /// Longer queries are not prepared, since their plans take much of the server's memory.
 const PREPARED_BYTES_MAX: usize = 16 << 10;
 
-type Rows = Pin<Box<Fuse<RowStream>>>;
+/// A query that was sent.
+struct Rows {
+    /// The answer to the statements before it, until that is read.
+    settings: Option<Answer>,
+    answer: Answer,
+    is_done: bool,
+}
+
+impl Rows {
+    /// Waits until the server has planned the query.
+    async fn begin(&mut self, calls_server: bool) -> Result<(), QueryFailure> {
+        if let Some(mut settings) = self.settings.take() {
+            let done = settings.finish().await;
+            done.map_err(|error| match failure(error, false) {
+                QueryFailure::Statement(_) => Untranslatable("a setting".to_owned()).into(),
+                other => other,
+            })?;
+        }
+        let begun = self.answer.next().await;
+        begun
+            .map(drop)
+            .map_err(|error| failure(error, calls_server))
+    }
+}
 
 /// A query that is ready to be sent.
 struct Execution<'a> {
     text: &'a str,
     parameters: Vec<Parameter>,
-    types: Vec<ServerType>,
+    types: Vec<Oid>,
     /// The statements that precede it.
     settings: Option<String>,
     statement: Option<Statement>,
@@ -69,7 +90,7 @@ impl<'a> Execution<'a> {
         let mut parameters = Vec::new();
         let mut types = Vec::new();
         for (ty, value) in &query.parameters {
-            let declared = ServerType::from_oid(server_type(ty).oid());
+            let declared = ServerType::from_oid(server_type(ty).oid()).map(|ty| ty.oid());
             types.push(declared.ok_or_else(|| Untranslatable(format!("a value of type {ty}")))?);
             parameters.push(Parameter::value(value, ty));
         }
@@ -88,12 +109,9 @@ impl<'a> Execution<'a> {
         let Some(known) = session.statements.get(self.text) else {
             return Ok(());
         };
-        self.statement = known.filter(|statement| statement.params() == &self.types[..]);
+        self.statement = known.filter(|statement| statement.declared() == self.types);
         if self.statement.is_none() {
-            let prepared = session
-                .connection
-                .client()
-                .prepare_typed(self.text, &self.types);
+            let prepared = session.connection.client().prepare(self.text, &self.types);
             let prepared = session.wait(prepared).await?;
             self.statement = Some(prepared.map_err(|error| failure(error, self.calls_server))?);
             session.statements.insert(self.text, self.statement.clone());
@@ -101,35 +119,21 @@ impl<'a> Execution<'a> {
         Ok(())
     }
 
-    /// Sends everything when it is first polled.
-    async fn send(self, client: &Client) -> Result<Rows, QueryFailure> {
-        let Execution {
-            text,
-            parameters,
-            types,
+    /// Queues the settings, and then the query in one pipeline with a statement that follows it.
+    fn send(self, client: &Connection, following: Option<&Statement>) -> Rows {
+        let settings = self.settings.map(|sql| client.send(Request::simple(&sql)));
+        let mut request = match &self.statement {
+            Some(statement) => Request::pipeline().execute(statement, &self.parameters),
+            None => Request::pipeline().execute_once(self.text, &self.types, &self.parameters),
+        };
+        if let Some(statement) = following {
+            request = request.execute(statement, &[]);
+        }
+        Rows {
             settings,
-            statement,
-            calls_server,
-        } = self;
-        let before = async {
-            let Some(sql) = &settings else { return Ok(()) };
-            let done = client.batch_execute(sql).await;
-            done.map_err(|error| match failure(error, false) {
-                QueryFailure::Statement(_) => Untranslatable("a setting".to_owned()).into(),
-                other => other,
-            })
-        };
-        let rows = async {
-            let rows = if let Some(statement) = &statement {
-                client.query_raw(statement, parameters).await
-            } else {
-                let typed: Vec<_> = parameters.into_iter().zip(types).collect();
-                client.query_typed_raw(text, typed).await
-            };
-            rows.map_err(|error| failure(error, calls_server))
-        };
-        let ((), rows) = try_join(before, rows).await?;
-        Ok(Box::pin(rows.fuse()))
+            answer: client.send(request),
+            is_done: false,
+        }
     }
 }
 
@@ -143,9 +147,10 @@ pub(super) async fn in_snapshot<'a>(
     for setting in &session.reader.scope.settings {
         settings += &format!("SET LOCAL {setting};");
     }
-    let sent = Execution::of(query, Some(settings), session.reader.scope.calls_server)?
-        .send(session.connection.client());
-    let rows = awaited(session, sent).await?;
+    let calls_server = session.reader.scope.calls_server;
+    let execution = Execution::of(query, Some(settings), calls_server)?;
+    let mut rows = execution.send(session.connection.client(), None);
+    awaited(session, rows.begin(calls_server)).await?;
     Ok(batches(session, rows, &query.columns))
 }
 
@@ -202,63 +207,51 @@ async fn exchange(
     columns: &[Type],
 ) -> Result<Exchanged, QueryFailure> {
     let client = session.connection.client();
-    // In a pipeline, the server would skip the rollback after an error.
+    let send_check = || client.send(Request::pipeline().execute(check, &[]));
+    // In one pipeline, the server would skip the rollback after an error.
     let calls_server = execution.calls_server;
-    let _pipeline = (!calls_server).then(|| session.connection.allow_pipeline());
+    let mut rest = execution.send(client, (!calls_server).then_some(check));
+    let after = calls_server.then(|| (client.send(Request::simple(AFTER_CALLS)), send_check()));
+
     let mut has_started = false;
     let first = async {
-        let mut rest = execution.send(client).await?;
+        rest.begin(calls_server).await?;
         has_started = true;
         let mut rows = Vec::new();
         for _ in 0..COMPLETE_BATCHES_MAX {
-            rows.extend(next_batch(rest.as_mut(), columns, &session.reader.scope).await?);
-            if rest.is_done() {
+            rows.extend(next_batch(&mut rest, columns, &session.reader.scope).await?);
+            if rest.is_done {
                 break;
             }
             // For the same reason as in `yield_between`.
             tokio::task::yield_now().await;
         }
-        Ok::<_, QueryFailure>((rows, rest))
+        Ok::<_, QueryFailure>(rows)
     };
-    let after = async {
-        if calls_server {
-            client.batch_execute(AFTER_CALLS).await?;
-        }
-        Ok(())
-    };
-    let mut position = pin!(maybe_done(try_join(after, client.query(check, &[]))));
-    let send_check = async {
-        position.as_mut().await;
-        pending::<!>().await
-    };
-    // The statements are sent in the order in which they are first polled.
-    let first = tokio::select! {
-        biased;
-        first = first => first,
-        never = send_check => match never {},
-    };
-    let result = match first {
-        Ok((rows, rest)) if rest.is_done() => Ok(rows),
-        Ok((rows, rest)) => return Ok(Exchanged::Large(rows, rest)),
+    let result = match first.await {
+        Ok(rows) if rest.is_done => Ok(rows),
+        Ok(rows) => return Ok(Exchanged::Large(rows, rest)),
         // The server has ended the query, so the connection can be used again.
         Err(error @ QueryFailure::Statement(_)) => Err(error),
         Err(error @ QueryFailure::Untranslatable(_)) if !has_started => Err(error),
         Err(other) => return Err(other),
     };
-    position.as_mut().await;
-    let found = match position.take_output() {
-        Some(found) if found.is_ok() || result.is_ok() || calls_server => {
-            found.map(|((), rows)| rows)
+
+    // After the query's error, the server has skipped a check in the same pipeline.
+    let pipelined = (result.is_ok() && !calls_server).then_some(rest.answer);
+    let mut position = match after {
+        Some((mut rollback, position)) => {
+            rollback.finish().await.map_err(storage_error)?;
+            position
         }
-        // The server has skipped the check after the query's error.
-        _ => client.query(check, &[]).await,
+        None => pipelined.unwrap_or_else(send_check),
     };
-    let applied = applied_in(&found.map_err(storage_error)?)?;
+    let applied = applied_in(&position.rows().await.map_err(storage_error)?)?;
     Ok(Exchanged::Complete(result, applied))
 }
 
 /// Reads the result of [`ReaderState::applied`](crate::pushdown::ReaderState::applied).
-pub(super) fn applied_in(rows: &[tokio_postgres::Row]) -> Result<Index, StorageError> {
+pub(super) fn applied_in(rows: &[protocol::Row]) -> Result<Index, StorageError> {
     let edited =
         || StorageError::tampered("another program has written, or has opened the write fence");
     Ok(Index(
@@ -268,7 +261,7 @@ pub(super) fn applied_in(rows: &[tokio_postgres::Row]) -> Result<Index, StorageE
 
 fn batches<'a>(session: &'a Session, rows: Rows, columns: &'a [Type]) -> RowBatches<'a> {
     let batches = try_unfold(rows, move |mut rows| async move {
-        let batch = next_batch(rows.as_mut(), columns, &session.reader.scope);
+        let batch = next_batch(&mut rows, columns, &session.reader.scope);
         let batch = awaited(session, batch).await?;
         Ok((!batch.is_empty()).then_some((batch, rows)))
     });
@@ -277,24 +270,23 @@ fn batches<'a>(session: &'a Session, rows: Rows, columns: &'a [Type]) -> RowBatc
 
 /// Receives about [`READ_BYTES`] of rows. There are none at the end.
 async fn next_batch(
-    mut rows: Pin<&mut Fuse<RowStream>>,
+    rows: &mut Rows,
     columns: &[Type],
     scope: &QueryScope,
 ) -> Result<Vec<Row>, QueryFailure> {
     let other_type = || Untranslatable("a result of another type".to_owned());
     let mut batch = Vec::new();
     let mut bytes = 0;
-    while bytes < READ_BYTES
-        && let Some(received) = rows.next().await
-    {
-        let received = received.map_err(|error| failure(error, scope.calls_server))?;
+    while bytes < READ_BYTES && !rows.is_done {
+        let received = rows.answer.next_row().await;
+        let Some(received) = received.map_err(|error| failure(error, scope.calls_server))? else {
+            rows.is_done = true;
+            break;
+        };
         if batch.is_empty() && !has_types(&received, columns) {
             return Err(other_type().into());
         }
-        if scope
-            .row_bytes
-            .is_some_and(|max| received.raw_size_bytes() > max)
-        {
+        if scope.row_bytes.is_some_and(|max| received.size() > max) {
             return Err(Untranslatable("the size of a row".to_owned()).into());
         }
         let mut row = Row::with_capacity(columns.len());
@@ -326,8 +318,8 @@ fn has_infinite_interval(value: &Value) -> bool {
 }
 
 /// Whether a row has these types. The binary formats of different types can be read as each other.
-fn has_types(row: &tokio_postgres::Row, columns: &[Type]) -> bool {
-    let found = row.columns().iter().map(|column| column.type_().oid());
+fn has_types(row: &protocol::Row, columns: &[Type]) -> bool {
+    let found = row.columns().iter().map(|column| column.type_oid);
     found.eq(columns.iter().map(|column| server_type(column).oid()))
 }
 
@@ -355,12 +347,11 @@ async fn awaited<T>(
     }
 }
 
-fn failure(error: tokio_postgres::Error, calls_server: bool) -> QueryFailure {
-    let found = error.as_db_error();
-    let code = found.and_then(|error| <[u8; 5]>::try_from(error.code().code().as_bytes()).ok());
-    let (Some(found), Some(state)) = (found, code.map(SqlState)) else {
+fn failure(error: ClientError, calls_server: bool) -> QueryFailure {
+    let Some(found) = error.of_server() else {
         return storage_error(error).into();
     };
+    let state = found.state;
     // The server cannot read a parameter, such as an infinite numeric before version 14.
     let is_of_parameter = state.0 == *b"22P03";
     // These messages contain values and types, but no names of the replica's objects.
@@ -368,17 +359,10 @@ fn failure(error: tokio_postgres::Error, calls_server: bool) -> QueryFailure {
         || calls_server && server::may_raise(state);
     match &state.class() {
         _ if is_of_statement => {
-            let mut error = Error::new(state, found.message());
-            if let Some(detail) = found.detail() {
-                error = error.detail(detail);
-            }
-            if let Some(hint) = found.hint() {
-                error = error.hint(hint);
-            }
-            QueryFailure::Statement(error)
+            QueryFailure::Statement(found.explaining(Error::new(state, found.message.clone())))
         }
         b"22" | b"0A" | b"42" | b"53" | b"54" => {
-            tracing::debug!(%state, reason = found.message(), "PostgreSQL refused a query");
+            tracing::debug!(%state, reason = found.message, "PostgreSQL refused a query");
             Untranslatable(format!("the error {state} in PostgreSQL")).into()
         }
         _ => storage_error(error).into(),

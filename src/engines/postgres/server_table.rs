@@ -94,7 +94,7 @@ impl ServerColumn {
         }
     }
 
-    fn receive(&self, row: &tokio_postgres::Row, position: usize) -> Result<Value> {
+    fn receive(&self, row: &crate::protocol::Row, position: usize) -> Result<Value> {
         let ty = self.ty.keeping_blanks();
         if self.converted.is_none() {
             return receive(row, position, ty);
@@ -175,8 +175,8 @@ impl ServerTable {
     }
 
     /// Decodes the result of [`ServerTable::search`].
-    pub(crate) fn receive(&self, rows: &[tokio_postgres::Row]) -> Result<Vec<Row>> {
-        let decoded = |row: &tokio_postgres::Row| -> Result<Row> {
+    pub(crate) fn receive(&self, rows: &[crate::protocol::Row]) -> Result<Vec<Row>> {
+        let decoded = |row: &crate::protocol::Row| -> Result<Row> {
             let columns = self.columns.iter().enumerate();
             columns
                 .map(|(position, column)| column.receive(row, position))

@@ -5,28 +5,25 @@
 //! and commits.
 
 use std::collections::HashMap;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use futures::TryStreamExt;
-use futures::future::{BoxFuture, FutureExt, join_all, maybe_done};
+use futures::future::BoxFuture;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::native::ServerProfile;
 use pyql_db_server::connection::PendingCommit;
 use pyql_db_server::pages::AnswerRoom;
 use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
-use tokio_postgres::{Client, Row, SimpleQueryMessage, SimpleQueryStream, Statement};
 
 use super::config::Config;
 use super::connection::{KEEP_ALIVE, WATCH_CLIENT, WatchedConnection};
 use super::pushdown::ReaderState;
 use super::statements::Statements;
 use super::values::Parameter;
+use crate::address::Mode;
 use crate::errors::{RowFields, storage_error};
+use crate::protocol::{Answer, ClientError, Reply, Request, Row, Statement};
 
 /// The oldest supported version of the server, as in `server_version_num`.
 const VERSION_MIN: i32 = 130_000;
@@ -114,9 +111,10 @@ impl Session {
     ) -> BoxFuture<'a, Result<Session, StorageError>> {
         Box::pin(async move {
             let mut config = config.clone();
-            config.driver.application_name("pyql");
+            config.address.application_name = Some("pyql".to_owned());
+            let limit = config.address.time_to_connect(CONNECT_MAX);
             let opened = runtime
-                .timeout(CONNECT_MAX, WatchedConnection::open(config, runtime))
+                .timeout(limit, WatchedConnection::open(config, runtime))
                 .await;
             let silent = |_| StorageError::failed("PostgreSQL does not answer");
             let mut session = Session {
@@ -130,6 +128,9 @@ impl Session {
             session
                 .run(&format!("{FORMATS}{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
                 .await?;
+            if session.connection.config.address.mode == Mode::Replication {
+                return Ok(session);
+            }
             let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding'), current_setting('is_superuser')::bool \
                    AND current_setting('temp_file_limit') = '-1'";
@@ -197,7 +198,7 @@ impl Session {
              BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT {}",
             literal(name)
         );
-        self.ask(&sql, |client| client.batch_execute(&sql)).await
+        self.write(&sql).await.map(drop)
     }
 
     /// Ends the snapshot.
@@ -235,7 +236,7 @@ impl Session {
 
     /// Succeeds if the server responds.
     pub async fn ping(&mut self) -> Result<(), StorageError> {
-        self.ask("", |client| client.batch_execute("")).await
+        self.write("").await.map(drop)
     }
 
     /// Whether the connection was lost.
@@ -248,7 +249,7 @@ impl Session {
     pub(super) async fn run(&mut self, sql: &str) -> Result<(), StorageError> {
         self.send().await?;
         self.forget_statements();
-        self.ask(sql, |client| client.batch_execute(sql)).await
+        self.write(sql).await.map(drop)
     }
 
     /// Returns the prepared statement with this text.
@@ -256,7 +257,8 @@ impl Session {
         if let Some(Some(statement)) = self.statements.get(sql) {
             return Ok(statement);
         }
-        let statement = self.ask(sql, |client| client.prepare(sql)).await?;
+        let prepared = self.connection.client().prepare(sql, &[]);
+        let statement = self.answer(sql.len(), prepared).await?;
         self.statements.insert(sql, Some(statement.clone()));
         Ok(statement)
     }
@@ -286,16 +288,13 @@ impl Session {
         }
 
         let mut prepared = HashMap::new();
-        if !texts.is_empty() {
-            let client = self.connection.client();
-            let all = join_all(texts.iter().map(|sql| client.prepare(sql)));
-            let bytes = texts.iter().map(String::len).sum();
-            let results = Box::pin(self.connection.wait(bytes, all)).await?;
-            for (sql, statement) in texts.into_iter().zip(results) {
-                let statement = statement.map_err(storage_error)?;
-                self.statements.insert(&sql, Some(statement.clone()));
-                prepared.insert(sql, statement);
-            }
+        let client = self.connection.client();
+        let sent: Vec<_> = texts.iter().map(|sql| client.prepare(sql, &[])).collect();
+        let bytes = texts.iter().map(String::len).sum();
+        for (sql, statement) in texts.into_iter().zip(sent) {
+            let statement = Box::pin(self.answer(bytes, statement)).await?;
+            self.statements.insert(&sql, Some(statement.clone()));
+            prepared.insert(sql, statement);
         }
 
         let resolve = |queued: QueuedStatement| {
@@ -311,49 +310,47 @@ impl Session {
         queue.into_iter().map(resolve).collect()
     }
 
-    /// Runs the queued statements, and returns the rows of each.
+    /// Runs the queued statements, and returns the rows of each. Each is a request of its own, so outside
+    /// a transaction block it commits by itself.
     pub(super) async fn send(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
-        self.send_within(usize::MAX).await
-    }
-
-    async fn send_within(&mut self, bytes_max: usize) -> Result<Vec<Vec<Row>>, StorageError> {
         let commands = self.take_queue().await?;
-        let answers = execute(self.connection.client(), &commands, bytes_max);
-        self.connection
-            .wait(size_of_all(&commands), answers)
-            .await?
+        let client = self.connection.client();
+        let requests = commands.chunks(1).map(pipeline_of);
+        let answers: Vec<_> = requests.map(|request| client.send(request)).collect();
+        let room = AnswerRoom::unlimited();
+        self.answer(size_of_all(&commands), results(answers, &room))
+            .await
     }
 
-    /// Like [`Session::send`] for the statements of a transaction, which the server answers at once.
-    /// After an error the caller must roll back, even if COMMIT was queued.
-    /// Fails instead of keeping rows of over `bytes_max`.
+    /// Like [`Session::send`], as one [pipeline](Request::pipeline). After an error the caller must roll
+    /// back, even if COMMIT was queued. Fails instead of keeping rows of over `bytes_max`.
     pub(super) async fn send_pipeline(
         &mut self,
         bytes_max: usize,
     ) -> Result<Vec<Vec<Row>>, StorageError> {
-        let _pipeline = self.connection.allow_pipeline();
-        self.send_within(bytes_max).await
+        let (answer, bytes) = self.queue_pipeline().await?;
+        let room = AnswerRoom::of(bytes_max);
+        let results = self.answer(bytes, results(vec![answer], &room)).await?;
+        room.check().map(|()| results)
     }
 
     /// Like [`Session::send_pipeline`], but does not wait for the answer. Later statements follow these
-    /// on the connection, and are answered only while the result is polled.
+    /// on the connection.
     pub(super) async fn start_pipeline(&mut self) -> Result<PendingCommit, StorageError> {
+        let (mut answer, bytes) = self.queue_pipeline().await?;
+        let connection = self.connection.clone();
+        connection.wait(bytes, connection.client().flush()).await?;
+        Ok(Box::pin(async move {
+            let done = connection.wait(bytes, answer.finish()).await?;
+            done.map_err(storage_error)
+        }))
+    }
+
+    /// Makes a request of the queued statements. Returns its answer and its size.
+    async fn queue_pipeline(&mut self) -> Result<(Answer, usize), StorageError> {
         let commands = self.take_queue().await?;
-        let bytes = size_of_all(&commands);
-        let connection = self.connection.clone();
-        let mut answers = Box::pin(async move {
-            let _pipeline = connection.allow_pipeline();
-            execute(connection.client(), &commands, usize::MAX)
-                .await
-                .map(drop)
-        });
-        if let Some(done) = answers.as_mut().now_or_never() {
-            return Ok(Box::pin(std::future::ready(done)));
-        }
-        let connection = self.connection.clone();
-        Ok(Box::pin(
-            async move { connection.wait(bytes, answers).await? },
-        ))
+        let answer = self.connection.client().send(pipeline_of(&commands));
+        Ok((answer, size_of_all(&commands)))
     }
 
     /// Runs a query after the queued statements, and returns its rows.
@@ -369,29 +366,29 @@ impl Session {
 
     /// Runs statements without parameters, and returns the number of rows that they have written.
     pub(super) async fn write(&mut self, sql: &str) -> Result<u64, StorageError> {
-        let mut written = 0;
-        let mut has_rows = false;
-        for message in self.ask(sql, |client| client.simple_query(sql)).await? {
-            match message {
-                SimpleQueryMessage::CommandComplete(count) => {
-                    written += if std::mem::take(&mut has_rows) {
-                        0
-                    } else {
-                        count
-                    }
+        let mut answer = self.connection.client().send(Request::simple(sql));
+        let counted = async {
+            let mut written = 0;
+            let mut has_rows = false;
+            while let Some(reply) = answer.next().await? {
+                match reply {
+                    Reply::Complete(count) if !has_rows => written += count,
+                    Reply::Complete(_) => has_rows = false,
+                    Reply::Begun | Reply::Row(_) => has_rows = true,
+                    Reply::Copying | Reply::CopyData(_) => return Err(ClientError::unexpected()),
                 }
-                _ => has_rows = true,
             }
-        }
-        Ok(written)
+            Ok(written)
+        };
+        self.answer(sql.len(), counted).await
     }
 
     /// Starts a query without parameters, whose values come as text.
-    pub(super) async fn stream_texts(
-        &mut self,
-        sql: &str,
-    ) -> Result<SimpleQueryStream, StorageError> {
-        self.ask(sql, |client| client.simple_query_raw(sql)).await
+    pub(super) async fn stream_texts(&mut self, sql: &str) -> Result<Answer, StorageError> {
+        let client = self.connection.client();
+        let answer = client.send(Request::simple(sql));
+        self.connection.wait(sql.len(), client.flush()).await?;
+        Ok(answer)
     }
 
     /// Waits for rows to be received or sent, unless the connection falls silent.
@@ -399,20 +396,14 @@ impl Session {
         self.connection.wait(SOCKET_BYTES, rows).await
     }
 
-    /// Sends a statement and waits for its answer.
-    async fn ask<'a, T, F>(
-        &'a self,
-        sql: &str,
-        send: impl FnOnce(&'a Client) -> F,
-    ) -> Result<T, StorageError>
-    where
-        F: Future<Output = Result<T, tokio_postgres::Error>>,
-    {
-        let answer = send(self.connection.client());
-        self.connection
-            .wait(sql.len(), answer)
-            .await?
-            .map_err(storage_error)
+    /// Waits for the answer to a request of this size.
+    async fn answer<T>(
+        &self,
+        bytes: usize,
+        answer: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, StorageError> {
+        let answered = self.connection.wait(bytes, answer).await?;
+        answered.map_err(storage_error)
     }
 
     /// Discards the queued statements.
@@ -421,38 +412,28 @@ impl Session {
     }
 }
 
-/// Sends all statements when it is first polled, and returns the rows of each.
-async fn execute(
-    client: &Client,
-    commands: &[QueuedStatement<Statement>],
-    bytes_max: usize,
-) -> Result<Vec<Vec<Row>>, StorageError> {
-    let room = &AnswerRoom::of(bytes_max);
-    let sent = commands.iter().map(|command| async move {
-        let rows = client.query_raw(&command.statement, &command.parameters);
-        let has_room = |row: &Row| std::future::ready(room.take(row.raw_size_bytes()));
-        rows.await?
-            .try_filter(has_room)
-            .try_collect::<Vec<Row>>()
-            .await
-    });
-    let mut running: Vec<_> = sent.map(|future| maybe_done(future.boxed())).collect();
-    // A statement is sent when it is first polled, so the order of the
-    // statements is that of the polls.
-    let answered = poll_fn(|context| {
-        let mut done = true;
-        for statement in &mut running {
-            done &= statement.poll_unpin(context).is_ready();
+fn pipeline_of(commands: &[QueuedStatement<Statement>]) -> Request {
+    commands
+        .iter()
+        .fold(Request::pipeline(), |request, command| {
+            request.execute(&command.statement, &command.parameters)
+        })
+}
+
+/// Returns the rows of each statement, as far as there is room for them.
+async fn results(answers: Vec<Answer>, room: &AnswerRoom) -> Result<Vec<Vec<Row>>, ClientError> {
+    let mut results = Vec::new();
+    let mut rows = Vec::new();
+    for mut answer in answers {
+        while let Some(reply) = answer.next().await? {
+            match reply {
+                Reply::Row(row) if room.take(row.size()) => rows.push(row),
+                Reply::Complete(_) => results.push(std::mem::take(&mut rows)),
+                _ => {}
+            }
         }
-        if done { Poll::Ready(()) } else { Poll::Pending }
-    });
-    answered.await;
-    let results = running.iter_mut().filter_map(|future| {
-        let result = Pin::new(future).take_output();
-        result.map(|result| result.map_err(storage_error))
-    });
-    let results = results.collect::<Result<_, _>>()?;
-    room.check().map(|()| results)
+    }
+    Ok(results)
 }
 
 /// The size of the statements' parameters in bytes.

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use tokio_postgres::Statement;
+use crate::protocol::Statement;
 
-/// A bounded cache. The driver closes a statement on the server when it is dropped.
+/// A bounded cache. A statement that is dropped is closed on the server too.
 pub(super) struct Statements {
     capacity: usize,
     /// Each with the value of `uses` at its last use. `None` for a text that is only noted.

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_conformance::{TestServer, shared};
 use pyql_fixtures::Postgres;
-use tokio_postgres::NoTls;
 
 use super::config::Config;
+use super::protocol::Connection;
 
 static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
 
@@ -51,11 +51,9 @@ impl TestServer for Server {
     }
 
     async fn run(&self, config: &Config, sql: &str) {
-        let (client, connection) = config.driver.connect(NoTls).await.unwrap();
-        let _connection = Runtime::real().spawn("test", async move {
-            let _ = connection.await;
-        });
-        client.batch_execute(sql).await.unwrap();
+        let runtime = Runtime::real();
+        let connection = Connection::open(&config.address, &runtime).await.unwrap();
+        connection.run(sql).await.unwrap();
     }
 
     async fn database(&self) -> Config {

@@ -135,13 +135,7 @@ impl DatabaseLocation {
                 Some(format!("{} {}", server.address(), server.database()))
             }
             DatabaseLocation::Postgres(url) => {
-                let server = postgres::Config::parse(url).ok()?.driver;
-                let name = server.get_dbname().or(server.get_user())?;
-                Some(format!(
-                    "{:?} {:?} {name}",
-                    server.get_hosts(),
-                    server.get_ports()
-                ))
+                Some(postgres::Config::parse(url).ok()?.stored_location())
             }
         }
     }
@@ -205,8 +199,8 @@ impl DatabaseLocation {
                     .password()
                     .and_then(|bytes| String::from_utf8(bytes).ok());
                 login(
-                    server.driver.get_dbname(),
-                    server.driver.get_user(),
+                    Some(server.database()),
+                    Some(server.user()),
                     password.as_deref(),
                 )
             }

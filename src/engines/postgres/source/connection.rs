@@ -1,9 +1,7 @@
 //! A session of a source or a mirror. Values travel as text, whatever their types are.
 
-use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 
-use futures::StreamExt;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{LockWait, PendingCommit, Result};
@@ -17,12 +15,12 @@ use pyql_source::shard::Shard;
 use pyql_source::statement::Statement;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value};
-use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
 
 use super::exchange::{self, KnownTypes};
 use crate::Config;
 use crate::errors::storage_error;
 use crate::mirror::Account;
+use crate::protocol::Answer;
 use crate::session::Session;
 
 /// The settings on which the text of values depends.
@@ -146,7 +144,7 @@ pub(crate) struct SourceConnection {
 }
 
 struct OpenQuery {
-    messages: Pin<Box<SimpleQueryStream>>,
+    answer: Answer,
     columns: Arc<[StoredColumn]>,
     is_complete: bool,
 }
@@ -235,23 +233,13 @@ impl OpenQuery {
         let mut rows = Vec::new();
         let mut bytes = 0;
         while rows.len() < PAGE_ROWS && bytes < PAGE_BYTES {
-            let found = match self
-                .messages
-                .next()
-                .await
-                .transpose()
-                .map_err(storage_error)?
-            {
-                Some(SimpleQueryMessage::Row(found)) => found,
-                Some(SimpleQueryMessage::RowDescription(_)) => continue,
-                _ => {
-                    self.is_complete = true;
-                    break;
-                }
+            let Some(found) = self.answer.next_row().await.map_err(storage_error)? else {
+                self.is_complete = true;
+                break;
             };
             let mut row = Row::with_capacity(self.columns.len() + 1);
             for (position, column) in self.columns.iter().enumerate() {
-                let text = found.try_get(position).map_err(storage_error)?;
+                let text = found.text(position).map_err(storage_error)?;
                 bytes += text.map_or(0, str::len);
                 row.push(text.map_or(Ok(Value::Null), |text| decode(text, column))?);
             }
@@ -336,9 +324,9 @@ impl Queries for SourceConnection {
 
     async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
         self.query = None;
-        let messages = Box::pin(self.session.stream_texts(sql).await?);
+        let answer = self.session.stream_texts(sql).await?;
         self.query = Some(OpenQuery {
-            messages,
+            answer,
             columns: columns.clone(),
             is_complete: false,
         });

@@ -59,11 +59,11 @@ pub(super) async fn run(
     let settings =
         format!("SET application_name = 'pyql maintenance'; SET lock_timeout = '{LOCK_WAIT_MAX}'");
     connection.run(&settings).await?;
-    let messages = connection.session.connection.keep_messages();
+    connection.session.connection.client().keep_notices();
     for sql in statements {
         connection.run(&sql).await?;
     }
-    Ok(messages.take())
+    Ok(connection.session.connection.take_messages())
 }
 
 /// The `relkind` of each relation, or an empty text if the server lacks it.

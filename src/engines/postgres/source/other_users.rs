@@ -92,11 +92,10 @@ async fn name_jobs(connection: &mut SourceConnection, report: &mut Report) -> Re
     ask_for_jobs(connection, &database, report).await?;
     for other in connection.list(CRON_DATABASE).await? {
         let mut config = connection.config.clone();
-        config.driver.dbname(&other);
+        config.address.database.clone_from(&other);
         // The database's owner must not choose the functions that the first statements call.
-        let own = config.driver.get_options().unwrap_or_default();
-        let options = format!("{own} -c search_path=pg_catalog");
-        config.driver.options(options);
+        let options = config.address.options.get_or_insert_default();
+        options.push_str(" -c search_path=pg_catalog");
         let runtime = connection.runtime.clone();
         let read = async {
             let mut elsewhere = SourceConnection::open(&config, &runtime).await?;

@@ -13,7 +13,7 @@ use pyql_engine::{ErrorCode, StorageError};
 use pyql_source::engine::{Capture, Queries};
 
 use super::connection::{SYNTAX, SourceConnection, text};
-use super::replication::Replication;
+use super::replication::{Replication, offset_text};
 
 /// The time for which a new slot waits for a transaction. It also lets the commits that were followed
 /// become visible.
@@ -28,7 +28,7 @@ const ATTEMPTS_MAX: u32 = 10;
 pub(super) async fn open(connection: &mut SourceConnection) -> Result<Position> {
     if connection.backlog_bytes().await? <= BACKLOG_BYTES_MAX {
         match of_new_slot(connection, EXPORT_WAIT).await {
-            Err(error) if is_lock_timeout(&error) => {}
+            Err(error) if is_busy(&error) => {}
             opened => return opened,
         }
         await_standbys(connection).await?;
@@ -61,10 +61,13 @@ async fn await_standbys(connection: &mut SourceConnection) -> Result<()> {
     Ok(())
 }
 
-fn is_lock_timeout(error: &StorageError) -> bool {
+/// Whether a new slot has to wait for a transaction, or for a free WAL sender.
+fn is_busy(error: &StorageError) -> bool {
     matches!(
         error.code(),
-        Some(ErrorCode::Postgres(SqlState::LOCK_NOT_AVAILABLE))
+        Some(ErrorCode::Postgres(
+            SqlState::LOCK_NOT_AVAILABLE | SqlState::TOO_MANY_CONNECTIONS
+        ))
     )
 }
 
@@ -72,7 +75,7 @@ async fn of_new_slot(
     connection: &mut SourceConnection,
     lock_timeout: Duration,
 ) -> Result<Position> {
-    let mut replication = Replication::connect(&connection.config, &connection.runtime).await?;
+    let replication = Replication::connect(&connection.config, &connection.runtime).await?;
     let origin = replication.identify().await?.origin;
     let (offset, name) = replication.export_snapshot(lock_timeout).await?;
     let import = format!(
@@ -94,7 +97,7 @@ async fn position_of(
     let slot = connection.slot();
     let Position { origin, offset } = connection.marker().await?;
     let snapshot = text(snapshot);
-    let end = format!("'{:X}/{:X}'", offset >> 32, offset as u32);
+    let end = text(&offset_text(offset));
     let copy = format!("'pyql_snapshot_{:x}'", connection.runtime.random_u64());
     let create = format!("SELECT pg_copy_logical_replication_slot({slot}, {copy}, true)");
     connection.run(&create).await?;

@@ -1,5 +1,6 @@
 //! The statements that applications run on a server, for a trial that changes nothing.
 
+use pyql_base::error::SqlState;
 use pyql_db_server::connection::Result;
 
 use super::connection::SourceConnection;
@@ -33,13 +34,13 @@ pub(super) async fn recorded(
 pub(super) async fn rejects(connection: &mut SourceConnection, statement: &str) -> Result<bool> {
     let session = connection.idle_session();
     match session
-        .wait(session.connection.client().prepare(statement))
+        .wait(session.connection.client().prepare(statement, &[]))
         .await?
     {
         Ok(_) => Ok(false),
         // The user of a trial may lack privileges that the application has.
-        Err(error) if error.code().is_some() => {
-            Ok(error.code() != Some(&tokio_postgres::error::SqlState::INSUFFICIENT_PRIVILEGE))
+        Err(error) if error.state().is_some() => {
+            Ok(error.state() != Some(SqlState::INSUFFICIENT_PRIVILEGE))
         }
         Err(error) => Err(storage_error(error)),
     }

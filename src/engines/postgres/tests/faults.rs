@@ -95,14 +95,14 @@ async fn only_one_endpoint_writes() {
 #[ignore = "run by ./test"]
 async fn an_ordinary_user_is_enough() {
     let pair = Pair::new("").await;
-    let name = pair.config.driver.get_dbname().unwrap();
+    let name = pair.config.database();
     let sql = format!("CREATE ROLE plain LOGIN; ALTER DATABASE {name} OWNER TO plain");
     pair.server
         .run(&pair.config, "DROP SCHEMA pyql CASCADE")
         .await;
     pair.server.run(&pair.config, &sql).await;
     let mut config = pair.config.clone();
-    config.driver.user("plain");
+    config.address.user = "plain".to_owned();
     let writer = {
         drop(pair.writer);
         open(&config).await

@@ -2,11 +2,11 @@
 
 use pyql_agent::DatabaseLocation;
 use pyql_base::error::{Error, Result, SqlState};
+pub(super) use pyql_postgres::with_database;
 
 use super::checks::refuse_repeated;
 use super::database::Database;
 use super::progress::{Creation, ServerCopy};
-use crate::agent::encoded;
 
 /// The URLs of a source and its mirrors. They may contain passwords.
 #[derive(Clone)]
@@ -108,14 +108,6 @@ fn split_name(text: &str) -> (Option<&str>, &str) {
         Some((name, url)) if !name.contains(':') => (Some(name), url),
         _ => (None, text),
     }
-}
-
-/// The URL of another database of a PostgreSQL server. The last `dbname` overrides the path.
-pub(super) fn with_database(url: &str, name: &str) -> String {
-    // The password may have a question mark.
-    let host = url.find('@').unwrap_or(0);
-    let separator = if url[host..].contains('?') { '&' } else { '?' };
-    format!("{url}{separator}dbname={}", encoded(name))
 }
 
 fn invalid(message: String) -> Error {

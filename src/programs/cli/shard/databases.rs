@@ -69,21 +69,22 @@ impl Cluster {
         let address = |node: &NodeAddress| format!("[{}]:{}", node.host, node.port);
         let addresses: Vec<_> = self.nodes.iter().map(address).collect();
         let addresses = addresses.join(",");
-        let mut url = format!("postgres://{addresses}/?connect_timeout={CONNECT_SECONDS}");
+        let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let [user, password, name] =
+            [self.login.0.as_str(), self.login.1.as_str(), database].map(encoded);
+        let mut url = format!(
+            "postgres://{user}:{password}@{addresses}/{name}?connect_timeout={CONNECT_SECONDS}&target_session_attrs=any"
+        );
         if let Some(file) = &self.tls_ca {
-            let file = file.to_string_lossy();
-            let file = utf8_percent_encode(&file, NON_ALPHANUMERIC);
+            let file = encoded(&file.to_string_lossy());
             url += &format!("&sslmode=verify-full&sslrootcert={file}");
         }
-        let mut config = Config::parse(&url)?;
-        let (user, password) = &self.login;
-        config.driver.user(user).password(password).dbname(database);
+        let config = Config::parse(&url)?;
         let connected = Client::connect(&config, &self.runtime).await;
         connected.map_err(at(&format!("database {database}")))
     }
 
-    /// Returns the names of the user's own databases. A failed connection does not tell whether a
-    /// database exists, because the driver reports only the error of the last node.
+    /// Returns the names of the user's own databases.
     pub(super) async fn own_databases(&self) -> Result<Vec<String>> {
         let system = self.connect(SYSTEM_CLUSTER).await?;
         let sql = "SELECT name FROM pyql.clusters WHERE owner = current_user";
