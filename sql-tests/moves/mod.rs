@@ -55,6 +55,7 @@ pub(crate) mod server_objects;
 pub(crate) mod shards;
 mod sizes;
 pub(crate) mod sources;
+mod standbys;
 mod survivors;
 mod terms;
 mod trial;

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::{Poll, SourceError};
 use pyql_engine::{ErrorCode, StorageError};
@@ -72,7 +73,12 @@ pub(crate) async fn poll(connection: &mut dyn Connection) -> Result<Poll, Source
 /// Returns 0 while the server accepts no writes, since its last ones must still be followed.
 async fn write_heartbeat(connection: &mut dyn Connection) -> Result<Option<u64>, SourceError> {
     let table = connection.syntax().own(HEARTBEAT);
-    let update = format!("UPDATE {table} SET number = number + 1 WHERE id = 0");
+    // Nothing is followed while a heartbeat waits for a synchronous standby.
+    let setting = match connection.syntax().engine {
+        EngineKind::Postgres => "SET LOCAL synchronous_commit = local; ",
+        EngineKind::Mysql | EngineKind::Sqlite => "",
+    };
+    let update = format!("{setting}UPDATE {table} SET number = number + 1 WHERE id = 0");
     match connection.run(&update).await {
         Ok(_) => Ok(last_heartbeat(connection).await?),
         Err(StorageError::Locked { .. }) => Ok(Some(0)),
