@@ -550,6 +550,11 @@ impl Error {
         self.0.cause == Some(cause)
     }
 
+    /// Whether the text of a value has caused the error, as opposed to a limit or a cancellation.
+    pub fn is_of_input(&self) -> bool {
+        matches!(&self.0.state.class(), b"22" | b"23" | b"3F" | b"42")
+    }
+
     /// All fields, for a front end that sends them to a client.
     pub fn report(&self) -> &ErrorFields {
         &self.0

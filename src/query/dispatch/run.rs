@@ -15,7 +15,7 @@ use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_parser::command::Isolation;
 use pyql_plan::Plan;
-use pyql_plan::statement::{Copy, CopyDirection, InsertSource, Statement};
+use pyql_plan::statement::{InsertSource, Statement};
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::{OpenTransaction, WaitLimits};
@@ -199,18 +199,6 @@ impl Dispatch<'_> {
             Statement::Query(query) if !call.plan.locking => {
                 run_query(cluster, call, query, transaction).await
             }
-            Statement::Copy(copy) => match &copy.direction {
-                CopyDirection::Out { query } if cluster.is_read_in_memory(call.plan) => {
-                    self.system_query(cluster, call, query)
-                }
-                CopyDirection::Out { .. } if call.plan.locking => {
-                    Err(Error::unsupported("COPY of a query that locks rows").into())
-                }
-                CopyDirection::Out { query } => run_query(cluster, call, query, transaction).await,
-                CopyDirection::In { .. } => {
-                    Err(Error::internal("COPY FROM has no rows yet").into())
-                }
-            },
             Statement::Explain { plan, analyze, .. } => {
                 self.explain(cluster, call, plan, *analyze, transaction)
                     .await
@@ -457,9 +445,8 @@ fn write<'a>(
     caller: Option<&'a mut (dyn RoutineCaller + 'static)>,
 ) -> BoxFuture<'a, Result<RunResult, StatementError>> {
     Box::pin(async move {
-        // Temporary tables may be written in a read-only transaction, and COPY TO only reads.
-        let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
-        if transaction.is_read_only() && !call.plan.writes_only_temporary() && !is_copy {
+        // Temporary tables may be written in a read-only transaction.
+        if transaction.is_read_only() && !call.plan.writes_only_temporary() {
             let message = format!(
                 "cannot execute {} in a read-only transaction",
                 verb(&call.plan.statement)
@@ -468,7 +455,7 @@ fn write<'a>(
         }
 
         let only_reads = matches!(call.plan.statement, Statement::Query(_)) && !call.plan.locking;
-        if !call.plan.writes_only_temporary() && !is_copy && !only_reads {
+        if !call.plan.writes_only_temporary() && !only_reads {
             // During a move the source may have the writes, and the data cluster only serves reads.
             call.schema.check_open()?;
         }
@@ -487,11 +474,7 @@ fn write<'a>(
         }
 
         let done = match &call.plan.statement {
-            Statement::Query(query)
-            | Statement::Copy(Copy {
-                direction: CopyDirection::Out { query },
-                ..
-            }) => {
+            Statement::Query(query) => {
                 let query = call.plan.shared_query(query);
                 let rows = if call.plan.needs_session {
                     Box::pin(executor.query_with_calls(query)).await?

@@ -150,7 +150,7 @@ impl SessionControl {
             self.forget_cancel();
         }
         match &mut reply {
-            Reply::Rows { rows, .. } | Reply::CopyOut { rows, .. } => {
+            Reply::Rows { rows, .. } => {
                 self.limit_stream(cluster, rows, deadline, timed_out);
             }
             Reply::CopyIn(_) => self.copy_deadline = Some(deadline),

@@ -8,7 +8,7 @@ use pyql_dispatch::RunResult;
 use pyql_endpoint::RowStream;
 use pyql_parser::keywords::ExplainFormat;
 use pyql_plan::Plan;
-use pyql_plan::statement::{Copy, Statement};
+use pyql_plan::statement::{CopyFrom, Statement};
 use pyql_types::Row;
 
 use crate::explain_format;
@@ -16,7 +16,8 @@ use crate::explain_format;
 /// The result of a statement.
 pub enum Reply {
     /// Rows with the plan's columns. `tag` is either complete (`INSERT 0 3`) or
-    /// has to be followed by the number of rows (`SELECT`, `FETCH`).
+    /// has to be followed by the number of rows (`SELECT`, `FETCH`). They are to be
+    /// sent in the format of [`Plan::copy_to`], if the plan has one.
     Rows {
         /// The rows to send. Reading a stream can still fail.
         rows: RowStream,
@@ -29,14 +30,7 @@ pub enum Reply {
         tag: Tag,
     },
     /// The client now sends rows: see [`crate::Session::copy_rows`].
-    CopyIn(Arc<Copy>),
-    /// The result of `COPY … TO STDOUT`.
-    CopyOut {
-        /// The statement, with the format in which the rows are to be encoded.
-        copy: Arc<Copy>,
-        /// The rows to send. Reading a stream can still fail.
-        rows: RowStream,
-    },
+    CopyIn(Arc<CopyFrom>),
     /// The text had no statement, as in `;`.
     Empty,
 }
@@ -125,15 +119,9 @@ pub(super) fn explained(rows: Vec<Row>) -> Reply {
 
 pub(super) fn reply_of(plan: &Plan, schema: &Schema, ran: RunResult) -> Reply {
     match ran {
-        RunResult::Rows(rows) => match &plan.statement {
-            Statement::Copy(copy) => Reply::CopyOut {
-                copy: Arc::new(copy.clone()),
-                rows,
-            },
-            _ => Reply::Rows {
-                rows,
-                tag: Tag::Counted("SELECT"),
-            },
+        RunResult::Rows(rows) => Reply::Rows {
+            rows,
+            tag: Tag::Counted("SELECT"),
         },
         RunResult::Lines(lines) => explained(match &plan.statement {
             Statement::Explain { plan, format, .. } => {

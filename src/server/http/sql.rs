@@ -144,7 +144,8 @@ fn plan(
 /// Whether a statement has its effect only in later ones of its session, or exchanges more messages.
 fn needs_connection(plan: &Plan) -> bool {
     match plan.statement {
-        Statement::Transaction(_) | Statement::Copy(_) => true,
+        _ if plan.is_copy() => true,
+        Statement::Transaction(_) => true,
         Statement::Session(_) => plan.columns.is_empty(),
         _ => false,
     }

@@ -16,8 +16,8 @@ use super::frame::{put, put_empty, put_string, try_message};
 /// columns but sends its rows in another way.
 pub(super) fn returns_rows(plan: &Plan) -> bool {
     match plan.statement {
+        _ if plan.is_copy() => false,
         Statement::Query(_) => true,
-        Statement::Copy(_) => false,
         Statement::Compound(ref compound) if compound.is_query() => true,
         _ => !plan.columns.is_empty(),
     }

@@ -133,6 +133,8 @@ impl Connection {
             PortalState::Bound(parameters) => {
                 self.is_last_of_query = None;
                 self.join_pipeline().await?;
+                // COPY cannot be suspended.
+                let limit = if plan.is_copy() { None } else { limit };
                 let may_write_ahead = limit.is_some() && writes_for_each_row(&plan);
                 // Sync is about to close the portal, so nobody can fetch the other rows.
                 let plan = match limit {
@@ -194,6 +196,10 @@ impl Connection {
         if let Some(attempt) = &mut self.attempt {
             attempt.admit(&self.session, plan)?;
         }
+        // A write must not commit unless its rows can be sent: they may be the only copy.
+        if plan.copy_to.is_some() && !matches!(plan.statement, Statement::Query(_)) {
+            self.begin_implicit();
+        }
         if self.wire.delivery.is_some() {
             Box::pin(self.before_statement(plan)).await?;
         }
@@ -241,6 +247,10 @@ impl Connection {
         has_written_ahead: bool,
     ) -> Result<(), Stop> {
         match reply {
+            Reply::Rows { rows, .. } if let Some(options) = &plan.copy_to => {
+                let rows = Box::pin(self.copy_out(options, &plan.columns, rows)).await?;
+                self.put_tag(&Tag::Counted("COPY"), rows);
+            }
             Reply::Rows { rows, tag } => {
                 let mut source = RowSource::from(rows);
                 if has_written_ahead && !source.is_exhausted() {
@@ -252,11 +262,7 @@ impl Connection {
             }
             Reply::Done { tag } => self.put_tag(&tag, 0),
             Reply::CopyIn(copy) => {
-                let rows = Box::pin(self.copy_in(&copy)).await?;
-                self.put_tag(&Tag::Counted("COPY"), rows);
-            }
-            Reply::CopyOut { copy, rows } => {
-                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
+                let rows = Box::pin(self.copy_in(copy)).await?;
                 self.put_tag(&Tag::Counted("COPY"), rows);
             }
             Reply::Empty => put(&mut self.wire.out, &EmptyQueryResponse::new()),

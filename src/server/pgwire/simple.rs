@@ -177,6 +177,10 @@ impl Connection {
         reply: Reply,
     ) -> Result<ResultEnd, Stop> {
         match reply {
+            Reply::Rows { rows, .. } if let Some(options) = &plan.copy_to => {
+                let rows = Box::pin(self.copy_out(options, &plan.columns, rows)).await?;
+                Ok(ResultEnd::Tag(Tag::Counted("COPY"), rows))
+            }
             Reply::Rows { rows, tag } => {
                 let encoding = self.encoding();
                 put_columns(&mut self.wire.out, &plan.columns, formats, encoding)?;
@@ -186,11 +190,7 @@ impl Connection {
             }
             Reply::Done { tag } => Ok(ResultEnd::Tag(tag, 0)),
             Reply::CopyIn(copy) => {
-                let rows = Box::pin(self.copy_in(&copy)).await?;
-                Ok(ResultEnd::Tag(Tag::Counted("COPY"), rows))
-            }
-            Reply::CopyOut { copy, rows } => {
-                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
+                let rows = Box::pin(self.copy_in(copy)).await?;
                 Ok(ResultEnd::Tag(Tag::Counted("COPY"), rows))
             }
             Reply::Empty => Ok(ResultEnd::Empty),

@@ -39,7 +39,7 @@ use pyql_expression::{evaluate, visit};
 use pyql_parser::parse::{self, Parsed};
 use pyql_parser::script::VisibleVariable;
 use pyql_parser::syntax::{Location, Name, Path, Statement};
-use pyql_plan::statement::Statement as Planned;
+use pyql_plan::statement::{CopyOptions, Statement as Planned};
 use pyql_plan::{Plan, reads, routine_effects};
 use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
@@ -114,6 +114,8 @@ pub struct Binder<'a> {
     /// Whether this is part of a statement whose WITH contains INSERT, UPDATE
     /// or DELETE.
     compound: bool,
+    /// See [`Plan::copy_to`].
+    copy_to: Option<Arc<CopyOptions>>,
     /// The user tables that the statement has named so far.
     pub tables: Vec<TableId>,
     /// See [`Plan::partitions`].
@@ -190,6 +192,7 @@ impl<'a> Binder<'a> {
             next_memory_table: 0,
             stored: false,
             compound: false,
+            copy_to: None,
             tables: Vec::new(),
             partitions: BTreeMap::new(),
             system: false,
@@ -311,6 +314,7 @@ impl<'a> Binder<'a> {
             parameters,
             variables: self.variables,
             columns,
+            copy_to: self.copy_to,
             tables: self.tables,
             partitions: self.partitions,
             system: self.system,

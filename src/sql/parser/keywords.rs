@@ -121,6 +121,24 @@ pub enum CopyHeader {
     Match,
 }
 
+/// The `ON_ERROR` option of `COPY`: what happens to a row with a value that its type refuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyOnError {
+    /// The statement fails. This is the default.
+    Stop,
+    /// The row is skipped.
+    Ignore,
+}
+
+/// The `LOG_VERBOSITY` option of `COPY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyVerbosity {
+    /// One notice has the number of skipped rows.
+    Default,
+    /// Each skipped row also gets a notice.
+    Verbose,
+}
+
 /// The `FORMAT` option of `EXPLAIN`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExplainFormat {

@@ -82,6 +82,7 @@ impl Plan {
             parameters: Vec::new(),
             variables: None,
             columns: Vec::new(),
+            copy_to: None,
             tables: Vec::new(),
             partitions: BTreeMap::new(),
             system: false,
@@ -102,12 +103,16 @@ impl Plan {
         }
     }
 
+    /// Whether the statement is a COPY in either direction.
+    pub fn is_copy(&self) -> bool {
+        self.copy_to.is_some() || matches!(self.statement, Statement::Copy(_))
+    }
+
     /// Whether this is a query that reads only system relations and therefore
     /// needs no replica.
     pub fn is_system_query(&self) -> bool {
         let reads = match &self.statement {
             Statement::Query(_) => true,
-            Statement::Copy(copy) => !copy.is_in(),
             Statement::Explain { plan, .. } => return plan.is_system_query(),
             _ => false,
         };

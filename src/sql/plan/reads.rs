@@ -18,9 +18,7 @@ use pyql_expression::visit;
 
 use crate::pushdown::{add_terms, passed_terms, terms_of_sides};
 use crate::scan::Scan;
-use crate::statement::{
-    CopyDirection, Insert, InsertColumn, InsertSource, Returning, SchemaCheck, Statement,
-};
+use crate::statement::{Insert, InsertColumn, InsertSource, Returning, SchemaCheck, Statement};
 
 /// Returns one scan for each occurrence of a table whose rows a statement reads.
 pub(crate) fn scans(statement: &Statement) -> Vec<Scan> {
@@ -110,12 +108,7 @@ impl ReadCollector {
                     }
                 }
             }
-            Statement::Copy(copy) => match &copy.direction {
-                CopyDirection::In { defaults, .. } => {
-                    self.expressions(defaults.iter().map(|(_, value)| value));
-                }
-                CopyDirection::Out { query } => self.query(query),
-            },
+            Statement::Copy(copy) => self.expressions(copy.expressions()),
             Statement::Explain { plan, analyze, .. } => {
                 if *analyze {
                     self.statement(&plan.statement);

@@ -347,7 +347,7 @@ fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> 
                 "this transaction command in DO or a function",
             ));
         }
-        Statement::Copy(_) => return Err(Error::unsupported("COPY in DO or a function")),
+        _ if plan.is_copy() => return Err(Error::unsupported("COPY in DO or a function")),
         _ if may_write => return Ok(()),
         Statement::Session(SessionStatement::Do(_)) => "DO",
         Statement::Procedure(_) => "CALL",

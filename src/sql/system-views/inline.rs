@@ -15,7 +15,7 @@ use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, From, OutputColumn, Query, RelationId};
 use pyql_expression::visit;
-use pyql_plan::statement::{CopyDirection, InsertSource, Statement};
+use pyql_plan::statement::{InsertSource, Statement};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
@@ -215,11 +215,6 @@ fn expressions(statement: &Statement, expression: &mut dyn FnMut(&Expression)) {
             let fill = schema.fill.iter();
             fill.for_each(|fill| visit::expressions(fill, expression));
         }
-        Statement::Copy(copy) => {
-            if let CopyDirection::Out { query } = &copy.direction {
-                visit::expressions(query, expression);
-            }
-        }
         _ => {}
     }
 }
@@ -275,11 +270,6 @@ fn each_from(statement: &mut Statement, visit: &mut dyn FnMut(&mut From)) {
         Statement::Schema(schema) => {
             let fill = schema.fill.iter_mut();
             fill.for_each(|fill| query_from(fill, visit));
-        }
-        Statement::Copy(copy) => {
-            if let CopyDirection::Out { query } = &mut copy.direction {
-                query_from(query, visit);
-            }
         }
         _ => {}
     }

@@ -116,6 +116,14 @@ impl From<StatementError> for Interrupted {
 }
 
 impl Interrupted {
+    /// Changes the error for the client, if there is one.
+    pub(super) fn map_error(self, change: impl FnOnce(Error) -> Error) -> Interrupted {
+        match self {
+            Interrupted::Refused(StatementError::Error(error)) => change(error).into(),
+            other => other,
+        }
+    }
+
     /// Converts the error for callers that hold locks on everything they read,
     /// where data cannot have changed.
     pub(crate) fn into_refused(self) -> StatementError {

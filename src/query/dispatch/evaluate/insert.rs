@@ -209,7 +209,8 @@ impl WriteExecutor<'_> {
             let completed = self.complete_batch(insert, &rules, &mut results, &mut rows);
             done.rows += rows.len() as u64;
             // An error of an earlier row comes first.
-            self.add_batch(&rules, rows, was_empty).await?;
+            self.add_batch(&rules, rows, was_empty, |_, error| error)
+                .await?;
             completed?;
             self.spill_if_large().await?;
         }

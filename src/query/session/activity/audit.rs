@@ -128,7 +128,11 @@ fn level_of(
         S::Insert(_) | S::Update(_) | S::Delete(_) | S::Merge(_) | S::Truncate { .. } => {
             LoggedStatements::Mod
         }
-        S::Copy(copy) if copy.from => LoggedStatements::Mod,
+        S::Copy(copy) => match &copy.source {
+            syntax::CopySource::Statement(statement) => level_of(env, prepared, statement),
+            syntax::CopySource::Table(..) if copy.from => LoggedStatements::Mod,
+            syntax::CopySource::Table(..) => LoggedStatements::All,
+        },
         S::Explain {
             statement,
             analyze: true,
@@ -151,7 +155,6 @@ fn level_of(
         }
         S::Empty
         | S::Query(_)
-        | S::Copy(_)
         | S::Explain { .. }
         | S::Lock { .. }
         | S::Transaction(_)

@@ -4,26 +4,18 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_copy::InputRow;
 use pyql_dispatch::{CopyState, WriteExecutor};
-use pyql_plan::statement::{Copy, CopyDirection};
-use pyql_transaction::deferral::PendingChecks;
+use pyql_plan::statement::CopyFrom;
 use pyql_transaction::lock::Mode;
-use pyql_types::Row;
 
 use super::Session;
 use crate::identity::AuthorScope;
 use crate::reply::Reply;
 
 impl Session {
-    pub(super) fn begin_copy(&mut self, copy: &Copy) -> Result<Reply> {
-        let CopyDirection::In {
-            table,
-            columns,
-            defaults,
-        } = &copy.direction
-        else {
-            return Err(Error::internal("COPY TO is a query"));
-        };
+    pub(super) fn begin_copy(&mut self, copy: &Arc<CopyFrom>) -> Result<Reply> {
+        let table = &copy.table;
         let env = &mut self.env;
         env.control.begin_copy();
         env.begin_implicit();
@@ -43,22 +35,12 @@ impl Session {
         for written in partitions.chain([table.id]) {
             authors.extend(schema.authors_of(written.0, roles).iter());
         }
-        self.copying = Some(CopyState {
-            authors,
-            table: table.clone(),
-            columns: columns.clone(),
-            defaults: defaults.clone(),
-            empty: Default::default(),
-            filter: copy.filter.clone(),
-            rows: 0,
-            pending: PendingChecks::default(),
-            fired: Default::default(),
-        });
-        Ok(Reply::CopyIn(Arc::new(copy.clone())))
+        self.copying = Some(CopyState::new(copy.clone(), authors));
+        Ok(Reply::CopyIn(copy.clone()))
     }
 
-    /// Inserts rows of a COPY FROM STDIN. Each has the values of the COPY's columns in order.
-    pub fn copy_rows(&mut self, rows: Vec<Row>) -> BoxFuture<'_, Result<()>> {
+    /// Inserts rows of a COPY FROM STDIN. Take the notices after each call.
+    pub fn copy_rows(&mut self, rows: Vec<InputRow>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut copying = self.copying.take().ok_or_else(no_copy)?;
             let control = &self.env.control;
@@ -66,10 +48,10 @@ impl Session {
             let inserted = async {
                 self.env.check_access()?;
                 let mut session = AuthorScope::enter(&mut *self, &copying.authors);
-                if copying.table.includes_partitions() {
+                if copying.plan.table.includes_partitions() {
                     // Waits for a transaction that changes the partitions, so that rows are routed by
                     // the new ones.
-                    let id = copying.table.id;
+                    let id = copying.plan.table.id;
                     let lock = async |executor: &mut WriteExecutor<'_>| {
                         Ok(executor.lock_table(id, Mode::Intent).await?)
                     };
@@ -83,6 +65,9 @@ impl Session {
             let inserted = inserted.await;
             self.env.control.limits().set_deadline(None);
             self.end_prefetching();
+            for notice in copying.notices.drain(..) {
+                self.env.notice(notice);
+            }
             self.copying = Some(copying);
             inserted.inspect_err(|_| self.env.fail())
         })
@@ -104,6 +89,9 @@ impl Session {
                     return Err(Error::new(SqlState::IN_FAILED_SQL_TRANSACTION, message));
                 }
                 self.env.check_access()?;
+                if let Some(summary) = copying.skip_summary() {
+                    self.env.notice(summary);
+                }
                 let mut session = AuthorScope::enter(&mut *self, &copying.authors);
                 let end =
                     async |executor: &mut WriteExecutor<'_>| executor.copy_end(&mut copying).await;

@@ -246,7 +246,7 @@ impl Session {
             Statement::Maintenance(statement) => Box::pin(maintain(&mut self.env, statement)).await,
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
-            Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
+            Statement::Copy(copy) => self.begin_copy(copy),
             _ if plan.needs_session || plan.has_effects() => {
                 Box::pin(self.run_with_effects(plan, parameters)).await
             }

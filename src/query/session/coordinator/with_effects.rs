@@ -103,7 +103,7 @@ impl Session {
 
 /// Waits until all rows of a result are computed.
 pub(super) async fn completed(mut reply: Reply, limits: &Limits) -> Result<Reply> {
-    if let Reply::Rows { rows, .. } | Reply::CopyOut { rows, .. } = &mut reply
+    if let Reply::Rows { rows, .. } = &mut reply
         && let RowStream::Flowing(batches) = rows
     {
         let mut all = Vec::new();

@@ -180,6 +180,7 @@ impl Failover<'_> {
     /// Whether a follower can run a plan as a read, which changes at most the settings.
     pub fn reads_anywhere(&self, plan: &Plan) -> bool {
         self.suits_follower()
+            && !plan.is_copy()
             && (runs_on_follower(plan) && self.suits_isolation(plan) || self.only_sets(plan))
     }
 

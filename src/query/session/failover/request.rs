@@ -479,8 +479,8 @@ impl ClientRequest {
             {
                 RepeatAction::RecalledTag
             }
-            Statement::Copy(copy) if copy.is_in() && is_recalled => {
-                RepeatAction::RecalledCopy(Reply::CopyIn(Arc::new(copy.clone())))
+            Statement::Copy(copy) if is_recalled => {
+                RepeatAction::RecalledCopy(Reply::CopyIn(copy.clone()))
             }
             _ if writes(plan) => RepeatAction::Write,
             // A query would see the later writes of its own transaction.

@@ -13,8 +13,8 @@ pub(super) fn writes(plan: &Plan) -> bool {
         | Statement::Delete(_)
         | Statement::Compound(_)
         | Statement::Truncate { .. }
-        | Statement::Schema(_) => true,
-        Statement::Copy(copy) => copy.is_in(),
+        | Statement::Schema(_)
+        | Statement::Copy(_) => true,
         Statement::Explain { plan, analyze, .. } => *analyze && writes(plan),
         _ => false,
     }

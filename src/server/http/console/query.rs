@@ -324,6 +324,9 @@ async fn execute(
     (sql, plan, values): (&str, &Arc<Plan>, Vec<Value>),
     results: &mut QueryResults,
 ) -> Result<()> {
+    if plan.is_copy() {
+        return Err(Error::unsupported("COPY in the console").hint("Use \\copy in psql."));
+    }
     session.activity().show_statement(sql, plan);
     let described = session.described(plan)?;
     let reply = Box::pin(session.execute(plan, values)).await?;

@@ -67,9 +67,7 @@ impl QueryResults {
                 result["rows"] = Json::Array(rows);
                 (tag, result, count as u64)
             }
-            Reply::CopyIn(_) | Reply::CopyOut { .. } => {
-                return Err(Error::unsupported("COPY in the console").hint("Use \\copy in psql."));
-            }
+            Reply::CopyIn(_) => return Err(Error::internal("the console has begun a COPY")),
         };
         result["tag"] = match &tag {
             Tag::Complete(tag) => json!(tag),

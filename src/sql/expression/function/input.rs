@@ -59,11 +59,6 @@ fn modifier(call: &Call<'_>, name: &str) -> Result<Option<i64>> {
     }
 }
 
-/// Whether the input has caused an error, as opposed to a limit or a cancellation.
-pub(super) fn is_of_input(error: &Error) -> bool {
-    matches!(&error.state().class(), b"22" | b"23" | b"3F" | b"42")
-}
-
 fn refusal(call: &Call<'_>, text: &str, ty: &str) -> Result<Option<Error>> {
     let outer = OuterDepth(DEPTH.replace(DEPTH.get() + 1));
     if outer.0 >= DEPTH_MAX {
@@ -81,7 +76,7 @@ fn refusal(call: &Call<'_>, text: &str, ty: &str) -> Result<Option<Error>> {
         context,
     );
     match value.and_then(|value| guard.check(&value, context)) {
-        Err(error) if !is_of_input(&error) => Err(error),
+        Err(error) if !error.is_of_input() => Err(error),
         checked => Ok(checked.err()),
     }
 }

@@ -188,7 +188,7 @@ impl Parser<'_> {
 
     /// Parses a query or a writing statement, either of which can have its own
     /// WITH.
-    fn common_body(&mut self) -> Result<CommonBody> {
+    pub(super) fn common_body(&mut self) -> Result<CommonBody> {
         let with = self.with()?;
         let statement = match self.word(0) {
             Some("insert") => self.insert(with)?,

@@ -5,10 +5,10 @@ use pyql_types::encoding::Encoding;
 
 use super::Parser;
 use super::lexer::Token;
-use crate::keywords::{CopyForce, CopyFormat, CopyHeader};
+use crate::keywords::{CopyForce, CopyFormat, CopyHeader, CopyOnError, CopyVerbosity};
 use crate::syntax::{
-    Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Location, Name, Node,
-    OnConflict, Overriding, Path, SelectItem, Statement, Step, Update, With,
+    Assignment, CommonBody, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Location, Name,
+    Node, OnConflict, Overriding, Path, SelectItem, Statement, Step, Update, With,
 };
 
 impl Parser<'_> {
@@ -280,23 +280,7 @@ impl Parser<'_> {
     pub(super) fn copy(&mut self) -> Result<Statement> {
         self.expect_keyword("copy")?;
         let old_binary = self.take_keyword("binary");
-        let source = if self.is_mark("(") {
-            self.expect_mark("(")?;
-            if matches!(self.word(0), Some("insert" | "update" | "delete" | "merge")) {
-                return self.unsupported("COPY from a data-modifying statement");
-            }
-            let query = self.query()?;
-            self.expect_mark(")")?;
-            CopySource::Query(Box::new(query))
-        } else {
-            let path = self.path()?;
-            let columns = if self.is_mark("(") {
-                Some(self.parenthesized(Self::name)?)
-            } else {
-                None
-            };
-            CopySource::Table(path, columns)
-        };
+        let source = self.copy_source()?;
         let from = match (self.take_one_of(&["from", "to"]), &source) {
             (Some("from"), CopySource::Table(..)) => true,
             (Some("to"), _) => false,
@@ -324,6 +308,9 @@ impl Parser<'_> {
             },
             delimiter: None,
             null: None,
+            default: None,
+            on_error: CopyOnError::Stop,
+            verbosity: CopyVerbosity::Default,
             header: CopyHeader::No,
             quote: None,
             escape: None,
@@ -346,6 +333,24 @@ impl Parser<'_> {
             copy.filter = self.where_clause()?;
         }
         Ok(Statement::Copy(Box::new(copy)))
+    }
+
+    fn copy_source(&mut self) -> Result<CopySource> {
+        if self.take_mark("(") {
+            let statement = match self.nested(Self::common_body)? {
+                CommonBody::Query(query) => Box::new(Statement::Query(query)),
+                CommonBody::Writes(statement) => statement,
+            };
+            self.expect_mark(")")?;
+            return Ok(CopySource::Statement(statement));
+        }
+        let path = self.path()?;
+        let columns = if self.is_mark("(") {
+            Some(self.parenthesized(Self::name)?)
+        } else {
+            None
+        };
+        Ok(CopySource::Table(path, columns))
     }
 
     /// Parses the options in parentheses, each of which may be given once.
@@ -378,31 +383,38 @@ impl Parser<'_> {
                     "text" => CopyFormat::Text,
                     "csv" => CopyFormat::Csv,
                     "binary" => CopyFormat::Binary,
-                    _ => {
-                        return Err(Error::new(
-                            SqlState::INVALID_PARAMETER_VALUE,
-                            format!("COPY format \"{format}\" not recognized"),
-                        )
-                        .with_position(Some(super::position(self.text, location))));
-                    }
+                    _ => return Err(self.unknown_choice("format", &format, location)),
+                };
+            }
+            "on_error" if !copy.from => {
+                let message = "COPY ON_ERROR cannot be used with COPY TO";
+                return Err(self.invalid_option(message, location));
+            }
+            "on_error" => {
+                let choice = self.word_or_string()?;
+                copy.on_error = match choice.to_ascii_lowercase().as_str() {
+                    "stop" => CopyOnError::Stop,
+                    "ignore" => CopyOnError::Ignore,
+                    _ => return Err(self.unknown_choice("ON_ERROR", &choice, location)),
+                };
+            }
+            "log_verbosity" => {
+                let choice = self.word_or_string()?;
+                copy.verbosity = match choice.to_ascii_lowercase().as_str() {
+                    "default" => CopyVerbosity::Default,
+                    "verbose" => CopyVerbosity::Verbose,
+                    _ => return Err(self.unknown_choice("LOG_VERBOSITY", &choice, location)),
                 };
             }
             "freeze" => {
                 self.boolean_option()?;
             }
             "delimiter" => copy.delimiter = Some(self.string()?),
-            "null" => copy.null = Some(self.string()?),
+            "null" => copy.null = Some(self.option_text()?),
+            "default" => copy.default = Some(self.option_text()?),
             "quote" => copy.quote = Some(self.string()?),
             "escape" => copy.escape = Some(self.string()?),
-            "header" => {
-                copy.header = if self.take_keyword("match") {
-                    CopyHeader::Match
-                } else if self.boolean_option()? {
-                    CopyHeader::Yes
-                } else {
-                    CopyHeader::No
-                };
-            }
+            "header" => copy.header = self.header_option()?,
             "encoding" => {
                 let encoding = self.word_or_string()?;
                 copy.encoding = Some(self.encoding(&encoding, location)?);
@@ -417,6 +429,30 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses the value of an option that is a text, which needs no quotes if it is a word or a number.
+    fn option_text(&mut self) -> Result<String> {
+        let Token::Integer(digits) = self.token(0) else {
+            return self.word_or_string();
+        };
+        let digits = digits.clone();
+        self.advance();
+        Ok(digits)
+    }
+
+    fn header_option(&mut self) -> Result<CopyHeader> {
+        if let Token::String(text) | Token::Word { text, .. } = self.token(0)
+            && text.eq_ignore_ascii_case("match")
+        {
+            self.advance();
+            return Ok(CopyHeader::Match);
+        }
+        Ok(if self.boolean_option()? {
+            CopyHeader::Yes
+        } else {
+            CopyHeader::No
+        })
+    }
+
     /// Parses the columns of a FORCE option that begins at `location`.
     fn forced(&mut self, copy: &mut Copy, force: CopyForce, location: Location) -> Result<()> {
         if copy.forced.iter().any(|(earlier, _)| *earlier == force) {
@@ -428,7 +464,7 @@ impl Parser<'_> {
                 text: parser.word_or_string()?,
             })
         };
-        let names = if force == CopyForce::Quote && self.take_operator("*") {
+        let names = if self.take_operator("*") {
             None
         } else if self.is_mark("(") {
             Some(self.parenthesized(name)?)
@@ -442,10 +478,19 @@ impl Parser<'_> {
     fn encoding(&self, name: &str, location: Location) -> Result<Encoding> {
         let unknown = || {
             let message = "argument to option \"encoding\" must be a valid encoding name";
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-                .with_position(Some(super::position(self.text, location)))
+            self.invalid_option(message, location)
         };
         Encoding::named(name).ok_or_else(unknown)?.supported()
+    }
+
+    fn unknown_choice(&self, option: &str, choice: &str, location: Location) -> Error {
+        let message = format!("COPY {option} \"{choice}\" not recognized");
+        self.invalid_option(&message, location)
+    }
+
+    fn invalid_option(&self, message: &str, location: Location) -> Error {
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_position(Some(super::position(self.text, location)))
     }
 
     pub(super) fn word_or_string(&mut self) -> Result<String> {

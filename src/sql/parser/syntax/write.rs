@@ -2,8 +2,8 @@
 
 use pyql_types::encoding::Encoding;
 
-use super::{Expr, FromItem, Location, Name, Path, Query, SelectItem, With};
-use crate::keywords::{CopyForce, CopyFormat, CopyHeader};
+use super::{Expr, FromItem, Location, Name, Path, Query, SelectItem, Statement, With};
+use crate::keywords::{CopyForce, CopyFormat, CopyHeader, CopyOnError, CopyVerbosity};
 
 /// `INSERT INTO table …`.
 #[derive(Clone, Debug, PartialEq)]
@@ -208,6 +208,12 @@ pub struct Copy {
     pub delimiter: Option<String>,
     /// `NULL`, the text that stands for NULL; `None` for the format's default.
     pub null: Option<String>,
+    /// `DEFAULT`, the text that stands for the default of a column.
+    pub default: Option<String>,
+    /// The `ON_ERROR` option of `COPY`.
+    pub on_error: CopyOnError,
+    /// The `LOG_VERBOSITY` option of `COPY`.
+    pub verbosity: CopyVerbosity,
     /// The `HEADER` option of `COPY`.
     pub header: CopyHeader,
     /// `QUOTE` in CSV; `None` for a double quote.
@@ -227,6 +233,6 @@ pub struct Copy {
 pub enum CopySource {
     /// `table (columns)`; `None` stands for all columns.
     Table(Path, Option<Vec<Name>>),
-    /// `(query)`, only in `COPY TO`.
-    Query(Box<Query>),
+    /// A query, INSERT, UPDATE, DELETE or MERGE in parentheses, only in `COPY TO`.
+    Statement(Box<Statement>),
 }

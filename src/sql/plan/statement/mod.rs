@@ -1,9 +1,10 @@
 //! Plans and their statements. Some statements contain other plans.
 
+mod copy;
 mod maintenance;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use pyql_base::error::StatementNotice;
@@ -18,17 +19,17 @@ use pyql_expression::procedure::Procedure;
 use pyql_expression::query::{OutputColumn, Query, RelationId};
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
-use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader, ExplainFormat};
+use pyql_parser::keywords::ExplainFormat;
 use pyql_parser::script;
 use pyql_types::Type;
 use pyql_types::collation::Collator;
-use pyql_types::encoding::Encoding;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 use crate::evaluation::{Evaluation, LockingQuery};
 use crate::key_access::KeyAccess;
 use crate::scan::Scan;
 
+pub use copy::{CopyFrom, CopyOptions};
 pub use maintenance::{MaintainedObject, Maintenance};
 pub use write::{
     CheckedRow, ConflictUpdate, Delete, Insert, InsertColumn, InsertSource, MemoryQuery,
@@ -49,6 +50,9 @@ pub struct Plan {
     pub variables: Option<Arc<[script::VisibleVariable]>>,
     /// The result columns; empty if the statement returns no rows.
     pub columns: Vec<OutputColumn>,
+    /// For COPY TO STDOUT, the format in which the result is sent. `statement` is then the query or
+    /// the write whose rows are copied.
+    pub copy_to: Option<Arc<CopyOptions>>,
     /// The user tables that the statement reads or writes.
     pub tables: Vec<TableId>,
     /// The partitioned tables in `tables`, each with all tables below it.
@@ -126,8 +130,8 @@ pub enum Statement {
     },
     /// DDL, such as CREATE TABLE or GRANT.
     Schema(SchemaStatement),
-    /// COPY FROM STDIN or COPY TO STDOUT.
-    Copy(Copy),
+    /// COPY FROM STDIN. For COPY TO, see [`Plan::copy_to`].
+    Copy(Arc<CopyFrom>),
     /// Shows how another statement is run.
     Explain {
         /// The statement that is explained.
@@ -407,57 +411,5 @@ pub enum SchemaCheck {
         match_full: bool,
         /// Whether `parent` is a partition that is detached, so that no row may reference it.
         is_detached: bool,
-    },
-}
-
-/// A COPY statement, with defaults for the options that it omits.
-#[derive(Clone, Debug)]
-pub struct Copy {
-    /// Where the rows come from or go to.
-    pub direction: CopyDirection,
-    /// Text, CSV or binary.
-    pub format: CopyFormat,
-    /// The byte between two fields.
-    pub delimiter: u8,
-    /// The text that stands for NULL, such as `\N`.
-    pub null: String,
-    /// Whether the first line has the column names.
-    pub header: CopyHeader,
-    /// The byte that encloses a field in CSV.
-    pub quote: u8,
-    /// The byte that precedes a quote inside a quoted field in CSV.
-    pub escape: u8,
-    /// The encoding of the data; `None` stands for the client's.
-    pub encoding: Option<Encoding>,
-    /// The FORCE options, each with a position among the copied columns.
-    pub forced: BTreeSet<(CopyForce, usize)>,
-    /// The WHERE condition of COPY FROM, and the relation that is the complete new row.
-    pub filter: Option<Box<(Expression, RelationId)>>,
-}
-
-impl Copy {
-    /// Whether this is COPY FROM.
-    pub fn is_in(&self) -> bool {
-        matches!(self.direction, CopyDirection::In { .. })
-    }
-}
-
-/// Whether COPY receives rows from the client or sends them.
-#[derive(Clone, Debug)]
-pub enum CopyDirection {
-    /// COPY table FROM STDIN: the columns that the input contains, in its
-    /// order. The other columns get `defaults`.
-    In {
-        /// The table that gets the rows.
-        table: Arc<Table>,
-        /// For each input field, the position of its column.
-        columns: Vec<usize>,
-        /// The positions and values of the columns that the input omits.
-        defaults: Vec<(usize, Expression)>,
-    },
-    /// COPY … TO STDOUT.
-    Out {
-        /// The query whose rows are sent. `COPY t TO` becomes a query too.
-        query: Box<Query>,
     },
 }

@@ -14,7 +14,6 @@ use pyql_types::{Type, Value, json};
 
 use super::arguments::text;
 use super::definition::{Definition, untyped, untyped_rows};
-use super::input::is_of_input;
 use super::json_build::{add_unique, json_of, write_key};
 use super::string::check_length;
 use super::{Call, Intrinsic, Visibility};
@@ -133,7 +132,7 @@ fn test(form: JsonForm, value: &Value) -> Result<bool> {
         Ok(JsonKind::Object) => JsonConstruct::IsObject,
         Ok(JsonKind::Array) => JsonConstruct::IsArray,
         Ok(_) => JsonConstruct::IsScalar,
-        Err(error) if is_of_input(&error) => return Ok(false),
+        Err(error) if error.is_of_input() => return Ok(false),
         Err(error) => return Err(error),
     };
     Ok(form.kind == found || form.kind == JsonConstruct::IsValue)

@@ -1,20 +1,18 @@
 //! The COPY sub-protocol, which transfers rows as a stream of bytes.
 //!
-//! The boundaries of CopyData messages have no meaning: [`input`] parses the
-//! rows from the stream, and [`output`] writes them.
-
-mod fields;
-mod input;
-mod output;
+//! The boundaries of CopyData messages have no meaning. [`pyql_copy`] has the formats.
 
 use std::sync::Arc;
 
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::offload_if_large;
+use pyql_copy::{CopyEncoder, CopyReader};
 use pyql_endpoint::RowStream;
+use pyql_expression::query::OutputColumn;
 use pyql_parser::keywords::CopyFormat;
-use pyql_plan::statement::{Copy, CopyDirection};
+use pyql_plan::statement::{CopyFrom, CopyOptions};
+use pyql_types::Type;
 use pyql_types::nested::printed_bytes;
 use pyql_types::settings::Io;
 
@@ -24,11 +22,6 @@ use super::frame::{put, put_message, try_message};
 use super::message::{lone_string, with_utf8};
 use super::row_source::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
-use input::{CopyColumn, CopyParser};
-use output::CopyEncoder;
-
-/// The maximum number of rows that are passed to the session at a time.
-const BATCH_ROWS: usize = 1000;
 
 /// The way in which a client has ended its stream.
 enum CopyEnd {
@@ -38,10 +31,9 @@ enum CopyEnd {
 
 impl Connection {
     /// Receives the rows of COPY FROM STDIN and returns their number.
-    pub(super) async fn copy_in(&mut self, copy: &Arc<Copy>) -> Result<u64, Stop> {
-        let columns = columns_in(copy)?;
-        let format = format_code(copy);
-        let formats = vec![i16::from(format); columns.len()];
+    pub(super) async fn copy_in(&mut self, copy: Arc<CopyFrom>) -> Result<u64, Stop> {
+        let format = format_code(&copy.options);
+        let formats = vec![i16::from(format); copy.columns.len()];
         let response = CopyInResponse::new(format, formats.len() as i16, formats);
         put(&mut self.wire.out, &response);
         self.wire.flush().await?;
@@ -49,14 +41,13 @@ impl Connection {
             while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
             return Ok(rows);
         }
-        let mut input = CopyParser::new(copy, columns, self.encoding());
+        let mut input = CopyReader::new(copy, self.encoding());
         let failure = match self.receive(&mut input).await {
             Ok(CopyEnd::Done) => return Ok(self.copy_end(None).await?),
-            Ok(CopyEnd::Failed(message)) => Error::new(
+            Ok(CopyEnd::Failed(message)) => input.locate(Error::new(
                 SqlState::QUERY_CANCELED,
                 format!("COPY from stdin failed: {message}"),
-            )
-            .context(input.next_location()),
+            )),
             Err(Stop::Statement(error)) => error,
             Err(stop) => return Err(stop),
         };
@@ -72,14 +63,14 @@ impl Connection {
         cancel_on_disconnect(&mut self.wire, &canceller, end).await
     }
 
-    async fn receive(&mut self, input: &mut CopyParser) -> Result<CopyEnd, Stop> {
+    async fn receive(&mut self, input: &mut CopyReader) -> Result<CopyEnd, Stop> {
         let mut stopped = std::pin::pin!(self.session.control().copy_stopped());
         // A row may arrive in many messages.
         let mut unfinished = self.session.control().reserve(0)?;
         loop {
             let frame = tokio::select! {
                 biased;
-                error = &mut stopped => return Err(error.context(input.next_location()).into()),
+                error = &mut stopped => return Err(input.locate(error).into()),
                 frame = self.next_frame() => frame?,
             };
             let end = match frame.tag {
@@ -103,7 +94,7 @@ impl Connection {
                     let error = protocol_violation(format!(
                         "unexpected message type 0x{other:02X} during COPY from stdin"
                     ));
-                    self.fail(&error.context(input.next_location()));
+                    self.fail(&input.locate(error));
                     return Err(protocol_fatal(
                         "terminating connection because protocol synchronization was lost",
                     ));
@@ -118,7 +109,7 @@ impl Connection {
 
     /// Passes rows to the session once there are enough of them, or all rows at
     /// the end.
-    async fn take_batches(&mut self, input: &mut CopyParser, all: bool) -> Result<(), Stop> {
+    async fn take_batches(&mut self, input: &mut CopyReader, all: bool) -> Result<(), Stop> {
         let user = self.session.control().user_key().clone();
         while input.is_due() || all {
             let settings = Arc::clone(self.session.settings());
@@ -126,12 +117,14 @@ impl Connection {
                 settings: &settings,
                 transaction_time: self.session.env().transaction_time(),
             };
-            let rows = if input.may_take_long() {
-                self.session
-                    .control()
-                    .read_copied(|| input.rows(BATCH_ROWS, io))?
+            let names = self.session.env().naming(&mut input.types())?;
+            let waiting = input.waiting();
+            let may_take_long = waiting > 0 && input.types().any(Type::is_costly_to_read);
+            let read = || input.batch(io, names.as_deref());
+            let rows = if may_take_long {
+                self.session.control().read_copied(read)?
             } else {
-                offload_if_large(&user, input.waiting(), || input.rows(BATCH_ROWS, io))??
+                offload_if_large(&user, waiting, read)??
             };
             if rows.is_empty() {
                 return Ok(());
@@ -139,6 +132,11 @@ impl Connection {
             let canceller = self.session.canceller();
             let take = self.session.copy_rows(rows);
             cancel_on_disconnect(&mut self.wire, &canceller, take).await?;
+            // Each row may have caused a notice.
+            self.put_notices();
+            if self.wire.out.len() >= FLUSH_SIZE {
+                self.wire.flush().await?;
+            }
         }
         Ok(())
     }
@@ -146,14 +144,16 @@ impl Connection {
     /// Sends the rows of COPY TO STDOUT and returns their number.
     pub(super) async fn copy_out(
         &mut self,
-        copy: &Arc<Copy>,
+        options: &CopyOptions,
+        columns: &[OutputColumn],
         rows: RowStream,
     ) -> Result<u64, Stop> {
-        let CopyDirection::Out { query } = &copy.direction else {
-            return Err(Error::internal("rows for a COPY FROM STDIN").into());
-        };
-        let format = format_code(copy);
-        let formats = vec![i16::from(format); query.columns.len()];
+        let names = self
+            .session
+            .env()
+            .naming(&mut columns.iter().map(|column| &column.ty))?;
+        let format = format_code(options);
+        let formats = vec![i16::from(format); columns.len()];
         put(
             &mut self.wire.out,
             &CopyOutResponse::new(format, formats.len() as i16, formats),
@@ -163,7 +163,7 @@ impl Connection {
             settings: &settings,
             transaction_time: self.session.env().transaction_time(),
         };
-        let mut output = CopyEncoder::new(copy, &query.columns, io);
+        let mut output = CopyEncoder::new(options, columns, io, names.as_deref());
         if output.has_header_line() {
             try_message(&mut self.wire.out, b'd', |out| output.put_header_line(out))?;
         }
@@ -172,10 +172,7 @@ impl Connection {
         let mut count = 0;
         loop {
             while let Some(row) = source.ready() {
-                let bytes = printed_bytes(
-                    row.iter()
-                        .zip(query.columns.iter().map(|column| &column.ty)),
-                );
+                let bytes = printed_bytes(row.iter().zip(columns.iter().map(|column| &column.ty)));
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
                 offload_if_large(&user, bytes, || {
@@ -191,7 +188,7 @@ impl Connection {
                 break;
             }
         }
-        if copy.format == CopyFormat::Binary {
+        if options.format == CopyFormat::Binary {
             put_message(&mut self.wire.out, b'd', |out| output.put_trailer(out));
         }
         put(&mut self.wire.out, &CopyDone::new());
@@ -199,25 +196,6 @@ impl Connection {
     }
 }
 
-fn format_code(copy: &Copy) -> i8 {
-    i8::from(copy.format == CopyFormat::Binary)
-}
-
-fn columns_in(copy: &Copy) -> Result<Vec<CopyColumn>> {
-    let CopyDirection::In { table, columns, .. } = &copy.direction else {
-        return Err(Error::internal("COPY TO STDOUT asks for rows"));
-    };
-    columns
-        .iter()
-        .map(|position| {
-            let column = table
-                .columns
-                .get(*position)
-                .ok_or_else(|| Error::internal("COPY names a column that the table lacks"))?;
-            Ok(CopyColumn {
-                name: column.name.clone(),
-                ty: column.ty.clone(),
-            })
-        })
-        .collect()
+fn format_code(options: &CopyOptions) -> i8 {
+    i8::from(options.format == CopyFormat::Binary)
 }

@@ -1,18 +1,22 @@
-//! Encodes the rows of COPY TO STDOUT in each of its formats.
+//! Encodes the rows of COPY TO in each of its formats.
 
 use pyql_base::error::Result;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::cast::with_names;
 use pyql_expression::query::OutputColumn;
 use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader};
-use pyql_plan::statement::Copy;
+use pyql_plan::statement::CopyOptions;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, binary, text};
 
-use super::input::SIGNATURE;
+use crate::binary::SIGNATURE;
 
-pub(super) struct CopyEncoder<'a> {
-    copy: &'a Copy,
+/// Writes the parts of a stream in order: the header line, the rows and the trailer.
+pub struct CopyEncoder<'a> {
+    options: &'a CopyOptions,
     columns: &'a [OutputColumn],
     io: Io<'a>,
+    names: Option<&'a Context>,
     /// Whether the header of a binary stream was written.
     started: bool,
     /// A reused buffer for values before they are escaped.
@@ -20,21 +24,30 @@ pub(super) struct CopyEncoder<'a> {
 }
 
 impl<'a> CopyEncoder<'a> {
-    pub(super) fn new(copy: &'a Copy, columns: &'a [OutputColumn], io: Io<'a>) -> CopyEncoder<'a> {
+    /// Creates an encoder. `names` looks up the names for values of types such as regclass.
+    pub fn new(
+        options: &'a CopyOptions,
+        columns: &'a [OutputColumn],
+        io: Io<'a>,
+        names: Option<&'a Context>,
+    ) -> CopyEncoder<'a> {
         CopyEncoder {
-            copy,
+            options,
             columns,
             io,
+            names,
             started: false,
             scratch: String::new(),
         }
     }
 
-    pub(super) fn has_header_line(&self) -> bool {
-        self.copy.format != CopyFormat::Binary && self.copy.header != CopyHeader::No
+    /// Whether the names of the columns precede the rows.
+    pub fn has_header_line(&self) -> bool {
+        self.options.format != CopyFormat::Binary && self.options.header != CopyHeader::No
     }
 
-    pub(super) fn put_header_line(&self, out: &mut Vec<u8>) -> Result<()> {
+    /// Appends the names of the columns.
+    pub fn put_header_line(&self, out: &mut Vec<u8>) -> Result<()> {
         let start = out.len();
         for (position, column) in self.columns.iter().enumerate() {
             self.put_delimiter(out, position);
@@ -47,26 +60,31 @@ impl<'a> CopyEncoder<'a> {
     /// then look like those that are escaped.
     fn end_line(&self, out: &mut Vec<u8>, start: usize) -> Result<()> {
         out.push(b'\n');
-        let encoding = self.copy.encoding.unwrap_or(self.io.settings.encoding);
+        let encoding = self.options.encoding.unwrap_or(self.io.settings.encoding);
         encoding.encode_from(out, start)
     }
 
-    pub(super) fn put_row(&mut self, out: &mut Vec<u8>, row: &Row) -> Result<()> {
-        if self.copy.format == CopyFormat::Binary {
+    /// Appends a row. Fails if the encoding lacks one of its characters.
+    pub fn put_row(&mut self, out: &mut Vec<u8>, row: &Row) -> Result<()> {
+        if self.options.format == CopyFormat::Binary {
             return self.put_tuple(out, row);
         }
         let start = out.len();
         for (position, (value, column)) in row.iter().zip(self.columns).enumerate() {
             self.put_delimiter(out, position);
             if value.is_null() {
-                out.extend_from_slice(self.copy.null.as_bytes());
+                out.extend_from_slice(self.options.null.as_bytes());
                 continue;
             }
-            let quoted = self.copy.forced.contains(&(CopyForce::Quote, position));
+            let quoted = self.options.forced.contains(&(CopyForce::Quote, position));
             if let (Value::Text(text), Type::Text | Type::Varchar(_)) = (value, &column.ty) {
                 self.put_field(out, text, quoted);
                 continue;
             }
+            let named = self
+                .names
+                .and_then(|names| with_names(value, &column.ty, names));
+            let value = named.as_ref().unwrap_or(value);
             self.scratch.clear();
             text::output(value, &column.ty, self.io, &mut self.scratch);
             self.put_field(out, &self.scratch, quoted);
@@ -84,19 +102,19 @@ impl<'a> CopyEncoder<'a> {
     }
 
     /// Writes the end of a binary stream.
-    pub(super) fn put_trailer(&mut self, out: &mut Vec<u8>) {
+    pub fn put_trailer(&mut self, out: &mut Vec<u8>) {
         self.put_signature(out);
         out.extend_from_slice(&(-1_i16).to_be_bytes());
     }
 
     fn put_delimiter(&self, out: &mut Vec<u8>, position: usize) {
         if position > 0 {
-            out.push(self.copy.delimiter);
+            out.push(self.options.delimiter);
         }
     }
 
     fn put_field(&self, out: &mut Vec<u8>, field: &str, quoted: bool) {
-        if self.copy.format == CopyFormat::Csv {
+        if self.options.format == CopyFormat::Csv {
             return self.put_csv(out, field, quoted);
         }
         for byte in field.bytes() {
@@ -108,7 +126,7 @@ impl<'a> CopyEncoder<'a> {
                 b'\t' => b't',
                 11 => b'v',
                 b'\\' => b'\\',
-                byte if byte == self.copy.delimiter => byte,
+                byte if byte == self.options.delimiter => byte,
                 byte => {
                     out.push(byte);
                     continue;
@@ -120,20 +138,23 @@ impl<'a> CopyEncoder<'a> {
 
     fn put_csv(&self, out: &mut Vec<u8>, field: &str, quoted: bool) {
         let special = |byte: u8| {
-            byte == self.copy.delimiter || byte == self.copy.quote || byte == b'\n' || byte == b'\r'
+            byte == self.options.delimiter
+                || byte == self.options.quote
+                || byte == b'\n'
+                || byte == b'\r'
         };
         let lone_end = self.columns.len() == 1 && field == "\\.";
-        if !quoted && field != self.copy.null && !lone_end && !field.bytes().any(special) {
+        if !quoted && field != self.options.null && !lone_end && !field.bytes().any(special) {
             return out.extend_from_slice(field.as_bytes());
         }
-        out.push(self.copy.quote);
+        out.push(self.options.quote);
         for byte in field.bytes() {
-            if byte == self.copy.quote || byte == self.copy.escape {
-                out.push(self.copy.escape);
+            if byte == self.options.quote || byte == self.options.escape {
+                out.push(self.options.escape);
             }
             out.push(byte);
         }
-        out.push(self.copy.quote);
+        out.push(self.options.quote);
     }
 
     fn put_tuple(&mut self, out: &mut Vec<u8>, row: &Row) -> Result<()> {
@@ -158,8 +179,6 @@ impl<'a> CopyEncoder<'a> {
 
 #[cfg(test)]
 mod tests {
-    use pyql_expression::query::{Body, Query};
-    use pyql_plan::statement::CopyDirection;
     use pyql_types::settings::Settings;
 
     use super::*;
@@ -175,36 +194,16 @@ mod tests {
                 domain: None,
             })
             .collect();
-        let query = Query {
-            with: Vec::new(),
-            body: Body::Values(Vec::new()),
-            order_by: Vec::new(),
-            limit: None,
-            offset: None,
-            columns: columns.clone(),
-            locks: Vec::new(),
-        };
-        let csv = format == CopyFormat::Csv;
-        let copy = Copy {
-            forced: Default::default(),
-            filter: None,
-            encoding: None,
-            direction: CopyDirection::Out {
-                query: Box::new(query),
-            },
-            format,
-            delimiter: if csv { b',' } else { b'\t' },
-            null: if csv { "" } else { "\\N" }.to_owned(),
+        let options = CopyOptions {
             header,
-            quote: b'"',
-            escape: b'"',
+            ..CopyOptions::new(format)
         };
         let settings = Settings::default();
         let io = Io {
             settings: &settings,
             transaction_time: 0,
         };
-        let mut output = CopyEncoder::new(&copy, &columns, io);
+        let mut output = CopyEncoder::new(&options, &columns, io, None);
         let mut out = Vec::new();
         if output.has_header_line() {
             output.put_header_line(&mut out).unwrap();
