@@ -100,6 +100,11 @@ impl<'a> MessageReader<'a> {
 
     /// Reads a string up to its terminating zero byte.
     pub(super) fn string(&mut self) -> Result<&'a str> {
+        utf8(self.terminated()?)
+    }
+
+    /// Like [`MessageReader::string`], for bytes that need not be UTF-8.
+    pub(super) fn terminated(&mut self) -> Result<&'a [u8]> {
         let end = self
             .rest
             .iter()
@@ -107,7 +112,7 @@ impl<'a> MessageReader<'a> {
             .ok_or_else(|| protocol_violation("invalid string in message"))?;
         let bytes = self.bytes(end)?;
         self.bytes(1)?;
-        utf8(bytes)
+        Ok(bytes)
     }
 
     /// Reads a length and as many bytes. The length -1 stands for null.

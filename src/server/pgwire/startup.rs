@@ -499,12 +499,12 @@ impl StartupParameters {
         let layout =
             || protocol_fatal("invalid startup packet layout: expected terminator as last byte");
         loop {
-            let name = reader.string().map_err(|_| layout())?;
+            let name = reader.terminated().map_err(|_| layout())?;
             if name.is_empty() {
                 break;
             }
-            let value = reader.string().map_err(|_| layout())?;
-            parameters.take(name, value)?;
+            let value = reader.terminated().map_err(|_| layout())?;
+            parameters.take(&startup_text(name), value)?;
         }
         if !reader.is_empty() {
             return Err(layout());
@@ -521,14 +521,14 @@ impl StartupParameters {
         Ok(parameters)
     }
 
-    fn take(&mut self, name: &str, value: &str) -> Result<(), Stop> {
+    fn take(&mut self, name: &str, value: &[u8]) -> Result<(), Stop> {
         match name {
-            "user" => self.user = value.to_owned(),
-            "database" => self.database = value.to_owned(),
+            "user" => self.user = startup_text(value),
+            "database" => self.database = startup_text(value),
             "options" => self.settings.extend(options(value)?),
-            "replication" => replication(value)?,
+            "replication" => replication(&startup_text(value))?,
             _ if name.starts_with("_pq_.") => self.unknown.push(name.to_owned()),
-            _ => self.settings.push((name.to_owned(), value.to_owned())),
+            _ => self.settings.push((name.to_owned(), startup_text(value))),
         }
         Ok(())
     }
@@ -551,6 +551,15 @@ impl StartupParameters {
     }
 }
 
+/// Converts a part of the startup message, which has no declared encoding. A byte that is not UTF-8
+/// becomes an escape such as `\xe9`, as PostgreSQL shows it in `application_name`.
+fn startup_text(bytes: &[u8]) -> String {
+    let parts = bytes.utf8_chunks();
+    parts
+        .map(|part| format!("{}{}", part.valid(), part.invalid().escape_ascii()))
+        .collect()
+}
+
 /// Fails for replication connections, and for invalid values of the parameter
 /// `replication`.
 fn replication(value: &str) -> Result<(), Stop> {
@@ -568,7 +577,7 @@ fn replication(value: &str) -> Result<(), Stop> {
 /// Parses the parameter `options` like a command line: `-c name=value`,
 /// `-cname=value` or `--name=value`. Spaces in values are escaped by a
 /// backslash.
-fn options(text: &str) -> Result<Vec<(String, String)>, Stop> {
+fn options(text: &[u8]) -> Result<Vec<(String, String)>, Stop> {
     let mut words = words(text).into_iter();
     let mut settings = Vec::new();
     while let Some(word) = words.next() {
@@ -594,19 +603,19 @@ fn options(text: &str) -> Result<Vec<(String, String)>, Stop> {
     Ok(settings)
 }
 
-fn words(text: &str) -> Vec<String> {
+fn words(text: &[u8]) -> Vec<String> {
     let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match character {
+    let mut word: Option<Vec<u8>> = None;
+    let mut bytes = text.iter().copied();
+    while let Some(byte) = bytes.next() {
+        match byte {
             blank if blank.is_ascii_whitespace() => words.extend(word.take()),
-            '\\' => word.get_or_insert_default().extend(characters.next()),
+            b'\\' => word.get_or_insert_default().extend(bytes.next()),
             other => word.get_or_insert_default().push(other),
         }
     }
     words.extend(word);
-    words
+    words.iter().map(|word| startup_text(word)).collect()
 }
 
 #[cfg(test)]

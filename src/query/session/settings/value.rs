@@ -148,13 +148,12 @@ fn no_number(definition: &SettingDefinition, value: &str, wrong: InvalidValue) -
     }
 }
 
-/// Replaces bytes that are not printable ASCII by question marks, as PostgreSQL
-/// does.
+/// Replaces bytes that are not printable ASCII by escapes such as `\xe9`, as PostgreSQL does.
 fn plain_name(value: &str) -> String {
-    let bytes = value.bytes().take(MAX_IDENTIFIER_BYTES);
+    let bytes = value[..value.floor_char_boundary(MAX_IDENTIFIER_BYTES)].bytes();
     let plain = bytes.map(|byte| match byte {
-        b' '..=b'~' => char::from(byte),
-        _ => '?',
+        b' '..=b'~' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
     });
     plain.collect()
 }
