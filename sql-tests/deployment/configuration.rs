@@ -96,7 +96,7 @@ fn mistakes_in_the_file_are_errors() {
         ("[node]", "unknown section [node]"),
         (
             "memory = 512",
-            r#"pyql.toml: invalid value for "memory": add a unit"#,
+            r#"pyql.toml: line 1, column 1: invalid value for "memory": add a unit"#,
         ),
         ("require-tls = 'maybe'", "expected true or false"),
         ("zone = ['a']", "unexpected array"),

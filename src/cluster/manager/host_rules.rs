@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pyql_auth::host_rules::{Client, HostRules};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::text_file::TextFile;
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
 use pyql_types::id::ClusterId;
 
@@ -50,7 +51,8 @@ fn read(path: &Path) -> Result<Arc<HostRules>> {
         let message = format!("cannot use the host rules in {}: {reason}", path.display());
         Error::new(SqlState::CONFIG_FILE_ERROR, message)
     };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error.to_string()))?;
-    let rules = HostRules::parse(&text).map_err(|error| wrong(error.message()))?;
+    let file = TextFile::read(path)
+        .map_err(|error| Error::new(SqlState::CONFIG_FILE_ERROR, error.to_string()))?;
+    let rules = HostRules::parse(file.lossy_text()).map_err(|error| wrong(error.message()))?;
     Ok(Arc::new(rules))
 }

@@ -9,6 +9,7 @@
 use std::net::IpAddr;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::text_file::INVALID_BYTES;
 use pyql_catalog::Catalog;
 use pyql_catalog::actor::memberships;
 use pyql_catalog::joins::Network;
@@ -61,6 +62,7 @@ struct Token {
 
 impl HostRules {
     /// Parses the text of a file. Fails with F0000 and the number of the first line that is wrong.
+    /// U+FFFD stands for invalid bytes, which only comments may have.
     pub fn parse(text: &str) -> Result<HostRules> {
         let mut rules = Vec::new();
         let mut record = String::new();
@@ -145,6 +147,10 @@ impl Rule {
         let Some((kind, rest)) = fields.split_first() else {
             return Ok(None);
         };
+        let mut tokens = fields.iter().flatten();
+        if tokens.any(|token| token.text.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(INVALID_BYTES.to_owned());
+        }
         let is_encrypted = match single(kind)? {
             "local" | "hostgssenc" => return Ok(None),
             "host" | "hostnogssenc" => None,

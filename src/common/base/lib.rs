@@ -16,4 +16,5 @@ pub mod platform;
 pub mod runtime;
 pub mod shell;
 pub mod terminal;
+pub mod text_file;
 pub mod tls;

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::text_file::TextFile;
 
 /// The file of the parameter `passfile`, and the login whose password it has.
 #[derive(Clone)]
@@ -34,24 +35,31 @@ impl PasswordFile {
             let message = format!("passfile {}: {reason}", self.path.display());
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         };
-        let text = std::fs::read_to_string(&self.path).map_err(|error| wrong(error.to_string()))?;
+        let file = TextFile::read(&self.path)?;
         let missing = || wrong(format!("no line matches {}", self.login.join(":")));
-        find(&text, &self.login).ok_or_else(missing)
+        // Comments and the lines for other logins may be in any encoding.
+        let (index, password) = find(file.lossy_text(), &self.login).ok_or_else(missing)?;
+        file.check_line(index)?;
+        Ok(password)
     }
 }
 
-fn find(text: &str, login: &[String; 4]) -> Option<String> {
-    let lines: Vec<_> = text.lines().filter(|line| !line.is_empty()).collect();
-    if let [only] = lines[..]
+/// Returns the index of the line that has the password, and the password.
+fn find(text: &str, login: &[String; 4]) -> Option<(usize, String)> {
+    let lines = text.lines().enumerate();
+    let lines: Vec<_> = lines.filter(|(_, line)| !line.is_empty()).collect();
+    if let [(index, only)] = lines[..]
         && fields(only).len() <= login.len()
     {
-        return Some(only.to_owned());
+        return Some((index, only.to_owned()));
     }
-    let entries = lines.into_iter().filter(|line| !line.starts_with('#'));
-    entries.map(fields).find_map(|entry| {
+    let mut entries = lines.into_iter().filter(|(_, line)| !line.starts_with('#'));
+    entries.find_map(|(index, line)| {
+        let entry = fields(line);
+        let password = entry.get(login.len())?;
         let mut pairs = entry.iter().zip(login);
-        let matches = pairs.all(|(own, wanted)| own == "*" || own == wanted);
-        matches.then(|| entry.get(login.len()).cloned())?
+        let matches = pairs.all(|(field, wanted)| field == "*" || field == wanted);
+        matches.then(|| (index, password.clone()))
     })
 }
 
@@ -88,7 +96,8 @@ mod tests {
             ("db1:5432\n*:*", None),
             ("", None),
         ] {
-            assert_eq!(find(text, &login).as_deref(), expected, "{text}");
+            let found = find(text, &login).map(|(_, password)| password);
+            assert_eq!(found.as_deref(), expected, "{text}");
         }
     }
 }

@@ -35,6 +35,13 @@ pub(crate) const FILE_BYTES_MAX: usize = 128 << 20;
 /// The key of an archive. `Debug` does not print it.
 #[derive(Clone)]
 pub struct ArchiveKey {
+    current: DerivedKey,
+    /// Up to 0.6.0, a byte order mark in the key's file was a part of the key.
+    with_byte_order_mark: DerivedKey,
+}
+
+#[derive(Clone)]
+struct DerivedKey {
     secret: hkdf::Prk,
     id: [u8; ID_BYTES],
 }
@@ -54,20 +61,10 @@ impl ArchiveKey {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .hint("`head -c 32 /dev/urandom | base64` makes one."));
         }
-        let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, MAGIC).extract(text.as_bytes());
-        let of_id: hmac::Key = secret
-            .expand(&[b"id"], hmac::HMAC_SHA256)
-            .map_err(failed)?
-            .into();
-        let mut id = [0; ID_BYTES];
-        id.copy_from_slice(&hmac::sign(&of_id, MAGIC).as_ref()[..ID_BYTES]);
-        Ok(ArchiveKey { secret, id })
-    }
-
-    fn of_file(&self, salt: &[u8]) -> Result<LessSafeKey> {
-        let purpose = [b"file", salt];
-        let derived = self.secret.expand(&purpose, &AES_256_GCM).map_err(failed)?;
-        Ok(LessSafeKey::new(derived.into()))
+        Ok(ArchiveKey {
+            current: DerivedKey::new(text)?,
+            with_byte_order_mark: DerivedKey::new(&format!("\u{feff}{text}"))?,
+        })
     }
 
     /// Returns the file with this content, which can be opened only under this path.
@@ -78,12 +75,12 @@ impl ArchiveKey {
         }
         let mut salt = [0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).map_err(failed)?;
-        let header = [&MAGIC[..], &self.id, &salt].concat();
+        let header = [&MAGIC[..], &self.current.id, &salt].concat();
         let covered = Aad::from([&header, path.as_bytes()].concat());
         let mut encoder = DeflateEncoder::new(header, Compression::fast());
         let compressed = encoder.write_all(content).and_then(|()| encoder.finish());
         let mut file = compressed.map_err(failed)?;
-        let key = self.of_file(&salt)?;
+        let key = self.current.of_file(&salt)?;
         let tag = key.seal_in_place_separate_tag(nonce(), covered, &mut file[HEADER_BYTES..]);
         file.extend_from_slice(tag.map_err(failed)?.as_ref());
         Ok(file)
@@ -100,15 +97,16 @@ impl ArchiveKey {
             ));
         };
         let (id, salt) = header[MAGIC.len()..].split_at(ID_BYTES);
-        if id != self.id {
+        let keys = [&self.current, &self.with_byte_order_mark];
+        let Some(key) = keys.into_iter().find(|key| key.id == id) else {
             let message = format!("{path} was encrypted with another key");
             return Err(Error::new(
                 SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
                 message,
             ));
-        }
+        };
         let covered = Aad::from([header, path.as_bytes()].concat());
-        let opened = self.of_file(salt)?.open_in_place(nonce(), covered, sealed);
+        let opened = key.of_file(salt)?.open_in_place(nonce(), covered, sealed);
         let compressed = opened.map_err(|_| damaged(path, "was changed"))?;
         let mut content = Vec::new();
         let mut decoder = DeflateDecoder::new(&*compressed).take(FILE_BYTES_MAX as u64);
@@ -116,6 +114,25 @@ impl ArchiveKey {
             Ok(length) if length < FILE_BYTES_MAX => Ok(content),
             _ => Err(damaged(path, "cannot be decompressed")),
         }
+    }
+}
+
+impl DerivedKey {
+    fn new(text: &str) -> Result<DerivedKey> {
+        let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, MAGIC).extract(text.as_bytes());
+        let of_id: hmac::Key = secret
+            .expand(&[b"id"], hmac::HMAC_SHA256)
+            .map_err(failed)?
+            .into();
+        let mut id = [0; ID_BYTES];
+        id.copy_from_slice(&hmac::sign(&of_id, MAGIC).as_ref()[..ID_BYTES]);
+        Ok(DerivedKey { secret, id })
+    }
+
+    fn of_file(&self, salt: &[u8]) -> Result<LessSafeKey> {
+        let purpose = [b"file", salt];
+        let derived = self.secret.expand(&purpose, &AES_256_GCM).map_err(failed)?;
+        Ok(LessSafeKey::new(derived.into()))
     }
 }
 
@@ -156,6 +173,13 @@ mod tests {
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION
         );
         assert!(ArchiveKey::new("a password").is_err());
+    }
+
+    #[test]
+    fn files_under_a_key_with_a_byte_order_mark_still_open() {
+        let marked = ArchiveKey::new(&format!("\u{feff}{}", "a".repeat(KEY_BYTES_MIN))).unwrap();
+        let file = marked.seal("x", CONTENT).unwrap();
+        assert_eq!(key("a").open("x", file).unwrap(), CONTENT);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //!
 //! Not handled: profiles that run a program, or that sign in and assume roles by themselves.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{RetryConfig, StaticCredentialProvider};
 use pyql_base::error::{Error, Result};
+use pyql_base::text_file::{TextFile, TextFileError};
 
 use crate::http::{Http, Limits};
 use crate::transport::invalid_argument;
@@ -40,7 +42,11 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 8] = [
 
 /// Chooses the source of credentials. This sends no request.
 pub(crate) fn provider(region: &str) -> Result<AwsCredentialProvider> {
-    match keys(|name| variable(&name.to_uppercase())).or_else(from_profile) {
+    let keys = match keys(|name| variable(&name.to_uppercase())) {
+        None => from_profile()?,
+        keys => keys,
+    };
+    match keys {
         Some(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
         None => from_role(region),
     }
@@ -65,35 +71,52 @@ fn keys(lookup: impl Fn(&str) -> Option<String>) -> Option<AwsCredential> {
     })
 }
 
-fn from_profile() -> Option<AwsCredential> {
+fn from_profile() -> Result<Option<AwsCredential>> {
     let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-    let from_file = |name: &str, default: &str| {
+    for (name, default) in [
+        ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
+        ("AWS_CONFIG_FILE", "~/.aws/config"),
+    ] {
         let path = variable(name).unwrap_or_else(|| default.to_owned());
-        let path = match path.strip_prefix("~/") {
-            Some(rest) => std::env::home_dir()?.join(rest),
-            None => PathBuf::from(&path),
+        let path = match (path.strip_prefix("~/"), std::env::home_dir()) {
+            (Some(rest), Some(home)) => home.join(rest),
+            _ => PathBuf::from(&path),
         };
-        let text = std::fs::read_to_string(path).ok()?;
-        keys(|key| profile_value(&text, &profile, key))
-    };
-    from_file("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")
-        .or_else(|| from_file("AWS_CONFIG_FILE", "~/.aws/config"))
+        let file = match TextFile::read(&path) {
+            // The next source of the chain may have credentials.
+            Err(TextFileError::Unreadable { .. }) => continue,
+            read => read?,
+        };
+        // Comments and other profiles may be in any encoding.
+        let entries = profile_entries(file.lossy_text(), &profile);
+        let found = keys(|key| entries.get(key).map(|(_, value)| (*value).to_owned()));
+        if found.is_some() {
+            for (index, _) in entries.values() {
+                file.check_line(*index)?;
+            }
+            return Ok(found);
+        }
+    }
+    Ok(None)
 }
 
-/// Looks a key up in the section `[NAME]` or `[profile NAME]` of an INI file.
-fn profile_value(text: &str, profile: &str, key: &str) -> Option<String> {
+/// Returns the keys that begin with `aws_` in the section `[NAME]` or `[profile NAME]` of an INI file,
+/// each with the index of its line and its value.
+fn profile_entries<'a>(text: &'a str, profile: &str) -> BTreeMap<&'a str, (usize, &'a str)> {
+    let mut entries = BTreeMap::new();
     let mut section = "";
-    for line in text.lines().map(str::trim) {
+    for (index, line) in text.lines().map(str::trim).enumerate() {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             section = name.strip_prefix("profile ").unwrap_or(name).trim();
         } else if let Some((name, value)) = line.split_once('=')
             && section == profile
-            && name.trim() == key
+            && name.starts_with("aws_")
         {
-            return Some(value.trim().trim_matches(['"', '\'']).to_owned());
+            let value = value.trim().trim_matches(['"', '\'']);
+            entries.entry(name.trim()).or_insert((index, value));
         }
     }
-    None
+    entries
 }
 
 fn from_role(region: &str) -> Result<AwsCredentialProvider> {
@@ -148,10 +171,10 @@ mod tests {
 
     #[test]
     fn profiles_have_only_their_own_keys() {
-        let text = "[default]\n# key = old\nkey = a==\r\n[empty]\n[profile work] ; b\nkey=\"b\"";
-        let value = |profile| profile_value(text, profile, "key");
-        assert_eq!(value("default").as_deref(), Some("a=="));
-        assert_eq!(value("work").as_deref(), Some("b"));
+        let text = "[default]\n# aws_key = old\naws_key = a==\r\n[empty]\n[profile work] ; b\naws_key=\"b\"";
+        let value = |profile| Some(profile_entries(text, profile).get("aws_key")?.1);
+        assert_eq!(value("default"), Some("a=="));
+        assert_eq!(value("work"), Some("b"));
         assert_eq!((value("empty"), value("other")), (None, None));
     }
 }

@@ -8,6 +8,8 @@ use clap::Args;
 use pyql_auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::platform::without_echo;
+use pyql_base::terminal::printable_lines;
+use pyql_base::text_file::TextFile;
 
 /// The user on whose behalf a command works.
 #[derive(Args)]
@@ -71,7 +73,7 @@ impl NewPassword {
     /// Returns the new password of `user`. Fails if it is too short or too long.
     pub(super) fn read(self, user: &str) -> Result<String> {
         let password = match self.new_password_file.as_deref() {
-            Some(file) if file == Path::new("-") => prompt("").map_err(unreadable)?,
+            Some(file) if file == Path::new("-") => first_line_of_input()?,
             Some(file) => secret(None, Some(file))?.unwrap_or_default(),
             None if is_interactive() => {
                 let typed = prompt_password(&format!("New password for {user}: "))?;
@@ -103,10 +105,20 @@ pub(super) fn is_interactive() -> bool {
 
 /// Writes a question to standard error, and reads a line from standard input.
 pub(super) fn prompt(question: &str) -> std::io::Result<String> {
-    std::io::stderr().write_all(question.as_bytes())?;
+    std::io::stderr().write_all(printable_lines(question).as_bytes())?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn first_line_of_input() -> Result<String> {
+    // Whoever types the line does not end the input.
+    if std::io::stdin().is_terminal() {
+        return prompt("").map_err(unreadable);
+    }
+    let input = TextFile::of_standard_input()?;
+    let line = input.text()?.lines().next().unwrap_or_default();
+    Ok(line.trim_end_matches('\r').to_owned())
 }
 
 fn prompt_password(question: &str) -> Result<String> {
@@ -122,9 +134,8 @@ pub(super) fn secret(given: Option<String>, file: Option<&Path>) -> Result<Optio
     let (None, Some(file)) = (&given, file) else {
         return Ok(given);
     };
-    let read = std::fs::read_to_string(file);
-    let text = read.map_err(|error| wrong(format!("cannot read {}: {error}", file.display())))?;
-    match text.trim_end_matches(['\r', '\n']) {
+    let content = TextFile::read(file)?;
+    match content.text()?.trim_end_matches(['\r', '\n']) {
         "" => Err(wrong(format!("{} is empty", file.display()))),
         text => Ok(Some(text.to_owned())),
     }

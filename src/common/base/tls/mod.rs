@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use x509_certificate::{DigestAlgorithm, X509Certificate};
 
 use crate::runtime::{Runtime, Unprotected};
+use crate::text_file::{TextFile, TextFileError};
 
 /// Returns the cryptography of all TLS connections. It has no post-quantum key exchange.
 #[expect(
@@ -47,6 +48,9 @@ pub enum TlsError {
         /// The I/O or syntax error.
         source: rustls_pki_types::pem::Error,
     },
+    /// A user's file cannot be read as text.
+    #[error(transparent)]
+    Text(#[from] TextFileError),
     /// The key file belongs to neither this user nor root.
     #[error("private key file \"{0}\" must be owned by the user that runs the server, or by root")]
     KeyOwner(PathBuf),
@@ -150,7 +154,9 @@ impl Identity {
     pub(crate) fn from_files(certificate: &Path, key: &Path) -> Result<Identity, TlsError> {
         let chain = read_certificates(certificate)?;
         check_key(key)?;
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::Read {
+        let file = TextFile::read(key)?;
+        let parsed = PrivateKeyDer::from_pem_slice(file.lossy_text().as_bytes());
+        let key = parsed.map_err(|source| TlsError::Read {
             path: key.to_owned(),
             source,
         })?;
@@ -199,8 +205,10 @@ pub fn channel_binding_hash(certificate: &[u8]) -> Option<Vec<u8>> {
 
 /// Reads the certificates of a PEM file. Fails if it has none.
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+    // Outside the sections, any bytes are a comment. Inside, they are not valid Base64.
+    let file = TextFile::read(path)?;
+    let found = CertificateDer::pem_slice_iter(file.lossy_text().as_bytes())
+        .collect::<Result<Vec<_>, _>>()
         .map_err(|source| TlsError::Read {
             path: path.to_owned(),
             source,
@@ -259,5 +267,13 @@ mod tests {
             .unwrap();
         assert_eq!(server.certificate.unwrap(), *made.cert.der());
         assert!(Identity::from_files(&key, &key).is_err());
+
+        // As an editor on Windows saves them.
+        for path in [&certificate, &key] {
+            let text = std::fs::read_to_string(path).unwrap();
+            std::fs::write(path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+        }
+        let marked = Identity::from_files(&certificate, &key).unwrap();
+        assert_eq!(marked.chain, [made.cert.der().clone()]);
     }
 }

@@ -6,7 +6,8 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::{Arg, ArgMatches, Command};
-use toml::{Table, Value};
+use pyql_base::text_file::{TextFile, TextFileError};
+use toml::{Spanned, Value};
 
 use super::{is_given, is_list, is_switch, key, most_similar, setting, settings};
 use crate::quantities::boolean;
@@ -18,17 +19,19 @@ pub(super) struct ConfigFile(BTreeMap<String, Vec<String>>);
 impl ConfigFile {
     /// Fails unless `command` accepts all keys and values. The error never quotes a line, which
     /// might contain a secret.
-    pub(super) fn read(path: &Path, command: &Command) -> Result<ConfigFile, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-        let table = text.parse::<Table>().map_err(|error| {
-            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            let line = before.filter(|byte| *byte == b'\n').count() + 1;
-            format!("line {line}: {}", error.message())
-        })?;
+    pub(super) fn read(path: &Path, command: &Command) -> Result<ConfigFile, TextFileError> {
+        let text = TextFile::read(path)?;
+        let table: BTreeMap<Spanned<String>, Value> =
+            toml::from_str(text.text()?).map_err(|error| {
+                let offset = error.span().map_or(0, |span| span.start);
+                text.error_at(offset, error.message())
+            })?;
         let mut file = ConfigFile::default();
         for (key, value) in table {
-            let Some((name, flag)) = setting(command, &key) else {
-                return Err(unknown_key(&key, &value, command));
+            let wrong = |reason: String| text.error_at(key.span().start, reason);
+            let key = key.get_ref();
+            let Some((name, flag)) = setting(command, key) else {
+                return Err(wrong(unknown_key(key, &value, command)));
             };
             let values = match value {
                 Value::Array(values) if is_list(flag) => values,
@@ -39,9 +42,11 @@ impl ConfigFile {
                 .map(|value| checked(flag, value))
                 .collect();
             let values =
-                values.map_err(|reason| format!("invalid value for \"{key}\": {reason}"))?;
+                values.map_err(|reason| wrong(format!("invalid value for \"{key}\": {reason}")))?;
             if file.0.insert(name.to_owned(), values).is_some() {
-                return Err(format!("\"{name}\" is also set under its former name"));
+                return Err(wrong(format!(
+                    "\"{name}\" is also set under its former name"
+                )));
             }
         }
         Ok(file)

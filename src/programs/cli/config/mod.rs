@@ -71,12 +71,8 @@ pub(crate) fn parse(program: &Command, mut words: Vec<OsString>) -> Result<Setti
     if let Some((command, given)) = configurable
         && let Some(path) = given.get_one::<PathBuf>("config")
     {
-        file = ConfigFile::read(path, command).map_err(|reason| {
-            clap::Error::raw(
-                ErrorKind::InvalidValue,
-                format!("{}: {reason}\n", path.display()),
-            )
-        })?;
+        file = ConfigFile::read(path, command)
+            .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
         words.extend(file.flags(command, given));
     }
     let matches = program.clone().try_get_matches_from(words)?;

@@ -8,7 +8,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SYSTEM_CLUSTER;
-use pyql_parser::parse::{Parsed, parse};
+use pyql_parser::parse::Parsed;
 use pyql_parser::syntax::Statement;
 use pyql_postgres::Config;
 use pyql_postgres::client::Client;
@@ -16,6 +16,7 @@ use pyql_types::name::quote;
 
 use super::schema::{Schema, Table, fixed};
 use super::{at, refuse, say};
+use crate::sql_file::SqlFile;
 
 /// The time after which a connection goes to the next node.
 pub(super) const CONNECT_SECONDS: u32 = 3;
@@ -125,26 +126,21 @@ impl Cluster {
     /// Runs a file in a new database, reads the schema that results, and drops that database.
     pub(super) async fn schema_of_file(&self, file: &Path) -> Result<Schema> {
         let place = file.display().to_string();
-        let text = std::fs::read_to_string(file).map_err(|error| {
-            let message = format!("cannot read {place}: {error}");
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        })?;
-        // pg_dump encloses its output in these commands of psql.
-        let is_sql =
-            |line: &&str| !line.starts_with("\\restrict ") && !line.starts_with("\\unrestrict ");
-        let text: String = text.split_inclusive('\n').filter(is_sql).collect();
-        let statements = parse(&text).map_err(at(&place))?;
-        let others = statements.iter().filter(|parsed| !is_of_schema(parsed));
-        let others: Vec<_> = others.map(beginning).collect();
+        let statements = SqlFile::read(file)?.statements()?;
+        let all = statements.iter().map(|(_, parsed)| parsed);
+        let others: Vec<_> = all
+            .filter(|parsed| !is_of_schema(parsed))
+            .map(beginning)
+            .collect();
         refuse(&format!("{place} does more than define a schema"), &others)?;
 
         let scratch = format!("pyql_shard_{:016x}", self.runtime.random_u64());
         self.create(&scratch).await?;
         let read = async {
             let client = self.connect(&scratch).await?;
-            for parsed in &statements {
+            for (position, parsed) in &statements {
                 let ran = client.run(&parsed.text).await;
-                ran.map_err(at(&format!("{place}: {}", beginning(parsed))))?;
+                ran.map_err(at(&format!("{position}: {}", beginning(parsed))))?;
             }
             let schema = Schema::read(&client).await?;
             let mut filled = Vec::new();
