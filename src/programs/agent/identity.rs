@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable_list;
 use pyql_catalog::EngineKind;
 use pyql_catalog::consent::{Consent, Finding, flags_for};
 use pyql_endpoint::directory::keep;
@@ -253,7 +254,7 @@ async fn shield_other_users(
     let message = "the database needs your consent, and nothing was changed";
     Err(
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .detail(texts.join("\n"))
+            .detail(printable_list(&texts))
             .hint(format!("To accept that, add: {}", flags_for(&missing))),
     )
 }

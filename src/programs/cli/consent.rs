@@ -2,7 +2,7 @@
 
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::terminal::printable_lines;
+use pyql_base::terminal::printable;
 use pyql_catalog::consent::{Consent, Finding, flags_for};
 
 use crate::secret::{is_interactive, prompt};
@@ -39,8 +39,8 @@ pub(crate) fn ask_for(consent: &mut Consent, findings: Vec<Finding>) -> Vec<Find
         let texts = missing
             .iter()
             .filter(|finding| finding.name == first.name)
-            .map(|finding| format!("  {}\n", finding.text));
-        let texts = printable_lines(&texts.collect::<String>());
+            .map(|finding| format!("  {}\n", printable(&finding.text)));
+        let texts: String = texts.collect();
         if !confirms(&format!("\n{texts}Accept {}?", first.name)) {
             break;
         }

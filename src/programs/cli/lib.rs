@@ -31,6 +31,7 @@ mod s3;
 mod sandbox;
 mod secret;
 mod shard;
+mod sql_file;
 mod status;
 mod tls;
 
@@ -215,11 +216,11 @@ pub fn run() -> ExitCode {
     });
     let failed = match ran {
         Ok(Ok(())) => {
-            run::print(&settings.report);
+            run::print_data(&settings.report);
             return ExitCode::SUCCESS;
         }
         Ok(Err(error)) => explained(&error),
-        Err(error) => error.to_string(),
+        Err(error) => printable_lines(&error.to_string()),
     };
     logging.report(&failed);
     ExitCode::FAILURE
@@ -277,7 +278,7 @@ mod tests {
     #[test]
     fn errors_have_no_escape_sequences() {
         let text = explained(&Error::unavailable("a\x1b[2J\rb\nc"));
-        assert!(text.contains("a [2J b\nc"), "{text:?}");
+        assert!(text.contains("a\\x1B[2J\\rb\nc"), "{text:?}");
     }
 
     #[test]

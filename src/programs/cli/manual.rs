@@ -8,7 +8,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::run::print;
+use super::run::print_data;
 
 const COMPLETIONS_EXAMPLES: &str = "\
 Examples:
@@ -42,7 +42,7 @@ impl Completions {
         // The library would panic if standard output were closed.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut program, "pyql", &mut script);
-        print(&String::from_utf8_lossy(&script));
+        print_data(&String::from_utf8_lossy(&script));
         Ok(())
     }
 }

@@ -4,14 +4,20 @@ use std::io::Write;
 
 use pyql_auth::audit;
 use pyql_base::error::{Error, Result};
-use pyql_base::terminal::printable;
+use pyql_base::terminal::{printable, printable_lines};
 use pyql_base::tls::TlsError;
 use pyql_node::Node;
 
 use super::tls::Hangups;
 
-/// Prints to standard output, and ignores that the reader may have gone.
+/// Prints lines for people. They may quote a database or a server, so control characters are shown as
+/// escapes. A part that must stay on its line needs [`printable`] too.
 pub(super) fn print(text: &str) {
+    print_data(&printable_lines(text));
+}
+
+/// Prints what a program reads, such as JSON or SQL, unchanged. Ignores that the reader may have gone.
+pub(super) fn print_data(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes());
     let _ = out.flush();

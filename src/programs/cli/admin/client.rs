@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::{Value as Json, json};
 
 use crate::ask::{Nodes, URL};
-use crate::run::print;
+use crate::run::{print, print_data};
 use crate::secret::{Login, is_interactive, prompt};
 use crate::status::table::cell;
 use crate::tls::ClientFlags;
@@ -181,11 +181,11 @@ impl Client {
 
     /// Prints `value` with `--json`, and otherwise `text`.
     pub(super) fn show(&self, value: &Json, text: &str) {
-        print(&if self.json {
-            format!("{value}\n")
+        if self.json {
+            print_data(&format!("{value}\n"));
         } else {
-            format!("{text}\n")
-        });
+            print(&format!("{text}\n"));
+        }
     }
 }
 
@@ -226,11 +226,7 @@ fn shown_texts(texts: &Json) -> Vec<String> {
         for character in line.chars() {
             match character {
                 '\t' => shown += &" ".repeat(TAB_WIDTH - shown.chars().count() % TAB_WIDTH),
-                '\r' => shown += "\\r",
-                _ if character.is_ascii_control() => {
-                    shown += &format!("\\x{:02X}", u32::from(character));
-                }
-                _ if character.is_control() => shown += &format!("\\u{:04X}", u32::from(character)),
+                _ if character.is_control() => shown += &printable(&character.to_string()),
                 _ => shown.push(character),
             }
         }

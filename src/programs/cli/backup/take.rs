@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::meter::{Meter, say, say_lacks};
 use super::node::{ATTEMPTS_MAX, BackupClient};
 use super::shelf::{self, END, file_of, first_missing, folder_of};
-use crate::run::{print, wait_for_signal};
+use crate::run::{print_data, wait_for_signal};
 use pyql_store::Store;
 use pyql_store::invalid_argument;
 
@@ -84,7 +84,7 @@ impl BackupRun<'_> {
     async fn write_and_prune(&self, store: &Store) -> Result<(Head, bool)> {
         let (folder, head, is_restorable) = under_one_leader(|| self.attempt(store)).await?;
         summarize(&head);
-        print(&format!("{folder}\n"));
+        print_data(&format!("{folder}\n"));
         if is_restorable && let Some(keep) = self.keep {
             shelf::prune(store, &head, keep).await?;
         }

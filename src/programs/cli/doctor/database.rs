@@ -1,10 +1,9 @@
 //! `pyql doctor --db`: tells what each step of a move would do with a database, and what is missing.
 
-use std::io::Write;
-
 use pyql_agent::{DatabaseLocation, UserDatabase};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable;
 use pyql_catalog::EngineKind;
 use pyql_catalog::consent::{Finding, flags_for};
 use pyql_catalog::generated::is_generated;
@@ -16,6 +15,8 @@ use pyql_introspection::definitions::Report;
 use pyql_source::import::Examination;
 use pyql_source::sizes::report_large_rows;
 use pyql_source::standing::Standing;
+
+use crate::run::print;
 
 /// Only the nodes can tell a replica from its copies.
 const IF_COPY: &str = "If it is only a copy, such as a restored dump, it cannot join until you run \
@@ -37,8 +38,6 @@ pub(super) async fn examine(
         )
     };
     database.refuse_pooler(runtime).await.map_err(unread)?;
-    // The exit code tells the outcome even if nobody reads the report.
-    let print = |text: &str| drop(std::io::stdout().write_all(text.as_bytes()));
     if let Some((_, schema)) = database.replica_schema(runtime).await.map_err(unread)? {
         let names: Vec<_> = schema
             .visible_tables()
@@ -133,10 +132,11 @@ fn check_room(needed: u64, free: Option<u64>, report: &mut Report) {
 }
 
 pub(crate) fn section(title: &str, lines: &[String]) -> String {
-    match lines {
-        [] => String::new(),
-        _ => format!("{title}:\n  {}\n\n", lines.join("\n  ")),
+    if lines.is_empty() {
+        return String::new();
     }
+    let lines = lines.iter().map(|line| format!("  {}\n", printable(line)));
+    format!("{title}:\n{}\n", lines.collect::<String>())
 }
 
 /// Lists what is refused, needs consent, is limited and is carried. What needs a decision comes first.

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use clap::{Args, Subcommand};
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::run::print;
+use super::run::{print, print_data};
 
 use objects::{
     CPU_PERCENT, ENDPOINTS, Manifest, NODES, REPLICA_CLASS, autoscaler, secret, volume, with_data,
@@ -146,7 +146,7 @@ impl K8s {
         }
         let text = yaml(&applied);
         if self.print {
-            print(&text);
+            print_data(&text);
             return Ok(());
         }
         apply(&text).map_err(|error| {

@@ -8,7 +8,10 @@ use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use pyql_auth::audit;
+use pyql_base::terminal::printable;
 use pyql_session::LOGGED_STATEMENTS;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
@@ -104,13 +107,31 @@ fn lines(format: Format) -> impl Layer<Registry> {
         .fold(filter, EnvFilter::add_directive);
     let layer = fmt::layer().with_writer(std::io::stderr);
     let layer = match format {
-        Format::Text => layer.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        Format::Text => {
+            let layer = layer.with_ansi(std::io::stderr().is_terminal());
+            layer.fmt_fields(PrintableFields).boxed()
+        }
         Format::Json => {
             let layer = layer.json().flatten_event(true);
             layer.with_span_list(false).boxed()
         }
     };
     layer.with_filter(filter)
+}
+
+/// Writes the fields of a message in one line, whatever names and errors they quote.
+struct PrintableFields;
+
+impl<'w> FormatFields<'w> for PrintableFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'w>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
 }
 
 /// Whether OpenTelemetry's variables name a collector and do not turn traces off.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use pyql_auth::password::{PasswordForm, password_form};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::terminal::printable_lines;
+use pyql_base::terminal::printable_list;
 use pyql_catalog::EngineKind;
 use pyql_catalog::consent::{Finding, flags_for};
 use pyql_catalog::schema::Schema;
@@ -176,9 +176,8 @@ pub(super) async fn check_unattended(setup: &Setup<'_>) -> Result<()> {
     let (examined, report) = examine(setup).await?;
     if !report.refusals.is_empty() {
         let message = format!("pyql cannot serve {name} as it is");
-        return Err(
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).detail(report.refusals.join("\n"))
-        );
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .detail(printable_list(&report.refusals)));
     }
     for mirror in &setup.mirrors {
         check_mirror(setup, mirror, &examined.schema).await?;
@@ -189,7 +188,7 @@ pub(super) async fn check_unattended(setup: &Setup<'_>) -> Result<()> {
     }
     let texts: Vec<_> = missing.iter().map(Finding::to_string).collect();
     let error = refused(format!("{name} needs the consent of the proxy's operator"));
-    Err(error.detail(texts.join("\n")).hint(format!(
+    Err(error.detail(printable_list(&texts)).hint(format!(
         "To accept that, restart the proxy with: {}",
         flags_for(&missing)
     )))
@@ -346,7 +345,7 @@ async fn report(setup: &Setup<'_>) -> Result<(Schema, Vec<Finding>)> {
     let source = &setup.source;
     let (examined, report) = examine(setup).await?;
     let text = findings(source.engine.engine(), &examined.schema, &report);
-    print(&printable_lines(&text));
+    print(&text);
     let count = report.refusals.len();
     if count > 0 {
         let message = format!(

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use pyql_agent::{DatabaseLocation, Locale, ServerDatabases};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::terminal::printable_list;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::{SYSTEM_NAMES, UserKind};
 use pyql_manager::admin::check_cluster_name;
@@ -111,7 +112,7 @@ impl Databases<'_> {
             let notes = self.remove_created(left, false).await?;
             if Progress::named(data, name)?.is_some() {
                 let message = format!("an earlier database \"{name}\" is not removed yet");
-                return Err(refused(message).detail(notes.join("\n")));
+                return Err(refused(message).detail(printable_list(&notes)));
             }
         }
         let catalog = self.catalog();

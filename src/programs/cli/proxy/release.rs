@@ -8,7 +8,7 @@ use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_auth::password;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_base::terminal::printable;
+use pyql_base::terminal::{printable, printable_list};
 use pyql_catalog::consent::{Consent, flags_for};
 use pyql_catalog::{ClusterState, DatabasePlace, EngineKind, Replica, SequenceValues, User};
 use pyql_endpoint::directory::failed;
@@ -313,14 +313,14 @@ impl OfflineRelease<'_> {
                 "{} was not released, because writes could be lost",
                 source.name
             ));
-            return Err(error.detail(risks.join("\n")).hint(
+            return Err(error.detail(printable_list(risks)).hint(
                 "Let the proxy run until all databases are in sync, stop it, and name each mirror with --mirror. \
                  If the nodes and agents keep running, use --database instead of --db. \
                  Add --force to accept the loss, or if this database is a restored copy.",
             ));
         }
         for risk in risks {
-            print(&format!("Warning: {risk}\n"));
+            print(&format!("Warning: {}\n", printable(risk)));
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use pyql_agent::Leadership;
 use pyql_auth::password::{self, random_verifier};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_base::terminal::printable_list;
 use pyql_catalog::consent;
 use pyql_catalog::server_objects::Approvals;
 use pyql_catalog::source::Phase;
@@ -387,7 +388,7 @@ impl Setup<'_> {
                 manager.source.order(Order::Detach(Some(endpoint))).await?;
                 let error = refused(format!("{} was not taken over", self.source.name));
                 Err(error
-                    .detail(notes.join("\n"))
+                    .detail(printable_list(&notes))
                     .hint("It accepts direct writes. Start the proxy again."))
             }
         }

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pyql_agent::trial::{Outcome, Trial};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::terminal::printable_lines;
-use pyql_endpoint::directory::failed;
-use pyql_parser::parse::statement_texts;
+use pyql_base::terminal::printable;
 use pyql_source::engine::Connection;
 use pyql_source::import::Examination;
 use serde_json::{Map, Value, json};
@@ -15,7 +13,8 @@ use serde_json::{Map, Value, json};
 use super::setup::{Settings, Setup};
 use super::{checks, summarize};
 use crate::doctor::{findings, section};
-use crate::run::print;
+use crate::run::{print, print_data};
+use crate::sql_file::SqlFile;
 
 /// The maximum number of statements that are taken from the server.
 const RECORDED_MAX: usize = 10_000;
@@ -61,7 +60,7 @@ pub(super) async fn run<'a>(
     for urls in settings.given {
         let setup = settings.setup(urls, PathBuf::new())?;
         if !is_alone && !as_json {
-            print(&printable_lines(&format!("# {}\n\n", setup.source.name)));
+            print(&format!("# {}\n\n", printable(&setup.source.name)));
         }
         let mut report = None;
         let outcome = check(&setup, file, as_json.then_some(&mut report)).await;
@@ -78,7 +77,7 @@ pub(super) async fn run<'a>(
         Some(json!({"ready": is_ready, "databases": reports}))
     };
     if as_json && let Some(all) = all {
-        print(&format!("{all:#}\n"));
+        print_data(&format!("{all:#}\n"));
     }
     summarize("these databases are not ready for the proxy", outcomes)
 }
@@ -144,7 +143,7 @@ async fn check(
             "Missing only for this user, if it is to run the proxy",
             &report.missing_privileges,
         );
-        print(&printable_lines(&(of_schema + &of_user + &of_statements)));
+        print(&(of_schema + &of_user + &of_statements));
     }
     if is_ready {
         return Ok(());
@@ -198,15 +197,9 @@ fn reads_catalogs(text: &str) -> bool {
 
 /// Reads statements that end with semicolons, and counts each repetition as a call.
 fn read_statements(path: &Path) -> Result<Vec<(String, u64)>> {
-    let sql = std::fs::read_to_string(path).map_err(|error| failed("read", path, &error))?;
-    let wrong = |error: Error| {
-        Error::new(
-            error.state(),
-            format!("{}: {}", path.display(), error.message()),
-        )
-    };
+    let file = SqlFile::read(path)?;
     let mut calls = BTreeMap::<_, u64>::new();
-    for text in statement_texts(&sql).map_err(wrong)? {
+    for text in file.texts()? {
         *calls.entry(text.to_owned()).or_default() += 1;
     }
     let mut all: Vec<_> = calls.into_iter().collect();
@@ -243,7 +236,7 @@ fn statements_text(judged: &[Judged]) -> String {
                 .collect::<Vec<_>>()
                 .join(" ");
             let shown: String = words.chars().take(SHOWN_CHARACTERS_MAX).collect();
-            let reason = statement.reason.as_deref().unwrap_or_default();
+            let reason = printable(statement.reason.as_deref().unwrap_or_default());
             lists += &format!("  {} calls: {shown}\n    {reason}\n", statement.calls);
         }
         if own.len() > LISTED_MAX {

@@ -24,7 +24,7 @@ use pyql_postgres::Config;
 use pyql_postgres::client::Client;
 
 use crate::admin::Confirmation;
-use crate::run::print;
+use crate::run::print_data;
 use crate::secret::Login;
 use coordinator::{Servers, server_option};
 use databases::{Cluster, NodeAddress};
@@ -157,7 +157,7 @@ impl Shard {
                 applied.map_err(at("the coordinator lacks the shards' schema"))?;
                 say("The coordinator is up to date.");
             }
-            None => print(&servers.script(&schema, self.show_password)),
+            None => print_data(&servers.script(&schema, self.show_password)),
         }
         Ok(())
     }
@@ -193,7 +193,10 @@ fn refuse(what: &str, reasons: &[String]) -> Result<()> {
     if reasons.is_empty() {
         return Ok(());
     }
-    let lines: String = reasons.iter().map(|line| format!("\n  {line}")).collect();
+    let lines: String = reasons
+        .iter()
+        .map(|line| format!("\n  {}", printable(line)))
+        .collect();
     let message = format!("{what}, so nothing was changed:{lines}");
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }

@@ -12,7 +12,7 @@ use pyql_http::doctor::{FINDINGS, FINDINGS_OF_NODE};
 
 use super::ask::{Nodes, URL};
 use super::doctor::urgent_findings;
-use super::run::print;
+use super::run::{print, print_data};
 use super::secret::Login;
 use super::tls::ClientFlags;
 
@@ -77,6 +77,7 @@ impl Status {
         }
         let login = self.login.required()?;
         let mut shows_findings = !self.json;
+        let print = if self.json { print_data } else { print };
         loop {
             let show = |path| shown(&nodes, path, &login, self.json, &self.selection);
             let (mut text, failure) = match show("/pyql/status").await {
@@ -118,8 +119,10 @@ impl Status {
                 }
                 _ => {}
             }
-            let is_terminal = !self.json && std::io::stdout().is_terminal();
-            print(&format!("{}{text}", if is_terminal { CLEAR } else { "" }));
+            if !self.json && std::io::stdout().is_terminal() {
+                print_data(CLEAR);
+            }
+            print(&text);
             runtime.sleep(Duration::from_secs(seconds)).await;
         }
     }

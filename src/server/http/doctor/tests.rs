@@ -219,9 +219,9 @@ fn similar_findings_are_merged() {
         json!({"replicas": [], "source": [], "transactions": (1..9).map(open).collect::<Vec<_>>()});
     let findings = replicas::transactions(&serde_json::from_value(status).unwrap());
     let expected = "\
-WARNING  transactions  a transaction in database a b has been open for 400 s (idle)
-                       a transaction in database a b has been open for 500 s (idle)
-                       a transaction in database a b has been open for 600 s (idle)
+WARNING  transactions  a transaction in database a\\nb has been open for 400 s (idle)
+                       a transaction in database a\\nb has been open for 500 s (idle)
+                       a transaction in database a\\nb has been open for 600 s (idle)
                        and 2 more
                        Impact: Its locks can block other sessions.
                        Next step: Look up the transaction in pyql.transactions, and end it if it

@@ -92,7 +92,7 @@ mod tests {
                 "/* secret */ VALUES (E'\\'secret', $x$secret$x$, X'1F', U&'secret', 'a'\n'b')",
                 "VALUES (?, ?, ?, ?, ?)",
             ),
-            ("SELECT \"a\nb\", 'secret", "SELECT \"a b\", ..."),
+            ("SELECT \"a\nb\", 'secret", "SELECT \"a\\nb\", ..."),
             (
                 "ALTER FUNCTION f SET app.key TO secret, \"secret\" SET b=secret STRICT",
                 "ALTER FUNCTION f SET app.key TO ?, ? SET b=? STRICT",
