@@ -117,7 +117,8 @@ impl Sharded {
     /// Gives the shards and the coordinator a schema.
     fn apply(&self, schema: &str, flags: &str) -> Result<String, String> {
         let file = self.nodes.directory.path().join("schema.sql");
-        std::fs::write(&file, schema).expect("it can be written");
+        // Editors on Windows begin a file with a byte order mark.
+        std::fs::write(&file, format!("\u{feff}{schema}")).expect("it can be written");
         let file = file.display();
         let url = self.url("shop");
         self.command(&format!("--schema={file} --coordinator={url} {flags}"))

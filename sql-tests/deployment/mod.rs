@@ -8,6 +8,7 @@ mod logs;
 mod operate;
 mod reference;
 mod sandbox_cluster;
+mod texts;
 
 use crate::harness::sandbox::Sandbox;
 use crate::harness::{directory, tests};
