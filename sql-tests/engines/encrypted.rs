@@ -235,14 +235,14 @@ async fn agents_and_nodes_refuse_each_other_without_a_format() {
             .text()
             .await
             .expect("it is text")
-            .contains("a pyql older than 0.5.0")
+            .contains("a pyql older than 0.6.0")
     );
 
     let proxy = served.intercept(&testbed, "own").await;
     proxy.hides_format.store(true, SeqCst);
     let refusal = format!("{:?}", client.batch_execute(&served.call("")).await);
     assert!(
-        refusal.contains("it runs a pyql older than 0.5.0"),
+        refusal.contains("the agent runs a pyql older than 0.6.0"),
         "{refusal}"
     );
     proxy.hides_format.store(false, SeqCst);
@@ -258,7 +258,7 @@ async fn join_requests_are_encrypted() {
     let flags = [
         "--cluster-svc",
         &url,
-        "--cluster=shop",
+        "--database=shop",
         "--join-token",
         &testbed.token,
     ];

@@ -24,7 +24,7 @@ use pyql_types::fetch::{FetchedRows, OutdatedRows, RowRequest};
 use pyql_types::id::{
     ClusterId, EntryId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
 };
-use reqwest::header::HeaderValue;
+use reqwest::header::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -43,10 +43,10 @@ pub const OTHER_DATABASE: &str = "the agent at its address serves another databa
 /// The header in which nodes and agents tell each other their [`Format`].
 pub const FORMAT_HEADER: &str = "pyql-format";
 
-/// Whether the value of [`FORMAT_HEADER`] names a format with which this version works.
-pub fn is_supported_format(value: Option<&HeaderValue>) -> bool {
-    let number = value.and_then(|value| value.to_str().ok()?.parse().ok());
-    number.is_some_and(|number| Format(number) >= Format::OLDEST)
+/// The format that [`FORMAT_HEADER`] names.
+pub fn format_in(headers: &HeaderMap) -> Option<Format> {
+    let number = headers.get(FORMAT_HEADER)?.to_str().ok()?;
+    number.parse().ok().map(Format)
 }
 
 /// The header with the public key that pairs an agent. The agent accepts no other key afterwards.
@@ -461,8 +461,7 @@ pub struct DatabaseDescription {
     pub source_of: Option<ClusterId>,
     /// The location of the database without the password.
     pub location: String,
-    /// The host and port of the database's server. An agent of 0.5.0 does not tell.
-    #[serde(default)]
+    /// The host and port of the database's server.
     pub server: String,
     /// What the answers of a PostgreSQL database depend on; `None` for other engines.
     pub profile: Option<ServerProfile>,
@@ -470,8 +469,7 @@ pub struct DatabaseDescription {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<uuid::Uuid>,
     /// Whether the database lacks the permission to move its owner's tables aside, as it does after
-    /// a release. An agent of 0.5.0 does not tell.
-    #[serde(default)]
+    /// a release.
     pub forbids_replace: bool,
     /// See [`pyql_catalog::DatabasePlace::lineage`].
     #[serde(default)]

@@ -180,7 +180,8 @@ fn check_version(version: &Version, catalog: &Catalog) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "pyql {release} is too old for this cluster: it knows format {format}, but the log has format {needed}"
+        "pyql {release} is too old for this cluster: it knows format {format}, but the log has format {needed}. \
+         Start the node with the version of the other nodes"
     );
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }

@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
+use super::release::ReleaseCheck;
 use super::routes::{Route, Routes};
 use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
 use super::turns::TurnRequest;
@@ -63,6 +64,7 @@ pub(super) struct Connector {
     pub(super) identity: PeerIdentity,
     pub(super) known: Arc<KnownNodes>,
     pub(super) routes: Arc<Routes>,
+    pub(super) release_check: Arc<ReleaseCheck>,
 }
 
 impl Connector {

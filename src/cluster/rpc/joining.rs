@@ -10,6 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::{Roots, Verification};
 use pyql_base::tls::tls_error;
+use pyql_catalog::group::{Format, UPGRADE_HINT};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -144,6 +145,15 @@ async fn attempt<T: Serialize>(
         route = with_tls(route)
             .ok_or_else(|| Failure::WrongAddress("the address has no host".to_owned()))?;
     }
+    // Such a node would register this process, and only then find that they cannot work together.
+    let format = format_of_node(&route, request.roots).await;
+    if format.is_some_and(|format| format < Format::OLDEST) {
+        let reason = format!("the cluster runs a pyql older than 0.6.0. {UPGRADE_HINT}");
+        return Err(Failure::Refused(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            reason,
+        ));
+    }
     let answer = match send(request, &route, runtime).await {
         Ok(answer) => answer,
         Err(error) => return Err(diagnose(error, &route, runtime).await),
@@ -174,6 +184,24 @@ async fn attempt<T: Serialize>(
     } else {
         Failure::Busy(reason)
     })
+}
+
+/// The format that the metrics of a node show. `None` if they cannot be read.
+async fn format_of_node(route: &reqwest::Url, roots: Option<&Roots>) -> Option<Format> {
+    let (client, mut url) = if route.scheme() == "http" {
+        let client = tls_client(CONNECT_MAX, ExpectedPeer::Anybody, None);
+        (client.ok()?, with_tls(route.clone())?)
+    } else {
+        (node_client(CONNECT_MAX, roots).ok()?, route.clone())
+    };
+    url.set_path("/metrics");
+    let answer = client.get(url).timeout(PROBE_MAX).send().await.ok()?;
+    let page = answer.text().await.ok()?;
+    let labels = page
+        .lines()
+        .find_map(|line| line.strip_prefix("pyql_build_info{"))?;
+    let (number, _) = labels.split_once("format=\"")?.1.split_once('"')?;
+    number.parse().ok().map(Format)
 }
 
 /// Finds out why a request got no HTTP response.

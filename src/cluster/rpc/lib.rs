@@ -17,6 +17,7 @@ pub mod joining;
 pub mod keys;
 pub mod multiplex;
 mod pool;
+mod release;
 mod roster;
 mod routes;
 mod sessions;
@@ -72,6 +73,7 @@ impl Peers {
             identity: PeerIdentity::open(data, runtime)?,
             known: Arc::default(),
             routes: Arc::default(),
+            release_check: Arc::default(),
         };
         let calls = ConnectionPool::new(
             connector.clone(),

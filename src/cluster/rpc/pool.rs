@@ -130,7 +130,10 @@ impl ConnectionPool {
                 caller,
             };
             let connecting = pool.connector.connect(node, pool.protocol, Some(&turns));
-            let connected = connecting.await;
+            let connected = match connecting.await {
+                Ok(stream) => pool.connector.check_release(node).await.map(|()| stream),
+                failed => failed,
+            };
             if let Err(Ok(unwanted)) = sender.send(connected.map(Box::new)) {
                 pool.put(node, unwanted);
             }

@@ -6,13 +6,17 @@ use pyql_macros::Msgpack;
 use pyql_types::id::{Index, Term};
 use serde::{Deserialize, Serialize};
 
-/// The hint that explains how to get the data out of a version before [`Format::OLDEST`].
+/// The hint that explains how to get the data out of a version before [`Format::OLDEST_STORED`].
 pub const DUMP_HINT: &str = "Start the pyql that wrote the data, and dump each database with pg_dump. \
     Then start this version with an empty data directory, and restore the dumps.";
 
 /// The same for a backup or an archive.
 pub const RESTORE_HINT: &str = "Restore it with the pyql that wrote it, dump the database with pg_dump, \
     and restore the dump in this version.";
+
+/// Tells how to upgrade if a node or an agent is older than [`Format::OLDEST`].
+pub const UPGRADE_HINT: &str = "Stop all nodes and agents before you start this version, \
+    or upgrade them to 0.6.0 first, one at a time.";
 
 /// The number of node ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;
@@ -26,10 +30,10 @@ pub const SKIPPED_IDS: u64 = 100;
 pub struct Format(pub u32);
 
 impl Format {
-    /// The oldest format of the nodes, agents and data that this version works with: release 0.5.0.
-    pub const OLDEST: Format = Format(16);
-    /// The format of release 0.6. Every entry, message or field that 0.5.0 lacks needs it.
-    pub const V0_6: Format = Format(17);
+    /// The oldest format of the directories, backups and archives that this version opens: release 0.5.0.
+    pub const OLDEST_STORED: Format = Format(16);
+    /// The oldest format of the nodes and agents that this version runs beside: release 0.6.0.
+    pub const OLDEST: Format = Format(17);
     /// The format of release 0.7. Every entry, message or field that 0.6.0 lacks needs it.
     pub const V0_7: Format = Format(18);
     /// The format of this version.
@@ -58,7 +62,7 @@ impl fmt::Display for Format {
 /// The version of a node or an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub struct Version {
-    /// The release number, such as `0.5.0`.
+    /// The release number, such as `0.6.0`.
     pub release: String,
     /// The newest format that the process supports.
     pub format: Format,

@@ -140,7 +140,7 @@ pub struct Catalog {
     /// The keys that `token_key` has replaced, and the key that is about to replace it.
     #[serde(default, skip_serializing_if = "key_rotation::KeyRotation::is_unused")]
     pub key_rotation: key_rotation::KeyRotation,
-    /// The API keys that are not revoked, by id. Empty until all nodes know [`Format::V0_6`].
+    /// The API keys that are not revoked, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub api_keys: Arc<BTreeMap<uuid::Uuid, Arc<api_key::ApiKey>>>,
 }
@@ -446,10 +446,16 @@ impl Catalog {
         }
     }
 
-    /// The newest format that all nodes know, and that the data may therefore use.
+    /// The newest format that all nodes know, and that the data may therefore use. A node that
+    /// has published less than [`Format::OLDEST`] takes no part until it is upgraded.
     pub fn common_format(&self) -> Format {
-        let formats = self.nodes.values().map(|node| node.version.format);
-        formats.min().unwrap_or(Format::OLDEST)
+        let published = self.oldest_published_format();
+        published.map_or(Format::OLDEST, |format| format.max(Format::OLDEST))
+    }
+
+    /// The oldest of the formats with which the nodes have last run; `None` before the first node.
+    pub fn oldest_published_format(&self) -> Option<Format> {
+        self.nodes.values().map(|node| node.version.format).min()
     }
 
     /// Fails with 55000 if a node does not know a format.

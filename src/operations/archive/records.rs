@@ -151,7 +151,7 @@ pub(crate) fn check_format(format: Format) -> Result<()> {
         let message = "the archive was written by a later version of pyql";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    if format < Format::OLDEST {
+    if format < Format::OLDEST_STORED {
         let message =
             "the archive was written by a pyql older than 0.5.0, which this version cannot read";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(RESTORE_HINT));

@@ -31,7 +31,7 @@ impl BackupReader {
             let message = "the backup was made by a later version of pyql";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if head.format < Format::OLDEST {
+        if head.format < Format::OLDEST_STORED {
             let message =
                 "the backup was made by a pyql older than 0.5.0, which this version cannot read";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(RESTORE_HINT));

@@ -8,7 +8,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use pyql_auth::header::Credentials;
 use pyql_base::limits::{QuotaUser, watchdog};
-use pyql_endpoint::message::{FORMAT_HEADER, KEY_ROTATIONS, PAIRING_KEY, is_supported_format};
+use pyql_catalog::group::{Format, UPGRADE_HINT};
+use pyql_endpoint::message::{KEY_ROTATIONS, PAIRING_KEY, format_in};
 use pyql_http::admission::Admission;
 use pyql_http::audit;
 use pyql_http::credentials::credentials;
@@ -73,9 +74,9 @@ impl FromRequestParts<Arc<ServedDatabase>> for NodeCaller {
         let plain = || Failure::error(StatusCode::FORBIDDEN, "calls to this replica need TLS");
         let node = NodeCaller(parts.extensions.get().cloned().ok_or_else(plain)?);
         node.check(served)?;
-        if !is_supported_format(parts.headers.get(FORMAT_HEADER)) {
+        if format_in(&parts.headers) < Some(Format::OLDEST) {
             // These nodes show only the status, so the reason must be in this log.
-            let text = "the nodes run a pyql older than 0.5.0, with which this version cannot work";
+            let text = format!("the nodes run a pyql older than 0.6.0. {UPGRADE_HINT}");
             tracing::warn!("{text}");
             return Err(Failure::error(StatusCode::UPGRADE_REQUIRED, text));
         }

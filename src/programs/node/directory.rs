@@ -3,14 +3,19 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{DirectoryLock, Runtime, TIMEOUT_SCALE_MAX, set_timeout_scale};
 use pyql_catalog::Catalog;
-use pyql_catalog::group::{DUMP_HINT, Format, Version};
+use pyql_catalog::group::{DUMP_HINT, Format, UPGRADE_HINT, Version};
 use pyql_endpoint::directory::{failed, keep, open};
 use pyql_manager::LEASES_MAX;
+use pyql_rpc::{CERTIFICATE_FILE, Peers};
 use serde::de::DeserializeOwned;
+
+use super::config::refused_certificate;
+use super::group_file::GroupFile;
 
 /// The file with the latest format that the data may use.
 const FORMAT_FILE: &str = "format";
@@ -111,7 +116,7 @@ pub fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
                 "Start the later version again. Once all nodes are upgraded, none can go back.";
             Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
         }
-        Some(stored) if stored >= Format::OLDEST => Ok(()),
+        Some(stored) if stored >= Format::OLDEST_STORED => Ok(()),
         Some(INITIAL_FORMAT_OF_0_5) if !pyql_raft::log_file_is_outdated(&log) => Ok(()),
         // The file is written before the log.
         None if !runtime.disk().exists(&log) => Ok(()),
@@ -119,20 +124,45 @@ pub fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
     }
 }
 
-/// Whether the directory has data that 0.5.0 can still open.
-pub fn allows_downgrade(data: &Path, runtime: &Runtime) -> Result<bool> {
-    Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::V0_6))
+/// Whether 0.5.0 has written the directory, and can still open it.
+pub fn is_of_0_5(data: &Path, runtime: &Runtime) -> Result<bool> {
+    Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::OLDEST))
+}
+
+/// Fails if the directory is of 0.5.0, and another node still runs that version. It changes nothing,
+/// so that the node can go back.
+pub async fn refuse_old_nodes(data: &Path, runtime: &Runtime) -> Result<()> {
+    if !is_of_0_5(data, runtime)? || !runtime.disk().exists(&data.join(CERTIFICATE_FILE)) {
+        return Ok(());
+    }
+    let Some(group_file) = GroupFile::read(runtime, data)? else {
+        return Ok(());
+    };
+    let peers = Peers::open(data, runtime).map_err(refused_certificate)?;
+    peers.learn(&group_file.nodes);
+    let ids = group_file.nodes.iter().map(|node| node.id);
+    let others = ids.filter(|id| *id != group_file.id && !group_file.removed.contains(id));
+    let others: Vec<_> = others.collect();
+    let answers = join_all(others.iter().map(|id| peers.is_too_old(*id))).await;
+    let mut answers = others.iter().zip(answers);
+    let Some((node, _)) = answers.find(|(_, is_too_old)| matches!(is_too_old, Ok(true))) else {
+        return Ok(());
+    };
+    let message = format!("node {node} runs a pyql older than 0.6.0, so this node does not start");
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(UPGRADE_HINT))
 }
 
 /// Fails if the directory belongs to a cluster that was still being upgraded to 0.5.0. Only the
-/// catalog tells such a directory from one that 0.5.0 has just created.
-pub(super) fn check_nodes(data: &Path, runtime: &Runtime, catalog: &Catalog) -> Result<()> {
+/// catalog tells such a directory from one that 0.5.0 has just created. Otherwise locks 0.5.0 out.
+pub(super) fn adopt_directory(data: &Path, runtime: &Runtime, catalog: &Catalog) -> Result<()> {
     if stored_format(data, runtime)? == Some(INITIAL_FORMAT_OF_0_5)
-        && catalog.common_format() < Format::OLDEST
+        && catalog
+            .oldest_published_format()
+            .is_some_and(|format| format < Format::OLDEST_STORED)
     {
         return Err(too_old(data));
     }
-    Ok(())
+    raise_format(data, runtime, Format::OLDEST)
 }
 
 fn too_old(data: &Path) -> Error {

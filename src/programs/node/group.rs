@@ -14,7 +14,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
-use pyql_catalog::group::{DUMP_HINT, Format, Version};
+use pyql_catalog::group::{Format, Version};
 use pyql_catalog::{Node, SYSTEM_CLUSTER};
 use pyql_endpoint::directory::keep;
 use pyql_manager::admission::{Admission, NodeRecord};
@@ -99,11 +99,17 @@ impl GroupMembership {
         if is_new && second_cluster::is_possible(group) {
             second_cluster::check(peer_listener, &peers, runtime).await?;
         }
+        // The catalog decides this once it is read.
+        peers.set_release_check(!is_new);
         if is_new
             && let Some(Admission {
-                id, group, nodes, ..
+                id,
+                group,
+                nodes,
+                format,
             }) = membership.enter(group, listener, runtime).await?
         {
+            peers.set_release_check(format < Format::OLDEST);
             group_file
                 .insert(GroupFile {
                     id,
@@ -301,18 +307,6 @@ async fn join(
         attempts_max,
     };
     let answer = joining::ask(&request, runtime).await?;
-    let admission: Admission = serde_json::from_slice(&answer)
-        .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))?;
-    if admission.format < Format::OLDEST {
-        let message = format!(
-            "the cluster at {url} runs a pyql older than 0.5.0, which this version cannot join"
-        );
-        let detail = format!(
-            "It has registered this node. Undo that with CALL pyql.remove_node({}).",
-            admission.id
-        );
-        let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-        return Err(error.detail(detail).hint(DUMP_HINT));
-    }
-    Ok(admission)
+    serde_json::from_slice(&answer)
+        .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))
 }

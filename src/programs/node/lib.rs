@@ -59,7 +59,7 @@ use directory::{open_directory, raise_format};
 use group::GroupMembership;
 
 pub use config::{Bootstrap, GroupConfig, NodeConfig};
-pub use directory::{allows_downgrade, check_format};
+pub use directory::{check_format, is_of_0_5, refuse_old_nodes};
 pub use password_reset::reset_password;
 
 /// How often the metrics of dropped replicas are removed.
@@ -150,7 +150,7 @@ impl Node {
             );
             let logs = open_logs(config, runtime, &membership).await;
             let logs = logs.map_err(|error| membership.refuse_log(runtime, error))?;
-            directory::check_nodes(&config.data, runtime, &logs.node.catalog())?;
+            directory::adopt_directory(&config.data, runtime, &logs.node.catalog())?;
             membership.learn(&logs.node.catalog());
             let tasks = TaskSet::new(runtime);
             let clients = TaskSet::new(runtime);
@@ -380,6 +380,7 @@ impl Node {
 async fn claim_directory(config: &NodeConfig, runtime: &Runtime) -> Result<DirectoryLock> {
     memory::install();
     runtime.disk().fail_at_size_limit();
+    refuse_old_nodes(&config.data, runtime).await?;
     let lock = open_directory(&config.data, runtime)?;
     directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
     Ok(lock)

@@ -37,12 +37,15 @@ const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 const LEAVE_MAX: Duration = Duration::from_secs(30);
 
 impl GroupMembership {
-    /// Learns the nodes of a catalog, and which were removed.
+    /// Learns the nodes of a catalog, which were removed, and whether any may be too old.
     pub(super) fn learn(&self, catalog: &Catalog) {
         if let Some(peers) = &self.peers {
             peers.refuse(catalog.removed.iter().map(|removed| removed.id));
             peers.learn(&catalog.removed);
             peers.learn(&catalog.reachable());
+            if let Some(format) = catalog.oldest_published_format() {
+                peers.set_release_check(format < Format::OLDEST);
+            }
         }
     }
 

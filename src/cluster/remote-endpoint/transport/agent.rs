@@ -11,12 +11,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
 use pyql_base::tls::tls_error;
-use pyql_catalog::group::Format;
+use pyql_catalog::group::{Format, UPGRADE_HINT};
 use pyql_catalog::{Agent, Catalog};
 use pyql_endpoint::Fault;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
 use pyql_endpoint::message::{
-    CallResult, FORMAT_HEADER, KEY_ROTATIONS, PAIRING_KEY, PATH, is_supported_format,
+    CallResult, FORMAT_HEADER, KEY_ROTATIONS, PAIRING_KEY, PATH, format_in,
 };
 use pyql_rpc::joining;
 use pyql_rpc::joining::AnyError;
@@ -169,13 +169,15 @@ impl AgentTransport {
         }
     }
 
-    pub(super) fn set_format(&self, format: Format) {
+    /// Records the format that an answer has named, and fails if the agent is too old. It then counts
+    /// as absent, so that its replica needs no new copy after the upgrade.
+    pub(super) fn accept_format(&self, format: Option<Format>) -> Result<(), Fault> {
+        let Some(format) = format.filter(|format| *format >= Format::OLDEST) else {
+            let reason = format!("the agent runs a pyql older than 0.6.0. {UPGRADE_HINT}");
+            return Err(self.unreachable(&reason));
+        };
         self.format.store(format.0, Ordering::Relaxed);
-    }
-
-    /// The newest format that all nodes know.
-    pub(super) fn format_of_nodes(&self) -> Format {
-        (self.catalog)().common_format()
+        Ok(())
     }
 
     /// The address for messages to operators.
@@ -216,15 +218,7 @@ impl AgentTransport {
         if !answer.status().is_success() {
             return Err(self.unreachable(&format!("it answers {}", answer.status())));
         }
-        let format = answer.headers().get(FORMAT_HEADER);
-        if let Some(number) = format.and_then(|value| value.to_str().ok()?.parse().ok()) {
-            self.set_format(Format(number));
-        }
-        if !is_supported_format(format) {
-            let reason =
-                "it runs a pyql older than 0.5.0, with which this version cannot work: upgrade it";
-            return Err(Fault::Failed(reason.to_owned()));
-        }
+        self.accept_format(format_in(answer.headers()))?;
         let mut bytes = Vec::new();
         // Only a long answer makes it worth looking at what was asked.
         let answer_max = std::sync::LazyLock::new(|| bounds::answer_max(&call, &self.limits));

@@ -28,9 +28,8 @@ pub struct IndirectCall {
     /// An encoded [`message::EndpointCall`], which is forwarded unchanged.
     #[serde(with = "serde_bytes")]
     pub call: Vec<u8>,
-    /// Asks for the agent's format together with its answer. Otherwise the answer is returned as it
-    /// is, which is all that a node of 0.5.0 can do.
-    #[serde(default)]
+    /// Asks for the agent's format together with its answer. A leader of 0.6.0 does not ask until all
+    /// nodes have published their format.
     pub wants_format: bool,
 }
 
@@ -143,23 +142,19 @@ impl AgentRoute {
         let Some((peers, node)) = self.peers.as_ref().zip(route) else {
             return transport.post(call).await;
         };
-        let wants_format = transport.format_of_nodes() >= Format::V0_6;
         let bytes = message::encode(&IndirectCall {
             replica: self.replica,
             call,
-            wants_format,
+            wants_format: true,
         })?;
         let unreachable = |reason| Fault::Unreachable(format!("{}: {reason}", transport.address()));
         let answer = peers.call(node, Service::Indirect, bytes).await;
         let answer = answer.map_err(|error| {
             forwarded_fault(&error).unwrap_or_else(|| unreachable(error.to_string()))
         })?;
-        if !wants_format {
-            return Ok(answer);
-        }
         let IndirectAnswer { format, answer } =
             message::decode(&answer).map_err(|fault| unreachable(fault.to_string()))?;
-        transport.set_format(format);
+        transport.accept_format(Some(format))?;
         Ok(answer)
     }
 }

@@ -266,6 +266,7 @@ impl PeerServer {
         slot: &Arc<ConnectionSlot>,
     ) {
         let mut incoming = IncomingCalls(stream);
+        let mut is_checked = false;
         let stopped = &self.groups.parts().stopped;
         let mut ended = std::pin::pin!(stopped.run_until_cancelled(slot.dropped()));
         loop {
@@ -276,6 +277,16 @@ impl PeerServer {
             };
             let Ok((service, bytes)) = call else { return };
             let _busy = slot.busy();
+            // A node with a new address can only be asked once it has told that address.
+            if !is_checked && service != Service::Roster {
+                let Some(peers) = &self.groups.parts().peers else {
+                    return;
+                };
+                if !peers.is_removed(caller) && peers.check_release(caller).await.is_err() {
+                    return;
+                }
+                is_checked = true;
+            }
             let answering = self.answer_call(service, bytes, caller);
             if incoming.answer(answering).await.is_err() {
                 return;
