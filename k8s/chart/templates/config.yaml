@@ -26,7 +26,7 @@ rules:
   # The wanted number of pods tells a scale-down from a restart.
   - apiGroups: [apps]
     resources: [statefulsets]
-    resourceNames: [{{ $app }}{{ range concat (.Values.agents | default list) (.Values.endpoints | default list) }}{{ if (.autoscaling).enabled }}, {{ $app }}-{{ .name }}{{ end }}{{ end }}]
+    resourceNames: [{{ $app }}{{ range .Values.agents }}{{ if (.autoscaling).enabled }}, {{ $app }}-{{ .name }}{{ end }}{{ end }}]
     verbs: [get]
   # The first pod creates no cluster while another volume may hold one.
   - apiGroups: [""]

@@ -9,7 +9,7 @@
 {{- else if (.Values.proxy).secretName }}
   {{- fail "proxies have no shards: set either proxy.secretName or coordinator.enabled" }}
 {{- end }}
-{{- range concat (.Values.agents | default list) (.Values.endpoints | default list) }}
+{{- range .Values.agents }}
   {{- if eq .name "coordinator" }}
     {{- fail "with coordinator.enabled, no agent can have the name coordinator" }}
   {{- end }}

@@ -1,5 +1,5 @@
 {{- $app := include "pyql.fullname" . -}}
-{{- range concat (.Values.agents | default list) (.Values.endpoints | default list) }}
+{{- range .Values.agents }}
 {{- $name := printf "%s-%s" $app .name }}
 {{- include "pyql.checkName" $name }}
 {{- $resources := .resources | default (dict "requests" (dict "cpu" "100m" "memory" "128Mi")) }}
@@ -49,7 +49,7 @@ spec:
             - {name: PYQL_ADVERTISE, value: "$(POD).{{ $name }}.{{ $.Release.Namespace }}.svc:80"}
             - {name: PYQL_VOLUME_PATH, value: /mnt/pyql-cluster/data}
             - {name: PYQL_CLUSTER_SVC, value: "{{ $app }}-lb.{{ $.Release.Namespace }}.svc:80"}
-            - {name: PYQL_DATABASE, value: {{ .database | default .cluster | quote }}}
+            - {name: PYQL_DATABASE, value: {{ .database | quote }}}
             - {name: PYQL_CLUSTER_ACTION, value: {{ .action }}}
             {{- if (.autoscaling).enabled }}
             - {name: PYQL_DB, value: "sqlite:/mnt/pyql-cluster/data/mirror.db"}

@@ -112,9 +112,9 @@ for wrong in [{"coordinator": {**COORDINATOR, "database": ""}}, {"coordinator": 
     assert fails(ValueError, render, **{"coordinator": COORDINATOR, **wrong}), wrong
 
 AUTOSCALER, ON = "HorizontalPodAutoscaler", {"enabled": True, "maxReplicas": 8}
-READERS = {"name": "readers", "cluster": "shop", "action": "join", "secretName": "token", "autoscaling": ON}
+READERS = {"name": "readers", "database": "shop", "action": "join", "secretName": "token", "autoscaling": ON}
 assert all(kind != AUTOSCALER for kind, _ in objects), "autoscaling is opt-in"
-objects = render(fullnameOverride="pyql-cluster", replicas=5, autoscaling=ON, endpoints=[READERS])
+objects = render(fullnameOverride="pyql-cluster", replicas=5, autoscaling=ON, agents=[READERS])
 for name, least in [("pyql-cluster", 5), ("pyql-cluster-readers", 2)]:
     utils.validate(objects[AUTOSCALER, name], VERSIONS[-1], strict=True)
     spec = objects[AUTOSCALER, name]["spec"]
@@ -122,7 +122,7 @@ for name, least in [("pyql-cluster", 5), ("pyql-cluster-readers", 2)]:
     assert objects["StatefulSet", name]["spec"]["replicas"] == least
     assert name in objects["Role", "pyql-cluster"]["rules"][0]["resourceNames"]
 assert objects["StatefulSet", "pyql-cluster-readers"]["metadata"]["annotations"] == {"pyql/remove-on-scale-down": "true"}
-for wrong in [{"replicas": 2}, {"replicas": 8}, {"resources": None}, {"endpoints": [{**READERS, "action": "init"}]}]:
+for wrong in [{"replicas": 2}, {"replicas": 8}, {"resources": None}, {"agents": [{**READERS, "action": "init"}]}]:
     assert fails(ValueError, render, autoscaling=ON, **wrong), wrong
 settings, generated = yaml.safe_load_all(subprocess.check_output([sys.argv[1], *"k8s generate-autoscaler --min 5 --max 8 --print".split()]))
 assert generated == objects[AUTOSCALER, "pyql-cluster"]
