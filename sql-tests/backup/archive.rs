@@ -160,7 +160,7 @@ pub(crate) async fn populate(group: &mut Group, directory: &Path) -> Agent {
     let joins = [
         "--cluster-svc",
         &url,
-        "--cluster",
+        "--database",
         "demo/company",
         "--join-token",
         &token,
@@ -271,19 +271,19 @@ async fn further_restores(tool: &Tool, node: Sandbox, [under_load, before]: [&st
         "keeps its contents",
     );
     tool.says(
-        &format!("{restore} --cluster demo/company --as busy --at '{under_load}'"),
+        &format!("{restore} --database demo/company --as busy --at '{under_load}'"),
         "demo/busy has",
     );
     assert_eq!(is_consistent(&demo(&node, "busy").await).await, "200 t t t");
     is_archived(std::slice::from_ref(&node)).await;
     tool.fails(
-        &format!("{restore} --cluster demo/company --as last"),
+        &format!("{restore} --database demo/company --as last"),
         "--archive-id",
     );
     let choices = tool.fails(&format!("{restore} --replace"), "--archive-id");
     let lost = super::mistakes::group_in(&choices, "another");
     tool.says(
-        &format!("{restore} --replace --group {lost}"),
+        &format!("{restore} --replace --archive-id {lost}"),
         "demo/company has",
     );
     let company = demo(&node, "company").await;
@@ -318,7 +318,7 @@ async fn archive_is_encrypted_and_damage_is_detected() {
     }
     is_archived(&nodes).await;
     let tool = tool(&directory, node);
-    let restore = format!("archive restore {ARCHIVE} --cluster demo/shop --as copy");
+    let restore = format!("archive restore {ARCHIVE} --database demo/shop --as copy");
     let verify = format!("archive verify {ARCHIVE}");
     tool.on(node, "demo", "demo1234").fails(&restore, "42501");
     tool.fails(&restore.replace("demo/", ""), "The archive has demo/shop");
@@ -387,7 +387,7 @@ fn missing_files_are_noticed(tool: &Tool, store: &Path, restore: &str) {
 /// A restore follows a role that was renamed, and gives nothing to one that has taken its name.
 async fn the_owner_is_the_same_role(tool: &Tool, [node]: &[Sandbox; 1], before: &str) {
     let admin = as_admin(node, "pyql").await;
-    let restore = format!("archive restore {ARCHIVE} --at '{before}' --cluster demo/shop --as");
+    let restore = format!("archive restore {ARCHIVE} --at '{before}' --database demo/shop --as");
     run(&admin, "ALTER USER demo RENAME TO former").await;
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
     tool.says(&format!("{restore} copy_1"), "former/copy_1 has");
@@ -463,7 +463,7 @@ async fn archive_catches_up_after_a_failure_and_expires() {
     let has = |word| !files(&store, word).is_empty();
     eventually("a new archive", async || has("backup") && has("catalog")).await;
     tool.says(
-        &format!("archive restore {ARCHIVE} --cluster shop --as copy"),
+        &format!("archive restore {ARCHIVE} --database shop --as copy"),
         "admin/copy has",
     );
     assert_eq!(

@@ -73,11 +73,11 @@ fn restores(owner: &str, at: &str) -> [(&'static str, String); 2] {
     [
         (
             "a",
-            format!("archive restore {ARCHIVE} --cluster {owner}/company --as a --at '{at}'"),
+            format!("archive restore {ARCHIVE} --database {owner}/company --as a --at '{at}'"),
         ),
         (
             "b",
-            format!("restore --from here --cluster {owner}/b --at '{at}'"),
+            format!("restore --from here --database {owner}/b --at '{at}'"),
         ),
     ]
 }
@@ -201,10 +201,10 @@ async fn backups_are_ordered_by_the_log_and_not_by_the_clock() {
         tool = tool.on(&node, "demo", "demo1234");
         names.push(tool.backup("here"));
     }
-    tool.says("restore --from here --cluster copy", "has the state");
+    tool.says("restore --from here --database copy", "has the state");
     assert_eq!(answer(&demo(&node, "copy").await, "TABLE t1").await, "1");
     tool.says(
-        "backup --cluster company --to here --keep 2",
+        "backup --database company --to here --keep 2",
         &format!("deleted {}", names[0]),
     );
 }

@@ -205,7 +205,7 @@ async fn three_proxies_undo_a_delete() {
     let dump = own_dump(&urls[0]).await;
     run(&client, "DELETE FROM orders").await;
     let undo =
-        format!("archive restore {archive} --cluster app/shop --replace {at} --accept overwrite");
+        format!("archive restore {archive} --database app/shop --replace {at} --accept overwrite");
     tool.says(&undo, "app/shop has the state");
     follower.await_sync().await;
     for url in &urls {

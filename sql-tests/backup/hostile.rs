@@ -24,7 +24,7 @@ async fn parts(sandbox: &Sandbox, tool: &Tool) -> Parts {
     let client = sandbox.client().await;
     run(&client, BANK).await;
     run(&client, "CALL transfer()").await;
-    tool.says("backup --cluster company --to - >good", "backed up");
+    tool.says("backup --database company --to - >good", "backed up");
     let bytes = std::fs::read(tool.path("good")).expect("it is there");
     let mut parts = Vec::new();
     let mut rest = &bytes[..];
@@ -51,7 +51,7 @@ fn forge(tool: &Tool, parts: &Parts) -> &'static str {
         parts.iter().flat_map(seal).collect::<Vec<_>>(),
     )
     .expect("it can be written");
-    "restore --from - --cluster company --replace <forged"
+    "restore --from - --database company --replace <forged"
 }
 
 fn table(schema: &mut Schema, name: &str, change: fn(&mut Table)) {

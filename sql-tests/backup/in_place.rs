@@ -243,7 +243,7 @@ impl Shop {
             .expect("it has an owner")
             .1;
         let command = format!(
-            "archive restore {ARCHIVE} --cluster {name} --as {new} --replace {ROWIDS} {at}"
+            "archive restore {ARCHIVE} --database {name} --as {new} --replace {ROWIDS} {at}"
         );
         self.archived.tool.says(&command, "has the state");
         let is_lacking = |line: &&String| {

@@ -221,7 +221,7 @@ async fn late_writes_and_code() {
         .await;
     let archived = &shop.archived;
     let tool = &archived.tool;
-    tool.says(&format!("backup --cluster {name} --to saved"), "backed up");
+    tool.says(&format!("backup --database {name} --to saved"), "backed up");
     let at = archived.moment().await;
 
     let from_archive = archived.restore("--replace --accept overwrite");
@@ -236,7 +236,7 @@ async fn late_writes_and_code() {
     assert_eq!(shop.direct.run(COUNT).await, "2");
 
     let command = format!(
-        "restore --from saved --cluster {name} --replace --backup-to before --accept overwrite"
+        "restore --from saved --database {name} --replace --backup-to before --accept overwrite"
     );
     let said = with_late_write(archived, &command, "backed up").await;
     assert!(said.contains("add: --accept unsaved-writes"), "{said}");

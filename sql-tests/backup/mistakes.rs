@@ -87,9 +87,9 @@ async fn restore_in_place_does_not_guess_its_backup() {
     let sandbox = Sandbox::start();
     let tool = Tool::new(&sandbox, "demo", "demo1234");
     let company = sandbox.client().await;
-    let restore = "restore --from here --replace --cluster";
+    let restore = "restore --from here --replace --database";
     run(&company, "CREATE DATABASE shop").await;
-    let printed = tool.says("backup --cluster shop --to here", "backed up");
+    let printed = tool.says("backup --database shop --to here", "backed up");
     let name = printed.lines().last().unwrap_or_default();
     tool.fails(&format!("{restore} company"), "only of demo/shop");
     let shown = tool.says(
@@ -103,7 +103,7 @@ async fn restore_in_place_does_not_guess_its_backup() {
     run(&company, "TABLE stocks").await;
     run(&company, "DROP DATABASE shop").await;
     run(&company, "CREATE DATABASE shop").await;
-    tool.says("backup --cluster shop --to here", "backed up");
+    tool.says("backup --database shop --to here", "backed up");
     tool.fails(&format!("{restore} shop"), "that had the same name");
 }
 
@@ -192,11 +192,11 @@ async fn dropped_database_does_not_come_back_from_a_lost_cluster() {
 
     tool.fails(&all, "choose one with --archive-id");
     let choices = tool.fails(
-        &format!("{all} --cluster shop"),
+        &format!("{all} --database shop"),
         "choose one with --archive-id",
     );
     let own = format!(
-        "{all} --cluster shop --group {}",
+        "{all} --database shop --archive-id {}",
         group_in(&choices, "this")
     );
     let advice = tool.fails(&own, "has no database shop");
@@ -264,7 +264,7 @@ async fn database_that_was_dropped_without_the_archive_is_not_complete() {
     as_admin(&nodes[0], "pyql").await;
     is_archived(&nodes).await;
     let tool = tool(&directory, &nodes[0]);
-    let restore = |at: &str| format!("archive restore {ARCHIVE} --cluster shop --at '{at}'");
+    let restore = |at: &str| format!("archive restore {ARCHIVE} --database shop --at '{at}'");
     let advice = tool.fails(&restore(&at), "is complete only up to");
     tool.says(&restore(advised_time(&advice)), "admin/shop has");
     assert_eq!(
@@ -281,7 +281,7 @@ async fn restore_reports_writes_that_a_leader_without_the_archive_has_accepted()
     let nodes = [founder(&data("first"), &flags(directory.path(), &[]))];
     create_shop(&nodes).await;
     let tool = tool(&directory, &nodes[0]);
-    let restore = format!("archive restore {ARCHIVE} --cluster shop --as copy");
+    let restore = format!("archive restore {ARCHIVE} --database shop --as copy");
     let warns = || {
         tool.says(&format!("{restore} --dry-run"), "will create")
             .contains("stopped at")

@@ -9,7 +9,7 @@ mod hostile;
 mod in_place;
 mod losses;
 mod mistakes;
-mod old;
+pub(crate) mod old;
 mod outages;
 pub(crate) mod own_dump;
 mod pinned;
@@ -126,7 +126,7 @@ impl Tool {
     #[track_caller]
     pub(crate) fn backup(&self, store: &str) -> String {
         let printed = self.says(
-            &format!("backup --cluster company --to {store}"),
+            &format!("backup --database company --to {store}"),
             "backed up",
         );
         printed
@@ -199,14 +199,14 @@ async fn backup_under_load_is_restored_through_any_node() {
     };
     let acknowledged = count(&company).await;
     tool.backup("here");
-    tool.says("restore --from here --cluster copy", "copy has the state");
+    tool.says("restore --from here --database copy", "copy has the state");
     let copy = demo(node, "copy").await;
     assert_eq!(is_consistent(&copy).await, "200 t t t");
     assert!(acknowledged.is_some() && count(&copy).await >= acknowledged);
     assert_eq!(answer(&copy, "SHOW work_mem; TABLE stale").await, "64MB 0");
-    tool.fails("restore --from here --cluster company", "already exists");
+    tool.fails("restore --from here --database company", "already exists");
     tool.says(
-        "restore --from here --cluster company --replace",
+        "restore --from here --database company --replace",
         "has the state",
     );
     stop.store(true, Ordering::Relaxed);
@@ -218,7 +218,8 @@ async fn backup_under_load_is_restored_through_any_node() {
         "DROP TABLE audit CASCADE; CREATE TABLE later (a serial)",
     )
     .await;
-    let piped = "backup --cluster copy --to - | $PYQL restore --from - --cluster company --replace";
+    let piped =
+        "backup --database copy --to - | $PYQL restore --from - --database company --replace";
     tool.says(piped, "has the state");
     assert_eq!(dumped(node, "company"), dumped(node, "copy"));
     for client in [&company, &copy] {
@@ -250,7 +251,7 @@ async fn backups_and_restores_respect_privileges() {
     let owner = Tool::new(&first, "demo", "demo1234");
     let ann = owner.on(&first, "ann", "abcd1234");
     let root = owner.on(&first, "admin", "abcd1234");
-    let backup = "backup --cluster company --to here";
+    let backup = "backup --database company --to here";
     owner
         .on(&first, "demo", "wrong")
         .fails(backup, "wrong user or password");
@@ -277,10 +278,10 @@ async fn backups_and_restores_respect_privileges() {
         (&root, "company --replace", "name it demo/company"),
         (&root, "own", "could run with the privileges of \"admin\""),
     ] {
-        user.fails(&format!("restore --from here --cluster {target}"), refusal);
+        user.fails(&format!("restore --from here --database {target}"), refusal);
     }
     ann.says(
-        "restore --from here --cluster own --no-owner",
+        "restore --from here --database own --no-owner",
         "access is not restored",
     );
     let own = first
@@ -295,7 +296,7 @@ async fn backups_and_restores_respect_privileges() {
     run(&company, renamed).await;
     run(&company, "CREATE EXTENSION citext SCHEMA pg_catalog").await;
     let told = owner.says(
-        "--log-format json backup --cluster company --to renamed",
+        "--log-format json backup --database company --to renamed",
         "pyql::progress",
     );
     assert!(told.contains(r#""message":"backed up company"#), "{told}");
@@ -307,7 +308,7 @@ async fn backups_and_restores_respect_privileges() {
 async fn goes_to_another_group(owner: &Tool, first: &Sandbox, users: &str) {
     let second = Sandbox::start();
     let root = owner.on(&second, "admin", "abcd1234");
-    let restore = "restore --from here --cluster demo/";
+    let restore = "restore --from here --database demo/";
     root.fails(
         &format!("{restore}same"),
         "roles that do not exist: \"ann\", \"ben\"",

@@ -70,7 +70,7 @@ async fn point_in_time_during_archive_outage_is_exact_or_reported() {
     is_archived(&nodes).await;
 
     let tool = tool(&directory, &nodes[0]);
-    let restore = |what, at| format!("archive restore {ARCHIVE} --cluster {what} --at '{at}'");
+    let restore = |what, at| format!("archive restore {ARCHIVE} --database {what} --at '{at}'");
     tool.fails(&restore("gone", &in_outage), "has a gap");
     for (what, at, warns) in [
         ("shop --as a", &in_outage, false),
@@ -141,7 +141,7 @@ async fn last_writes_before_a_drop_are_archived() {
     let before = now(&shop).await;
     run(&admin, "DROP DATABASE shop WITH (FORCE)").await;
     eventually("the last segment", async || segments() == 2).await;
-    let restore = format!("archive restore {ARCHIVE} --cluster shop --at '{before}'");
+    let restore = format!("archive restore {ARCHIVE} --database shop --at '{before}'");
     tool(&directory, &nodes[0]).says(&restore, "admin/shop has");
     assert_eq!(
         answer(&as_admin(&nodes[0], "shop").await, "TABLE t").await,

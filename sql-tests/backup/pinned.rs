@@ -29,7 +29,7 @@ async fn stalled_backup_copies_its_snapshot_only_after_many_writes() {
             .flatten()
             .any(|entry| entry.path().to_string_lossy().contains(".copy-"))
     };
-    let mut command = tool.command("backup --cluster company --to -");
+    let mut command = tool.command("backup --database company --to -");
     let mut backup = command.stdout(Stdio::piped()).spawn().expect("it starts");
     let mut output = backup.stdout.take().expect("it is piped");
     let mut bytes = vec![0];
@@ -42,7 +42,7 @@ async fn stalled_backup_copies_its_snapshot_only_after_many_writes() {
     eventually("the copy is deleted", async || !has_copy()).await;
     std::fs::write(tool.path("piped"), bytes).expect("it can be written");
     tool.says(
-        "restore --from - --cluster copy < piped",
+        "restore --from - --database copy < piped",
         "copy has the state",
     );
     assert_eq!(answer(&demo(&sandbox, "copy").await, TOTAL).await, total);

@@ -29,7 +29,7 @@ async fn now(sandbox: &Sandbox) -> String {
 }
 
 fn restore(name: &str, at: &str) -> String {
-    format!("restore --from here --cluster demo/{name} --at '{at}'")
+    format!("restore --from here --database demo/{name} --at '{at}'")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -41,7 +41,7 @@ impl Archived {
         source: &str,
         mirrors: &[&str],
     ) -> Archived {
-        let flags = flags(directory.path(), &["--set-aside"]);
+        let flags = flags(directory.path(), &["--accept=source-rules"]);
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let started = Proxied::try_start(source, mirrors, &flags).await;
         let proxy = started.unwrap_or_else(|said| panic!("the proxy has ended: {said}"));
@@ -55,7 +55,7 @@ impl Archived {
 
     /// The command that restores the database from the archive.
     pub(super) fn restore(&self, flags: &str) -> String {
-        format!("archive restore {ARCHIVE} --cluster {} {flags}", self.name)
+        format!("archive restore {ARCHIVE} --database {} {flags}", self.name)
     }
 
     /// Waits until the present can be restored, and returns it as the flag `--at`.
@@ -91,7 +91,7 @@ pub(crate) async fn restorable_moment(proxy: &Proxied, tool: &Tool, archive: &st
     let at = eventually("the archive has the present", async || {
         let at = format!("--at '{}'", now(&client).await);
         let dry_run =
-            format!("archive restore {archive} --cluster {name} --as probe --dry-run {at}");
+            format!("archive restore {archive} --database {name} --as probe --dry-run {at}");
         let said = tool.run(&dry_run)?;
         // That is the backup from before the import.
         if said.contains("had no rows") && !is_empty(&client).await {
@@ -239,14 +239,14 @@ async fn only_copy() {
     assert!(found.contains(&finding), "{found}");
 
     let copy = connect(&archived.url_of("copy")).await;
-    let backup = format!("backup --cluster {owner}/copy --to saved");
+    let backup = format!("backup --database {owner}/copy --to saved");
     run(&copy, "GRANT SHARE ON DATABASE copy TO admin").await;
     tool.says(&backup, "backed up");
     run(&copy, &format!("DROP DATABASE {name} WITH (FORCE)")).await;
     let refusal = "their rows would not reach your server";
     tool.fails(&archived.restore(&at), refusal);
     tool.fails(
-        &format!("restore --from saved --cluster {owner}/{name}"),
+        &format!("restore --from saved --database {owner}/{name}"),
         refusal,
     );
     let rename = format!("ALTER DATABASE copy RENAME TO {name}");

@@ -315,14 +315,14 @@ async fn interrupted_s3_backup_resumes() {
         ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
         ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
     ]);
-    let backup = "backup --cluster company --to s3://bucket/a/b";
+    let backup = "backup --database company --to s3://bucket/a/b";
     tool.fails(&format!("{backup}/../c"), "cannot have the parts");
     let before = dumped(&sandbox, "company");
     bucket.lock().refused = Some("04");
     assert!(!tool.fails(backup, "AccessDenied").contains(SECRET));
     tool.says("backup list --from s3://bucket/a/b", "unfinished");
     tool.fails(
-        "restore --from s3://bucket/a/b --cluster copy",
+        "restore --from s3://bucket/a/b --database copy",
         "no complete backup",
     );
     run(&sandbox.client().await, "DELETE FROM stocks").await;
@@ -332,7 +332,7 @@ async fn interrupted_s3_backup_resumes() {
     let count = bucket.lock().files.len();
     assert_eq!(bucket.lock().writes, count);
     tool.says(
-        "restore --from s3://bucket/a/b --cluster copy",
+        "restore --from s3://bucket/a/b --database copy",
         "has the state",
     );
     assert_eq!(dumped(&sandbox, "copy"), before);
@@ -353,7 +353,7 @@ async fn damage_is_noticed_and_a_restore_resumes() {
     run(&company, "DELETE FROM stocks").await;
     let changed = dumped(&sandbox, "company");
     let verify = "backup verify --from here";
-    let restore = "restore --from here --cluster company --replace";
+    let restore = "restore --from here --database company --replace";
     let file = |part: &str| tool.path("here").join(&name).join(part);
     for (part, offset) in [
         ("00000000", 50),
@@ -372,18 +372,18 @@ async fn damage_is_noticed_and_a_restore_resumes() {
     }
     std::fs::rename(file("00000005"), tool.path("away")).expect("it can be moved");
     tool.fails(verify, "part 5 is missing");
-    tool.fails("restore --from here --cluster copy", "part 5 is missing");
+    tool.fails("restore --from here --database copy", "part 5 is missing");
     std::fs::rename(tool.path("away"), file("00000005")).expect("it can be moved");
     tool.says(verify, "intact");
     tool.fails(
-        "backup --cluster company --to - | { cat >whole; head -c $(($(wc -c <whole) - 1)) whole; } \
+        "backup --database company --to - | { cat >whole; head -c $(($(wc -c <whole) - 1)) whole; } \
          | $PYQL backup verify --from -",
         "ends too early",
     );
     assert_eq!(dumped(&sandbox, "company"), changed);
     assert_eq!(databases(&company).await, "company");
     tool.says(
-        "restore --from here --cluster copy",
+        "restore --from here --database copy",
         "resuming after part 4",
     );
     tool.says(restore, "resuming after part 5");
@@ -399,8 +399,8 @@ async fn scheduled_backups_follow_retention() {
     let sandbox = Sandbox::start();
     let tool = Tool::new(&sandbox, "demo", "demo1234");
     run(&sandbox.client().await, "CREATE DATABASE other").await;
-    tool.says("backup --cluster other --to here", "backed up other");
-    let mut command = tool.command("backup --cluster company --to here --every 100ms --keep 2");
+    tool.says("backup --database other --to here", "backed up other");
+    let mut command = tool.command("backup --database company --to here --every 100ms --keep 2");
     let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -413,12 +413,12 @@ async fn scheduled_backups_follow_retention() {
     let listed = tool.says("backup list --from here", "demo/other");
     assert!(!listed.contains(&names[0]), "{listed}");
     let last = tool.backup("here");
-    tool.says("backup --cluster company --to here --keep 2", "deleted");
+    tool.says("backup --database company --to here --keep 2", "deleted");
     let listed = tool.says("backup list --from here", &last);
     assert_eq!(listed.matches("demo/company").count(), 2, "{listed}");
-    tool.fails("restore --from here --cluster copy", "several databases");
+    tool.fails("restore --from here --database copy", "several databases");
     tool.says(
-        &format!("restore --from here --cluster copy --backup {last}"),
+        &format!("restore --from here --database copy --backup {last}"),
         "has the state",
     );
     tool.says(&format!("backup verify --from here/{last}"), "intact");
@@ -464,7 +464,7 @@ async fn backup_that_cannot_be_restored_replaces_no_other() {
     let address = listen(routes.with_state(sandbox.url())).await;
     let tool = Tool::new(&sandbox, "demo", "demo1234");
     let good = tool.backup("here");
-    let backup = "backup --cluster company --to here --keep 1";
+    let backup = "backup --database company --to here --keep 1";
     tool.fails(&format!("{backup} --url {address}"), "cannot restore it");
     tool.says("backup list --from here", &good);
     tool.says(backup, &format!("deleted {good}"));

@@ -42,7 +42,7 @@ async fn restores_rows(tool: &Tool, proxy: &Proxied, node: &Sandbox, expected: &
     let password = url.password().expect("it has a password");
     eventually("the restore has all rows", async || {
         tool.run(&format!(
-            "archive restore {ARCHIVE} --cluster app/shop --replace"
+            "archive restore {ARCHIVE} --database app/shop --replace"
         ))?;
         let client = node.client_as("app", password, "shop").await;
         let client = client.map_err(|error| format!("{error:?}"))?;
@@ -85,7 +85,7 @@ async fn archive_that_lacks_the_imported_rows_is_refused() {
     std::os::unix::fs::symlink(OLD_ARCHIVE, directory.path().join("store")).unwrap();
     let node = founder(&directory.path().join("new"), &[]);
     let tool = tool(&directory, &node);
-    for options in ["--cluster app/shop --dry-run", "--cluster app/shop", ""] {
+    for options in ["--database app/shop --dry-run", "--database app/shop", ""] {
         let said = tool.fails(&format!("archive restore {ARCHIVE} {options}"), LACKS_ROWS);
         assert!(said.contains("keep the source"), "{said}");
     }
@@ -105,7 +105,7 @@ async fn restore_of_an_empty_database_warns() {
     let flags = flags(directory.path(), &[]);
     let nodes = [founder(&directory.path().join("data"), &flags)];
     let tool = tool(&directory, &nodes[0]);
-    let restore = format!("archive restore {ARCHIVE} --cluster shop --as copy --dry-run");
+    let restore = format!("archive restore {ARCHIVE} --database shop --as copy --dry-run");
     run(&as_admin(&nodes[0], "pyql").await, "CREATE DATABASE shop").await;
     is_archived(&nodes).await;
     tool.says(&restore, WARNING);

@@ -176,7 +176,7 @@ async fn commands_manage_tokens_and_replicas() {
     let flags = [
         "--cluster-svc",
         &node.url(),
-        "--cluster=shop",
+        "--database=shop",
         "--join-token",
         text("token"),
     ];

@@ -187,7 +187,7 @@ async fn damaged_database_without_a_majority_is_recovered_as_advised() {
     add_row(&nodes, 2, "intact", "1").await;
     let problem = "PROBLEM damage the log of database \"a\" is damaged on node 2";
     reports(&nodes.all[0].url(), &["2 of 2 ready", problem]);
-    let told = nodes.recover(1, "--cluster a");
+    let told = nodes.recover(1, "--database a");
     assert!(told.contains("served again"), "{told}");
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
     shows(&nodes.all[0], in_sync, "4").await;
@@ -200,7 +200,7 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
     let mut nodes = Nodes::start(1, &["a", "b", "intact"]).await;
     add_row(&nodes, 1, "a", "1").await;
     let backups = nodes.directory.path().join("backups").display().to_string();
-    nodes.run(1, &format!("backup --cluster=a --to={backups}"));
+    nodes.run(1, &format!("backup --database=a --to={backups}"));
     nodes.admin("CREATE ROLE reader").await;
     let later = format!("{BANK} GRANT SELECT ON audit TO reader; CALL transfer()");
     assert_eq!(values(&nodes.client(1, "a").await, &later).await, "");
@@ -220,7 +220,7 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
     add_row(&nodes, 1, "intact", "1").await;
 
     nodes.admin("DROP DATABASE \"a\"").await;
-    nodes.run(1, &format!("restore --cluster=a --from={backups}"));
+    nodes.run(1, &format!("restore --database=a --from={backups}"));
     add_row(&nodes, 1, "a", "2").await;
     let directories = nodes.data(1).join("damaged").read_dir().expect("it exists");
     let files = directories
@@ -242,7 +242,7 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
     nodes.run(
         1,
         &format!(
-            "restore --cluster=admin/a --replace --from={}",
+            "restore --database=admin/a --replace --from={}",
             kept[0].display()
         ),
     );

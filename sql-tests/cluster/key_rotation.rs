@@ -250,7 +250,7 @@ async fn old_join_token_is_not_used(group: &Group, mirror: &mut Mirror, old: &st
     ] {
         mirror.agent = None;
         let flags = [
-            "--cluster=company",
+            "--database=company",
             "--cluster-svc",
             &url,
             "--join-token",

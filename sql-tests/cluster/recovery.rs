@@ -27,7 +27,7 @@ async fn last_node_recovers_cluster_in_new_epoch() {
     let flags = [
         "--cluster-svc",
         &url,
-        "--cluster=company",
+        "--database=company",
         "--user=demo",
         "--password=demo1234",
     ];

@@ -153,8 +153,8 @@ async fn rest_and_backups_find_the_leader(nodes: &Nodes) {
 fn back_up_and_restore(nodes: &Nodes) {
     let shelf = nodes.directory.path().join("backups");
     for arguments in [
-        ["backup", "--cluster=b", "--to"],
-        ["restore", "--cluster=copy", "--from"],
+        ["backup", "--database=b", "--to"],
+        ["restore", "--database=copy", "--from"],
     ] {
         let login = [
             "--user=admin",
@@ -317,7 +317,7 @@ async fn database_is_recovered_while_the_others_go_on() {
         values(&nodes.client(1, "b").await, "INSERT INTO t VALUES (0, 1)").await,
         ""
     );
-    let recover = |extra| nodes.recover(2, &format!("--cluster=b {extra}"));
+    let recover = |extra| nodes.recover(2, &format!("--database=b {extra}"));
     let refused = recover("");
     assert!(
         refused.contains("the majority is not lost") && refused.contains("55000"),
@@ -479,7 +479,7 @@ async fn system_group_is_recovered_without_harm_to_databases() {
     nodes.all[0].restart();
     let states = "SELECT state FROM pyql.nodes ORDER BY id";
     shows(&nodes.all[1], states, "leader follower").await;
-    let told = nodes.recover(1, "--cluster=c");
+    let told = nodes.recover(1, "--database=c");
     assert!(told.contains("served again"), "{told}");
     let replicas = "SELECT cluster || ':' || state FROM pyql.replicas ORDER BY 1";
     let expected = "a:in_sync a:in_sync b:in_sync c:in_sync c:in_sync";

@@ -133,29 +133,44 @@ fn only_unknown_variables_get_a_warning() {
 }
 
 #[test]
-fn former_names_of_flags_variables_and_keys_work() {
+fn database_is_also_read_from_the_variable_of_the_original() {
     let agent = "agent --db sqlite:a.db --data d --cluster-svc a:1 --join-token t";
-    let shows = |file: &str, variables: &str, flags: &str, expected: &str| {
-        let report = check(file, variables, &format!("{agent} {flags}")).unwrap();
+    let shows = |file: &str, variables: &str, expected: &str| {
+        let report = check(file, variables, agent).unwrap();
         assert_contains(&report, &[expected]);
         assert!(!report.contains("unknown"), "{report}");
     };
-    let former = "PYQL_CLUSTER_NAME=old";
-    shows("", "", "--cluster old", r#"database = ["old"] # flag"#);
-    shows("cluster = 'old'", "", "", r#"database = ["old"] # file"#);
+    let original = "PYQL_CLUSTER_NAME=old";
     let from_variable = r#"database = ["old"] # PYQL_CLUSTER_NAME, overrides"#;
-    shows("database = 'new'", former, "", from_variable);
-    let both = format!("{former} PYQL_DATABASE=new");
-    shows("", &both, "", r#"database = ["new"] # PYQL_DATABASE"#);
-    shows("set-aside = true", former, "", "set-aside = true # file");
-    let error = check("cluster = 'a'\ndatabase = 'b'", "", agent).unwrap_err();
-    assert_contains(&error, &["is also set under its former name"]);
+    shows("database = 'new'", original, from_variable);
+    let both = format!("{original} PYQL_DATABASE=new");
+    shows("", &both, r#"database = ["new"] # PYQL_DATABASE"#);
+}
+
+#[test]
+fn deleted_names_are_not_silently_ignored() {
+    let agent = "agent --db sqlite:a.db --data d --cluster-svc a:1 --join-token t --database a";
+    let proxy = "proxy --db sqlite:a.db --data d";
+    for (command, name, value) in [
+        (agent, "cluster", "'a'"),
+        (agent, "set-aside", "true"),
+        (proxy, "set-aside", "true"),
+        (proxy, "release", "true"),
+    ] {
+        let error = check(&format!("{name} = {value}"), "", command).unwrap_err();
+        assert_contains(&error, &[&format!("unknown key \"{name}\"")]);
+        let error = check("", "", &format!("{command} --{name}")).unwrap_err();
+        assert_contains(&error, &[&format!("unexpected argument '--{name}'")]);
+    }
+    let report = check("", "PYQL_SET_ASIDE=true", proxy).unwrap();
+    assert_contains(&report, &["unknown environment variable PYQL_SET_ASIDE"]);
 }
 
 #[test]
 fn import_does_not_create_a_mistyped_sqlite_file() {
     let directory = directory();
-    let agent = "rest --db sqlite:typo.db --data d --cluster-svc a:1 --cluster shop --join-token t";
+    let agent =
+        "rest --db sqlite:typo.db --data d --cluster-svc a:1 --database shop --join-token t";
     for line in [
         format!("{agent} --action init"),
         format!("{agent} --action follow"),

@@ -284,7 +284,7 @@ pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
     let joins = [
         "--cluster-svc",
         &url,
-        "--cluster",
+        "--database",
         "demo/company",
         "--join-token",
         &token,

@@ -137,7 +137,7 @@ pub(crate) async fn followers_read_joined_databases() -> Vec<String> {
         let flags = [
             "--cluster-svc",
             &url,
-            "--cluster",
+            "--database",
             "demo/company",
             "--join-token",
             &token,

@@ -96,7 +96,7 @@ async fn made_again(testbed: &Testbed) -> Result<Vec<String>, String> {
     let flags = [
         "--cluster-svc",
         &testbed.node.url(),
-        "--cluster=clash",
+        "--database=clash",
         "--join-token=expired",
     ];
     testbed

@@ -56,7 +56,7 @@ pub(crate) async fn types_are_imported() -> Result<Vec<String>, String> {
         &[
             "--action=test",
             "--cluster-svc=127.0.0.1:1",
-            "--cluster=typed",
+            "--database=typed",
         ],
     );
     // Only an agent that joins nothing says this.

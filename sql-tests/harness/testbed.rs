@@ -250,7 +250,7 @@ impl Testbed {
         extra: &[&str],
     ) -> Result<Agent, String> {
         let url = self.node.url();
-        let joins = ["--cluster-svc", &url, "--cluster", cluster];
+        let joins = ["--cluster-svc", &url, "--database", cluster];
         let token = ["--join-token", &self.token];
         let flags = [&joins[..], &token, extra].concat();
         let mut agent = self.serve(database, name, &flags);

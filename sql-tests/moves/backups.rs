@@ -22,13 +22,13 @@ pub(crate) async fn backups() -> Vec<String> {
     let restore = |flags: &[&str]| {
         moved.command(
             "restore",
-            &[&["--from", &store, "--cluster"], flags].concat(),
+            &[&["--from", &store, "--database"], flags].concat(),
         )
     };
     for (copy, step) in [("followed", ""), ("served", "CALL pyql.cutover()")] {
         run(&moved.client().await, step).await;
         moved
-            .command("backup", &["--cluster", "shop", "--to", &store])
+            .command("backup", &["--database", "shop", "--to", &store])
             .expect("it is backed up");
         restore(&[copy]).expect("it is restored");
         let clone = format!("{copy}_clone");

@@ -82,7 +82,7 @@ async fn a_hand_over_keeps_them(moved: &Move, queries: &str, expected: &str) {
         .join_new(Engine::Postgres, "target", "swedish", &[])
         .await;
     let _target = target.expect("it joins");
-    run(client, "CALL pyql.cutover(set_aside => true)").await;
+    run(client, "CALL pyql.cutover(accept => '{source-rules}')").await;
     moved
         .bed
         .is_in_sync("swedish")

@@ -32,7 +32,7 @@ const OBSTACLES: &str = "
 fn begin(moved: &Move, step: &[&str]) -> JoinHandle<Result<String, String>> {
     let mut command = Command::new(crate::program());
     command.args(["move", "--url", &moved.bed.node.url(), "--user", "admin"]);
-    command.args(["--password", PASSWORD, "--cluster", moved.name]);
+    command.args(["--password", PASSWORD, "--database", moved.name]);
     command.args(step);
     tokio::task::spawn_blocking(move || output(&mut command))
 }
@@ -70,7 +70,11 @@ async fn change_during_the_rehearsal() {
     refused(handed, "view public.late is left out");
 
     moved.bed.is_in_sync("shop").await.expect("it follows");
-    let accepting = ["hand-over", &mirror, "--set-aside"];
+    let accepting = [
+        "hand-over",
+        &mirror,
+        "--accept=missing-objects,different-views",
+    ];
     let handed = hand_over(&accepting, "INSERT INTO items VALUES (2)").await;
     handed.expect("it is accepted");
     let kept = "INSERT INTO items VALUES (3); SELECT count(*) FROM items";
@@ -99,7 +103,9 @@ async fn failed_conversion() {
 async fn source_that_falls_behind() {
     let table = "CREATE TABLE log (id int PRIMARY KEY, digest char(32) AS (md5(id)) STORED); INSERT INTO log (id) VALUES (1)";
     let mut moved = Move::new(Kind::Mysql, "shop", table).await;
-    moved.join(&["--action", "init", "--set-aside"]).await;
+    moved
+        .join(&["--action", "init", "--accept=source-rules"])
+        .await;
     let client = moved.client().await;
     let writer = moved.client().await;
     run(&writer, "BEGIN; INSERT INTO log VALUES (2)").await;

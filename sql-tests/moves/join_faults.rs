@@ -80,7 +80,7 @@ impl TwoSources {
         let bed = &self.second.bed;
         let node = bed.node.url();
         let joins = ["--cluster-svc", &node, "--join-token", &bed.token];
-        let brings = ["--cluster=shop", "--action=init", "--tables", table];
+        let brings = ["--database=shop", "--action=init", "--tables", table];
         bed.serve(url, table, &[joins, brings].concat())
     }
 

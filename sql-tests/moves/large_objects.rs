@@ -48,7 +48,7 @@ async fn through_the_proxy() {
         "large objects 20 are not carried",
     );
 
-    let started = Proxied::try_start(&source, &[&mirror], &["--set-aside"]).await;
+    let started = Proxied::try_start(&source, &[&mirror], &["--accept=source-rules"]).await;
     let mut proxy = started.expect("it starts");
     let client = proxy.client().await;
     assert_eq!(
@@ -94,7 +94,7 @@ async fn through_the_proxy() {
         assert_eq!(directly(url, TRACES).await, "0");
     }
 
-    let again = Proxied::try_start(&source, &[], &["--set-aside"]).await;
+    let again = Proxied::try_start(&source, &[], &["--accept=source-rules"]).await;
     let client = again.as_ref().expect("it starts again").client().await;
     assert_eq!(answer(&client, CONTENTS).await, expected);
 }

@@ -182,12 +182,56 @@ async fn stopped_proxy(kind: Kind) {
     for url in [&source, &mirror] {
         assert_eq!(next_id(url).await, 32, "{url}");
     }
-    for flag in ["--set-aside", "--force"] {
+    for flag in ["--accept=source-rules", "--force"] {
         proxy.databases.push(flag.to_owned());
         refused(
             proxy.try_restart().await.map(|()| String::new()),
             "was released",
         );
+    }
+}
+
+/// A release takes the databases from the proxy's file, but not its permission to lose writes.
+async fn configuration_file() {
+    let directory = crate::directory();
+    let [source, mirror, copy] = ["shop", "mirror", "copy"].map(|name| directory.path().join(name));
+    let file = rusqlite::Connection::open(&source).expect("it can be created");
+    let table = "CREATE TABLE items (id integer PRIMARY KEY, name text)";
+    file.execute_batch(table).expect("it is new");
+    drop(file);
+    let [source_url, mirror_url, copy_url] =
+        [&source, &mirror, &copy].map(|path| format!("sqlite:{}", path.display()));
+    let mut proxy = Proxied::start(&source_url, &[&mirror_url]).await;
+    run(&proxy.client().await, "INSERT INTO items VALUES (1, 'a')").await;
+    let path = directory.path().join("proxy.toml");
+    let settings = format!(
+        "db = '{source_url}'\nmirror = ['{mirror_url}']\ndata = '{}'\nforce = true\nyes = true\npg = '127.0.0.1:1'\n",
+        proxy.data().display()
+    );
+    let config = format!("--config={}", path.display());
+    std::fs::write(&path, format!("{settings}mirors = []")).expect("it can be written");
+    refused(release_command(&[&config]), "did you mean \"mirror\"");
+    std::fs::write(&path, settings).expect("it can be written");
+    refused(
+        release_command(&[&config, "--database=shop"]),
+        "--config cannot be used with --database",
+    );
+
+    proxy.terminate();
+    let lost = format!("--data={}/lost", directory.path().display());
+    refused(release_command(&[&config, &lost]), "Add --force");
+    directly(&source_url, &format!("VACUUM INTO '{}'", copy.display())).await;
+    let of_copy = release_command(&[&config, "--db", &copy_url, "--force"]);
+    says(&of_copy, "may be a copy");
+    assert!(!of_copy.is_ok_and(|said| said.contains("other mirrors")));
+    says(
+        &release_command(&[&config, "--dry-run"]),
+        "would be released",
+    );
+    refused(try_directly(&mirror_url, &insert("early")).await, "pyql");
+    release_command(&[&config]).expect("it is released");
+    for url in [&source_url, &mirror_url] {
+        assert!(next_id(url).await > 1, "{url}");
     }
 }
 
@@ -462,7 +506,7 @@ async fn running_cluster(kind: Kind) {
         .await;
 
         let release =
-            |flags: &[&str]| moved.command("release", &[&["--cluster", name], flags].concat());
+            |flags: &[&str]| moved.command("release", &[&["--database", name], flags].concat());
         refused(release(&["--data=proxy"]), "--data cannot be used");
         refused(
             release_command(&["--db", &moved.url(), "--user=ann"]),
@@ -498,6 +542,7 @@ tests! {
     release_hands_out_no_id_of_a_long_result_or_a_direct_client: blocks_of_ids().await,
     release_refuses_what_would_harm_the_running_setup: harmful_releases().await,
     release_needs_no_force_for_a_mirror_without_its_first_copy: unfilled_mirror().await,
+    release_reads_the_configuration_file_of_the_proxy: configuration_file().await,
     release_notices_an_edited_mirror_every_time: edited_mirror().await,
     release_of_a_running_cluster_leaves_one_writer: rotate(Kind::ALL, running_cluster),
     release_by_drop_database_is_final: rotate(Kind::ALL, dropped_database),

@@ -100,7 +100,7 @@ async fn from_mysql_to_postgresql() {
         "generated column sound of table users",
     );
     moved
-        .step(&["cutover", "--set-aside"])
+        .step(&["cutover", "--accept=source-rules"])
         .expect("it is accepted");
     moved.bed.is_in_sync("shop").await.expect("all are in sync");
     let more = "INSERT INTO users (email, name) VALUES ('Öl@x.org', 'Ann'); INSERT INTO log (line) VALUES ('b')";
@@ -159,7 +159,11 @@ async fn from_mysql_to_mysql() {
         moved.step(&["hand-over", &mirror]),
         "foreign key blank of table padded",
     );
-    let handed = moved.step(&["hand-over", &mirror, "--set-aside"]);
+    let handed = moved.step(&[
+        "hand-over",
+        &mirror,
+        "--accept=missing-objects,different-views",
+    ]);
     handed.expect("it is accepted");
     let kept = "SELECT count(*) FROM uses JOIN words USING (word); SELECT column_type FROM information_schema.columns
         WHERE table_schema = database() AND table_name = 'words' ORDER BY ordinal_position";
@@ -209,13 +213,19 @@ async fn hand_over_to_mysql(server: Mysql) {
         "index one_tag of table tags",
     );
     for number in [3, 4] {
-        let step = moved.step(&["hand-over", &mirror, "--set-aside"]);
+        let step = moved.step(&[
+            "hand-over",
+            &mirror,
+            "--accept=missing-objects,different-views",
+        ]);
         refused(step, "--accept primary-key:pages");
         let insert = format!("INSERT INTO events (id, day) VALUES ({number}, '2025-01-01')");
         run(&client, &insert).await;
         assert!(!server.run("events", "SHOW TABLES").contains("draft"));
     }
-    let accepted = format!("CALL pyql.hand_over('{mirror}', true, '{{primary-key:pages}}')");
+    let accepted = format!(
+        "CALL pyql.hand_over('{mirror}', '{{missing-objects,different-views,primary-key:pages}}')"
+    );
     run(&client, &accepted).await;
 
     let direct = |sql| {
@@ -263,7 +273,11 @@ async fn hand_over_to_sqlite() {
     ] {
         refused(moved.step(&["hand-over", &mirror]), loss);
     }
-    let handed = moved.step(&["hand-over", &mirror, "--set-aside"]);
+    let handed = moved.step(&[
+        "hand-over",
+        &mirror,
+        "--accept=missing-objects,different-views",
+    ]);
     handed.expect("it is accepted");
     refused(failure(&client, "DELETE FROM tags").await, "25006");
     let mut file = moved.direct().await;
@@ -333,7 +347,7 @@ async fn published_schema(name: &'static str) -> Result<(), String> {
     let source = moved.bed.mysql().url(name);
     check_moved_schema(&["load", &source, PUBLISHED])?;
     let _target = follow_into(&mut moved, "target").await;
-    moved.step(&["cutover", "--set-aside"])?;
+    moved.step(&["cutover", "--accept=source-rules"])?;
     moved.bed.is_in_sync(name).await?;
     moved.remove().await;
     moved.bed.is_in_sync(name).await?;

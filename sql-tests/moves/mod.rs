@@ -211,7 +211,7 @@ impl Move {
 
     /// Runs a step of `pyql move`, and returns what it prints.
     fn step(&self, step: &[&str]) -> Result<String, String> {
-        self.command("move", &[&["--cluster", self.name], step].concat())
+        self.command("move", &[&["--database", self.name], step].concat())
     }
 
     /// Runs a command of the program as the admin.

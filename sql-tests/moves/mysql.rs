@@ -282,7 +282,7 @@ async fn triggers_are_set_aside_unnoticed(moved: &Move) {
         source.run(&format!("CREATE TRIGGER t{number} BEFORE {event} ON {table} FOR EACH ROW SET NEW.id = NEW.id")).await;
     }
     for _ in 0..3 {
-        run(&client, "CALL pyql.cutover(set_aside => true)").await;
+        run(&client, "CALL pyql.cutover(accept => '{source-rules}')").await;
         run(&client, "UPDATE tt SET id = id + 100").await;
         assert_eq!(answer(&client, STATE).await, "in_sync");
         run(&client, "CALL pyql.cutback()").await;

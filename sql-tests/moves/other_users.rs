@@ -376,7 +376,7 @@ async fn hopeless_joins() {
     directly(&admin, veto).await;
     refused(start(&source, &[]).await, "event trigger veto may miss");
     refused(
-        start(&source, &["--set-aside"]).await,
+        start(&source, &["--accept=source-rules"]).await,
         "the import has failed",
     );
     directly(&source, &insert("b")).await;

@@ -204,7 +204,7 @@ async fn round_trip(kind: Kind) {
     );
     assert!(found.is_err(), "the password is stored in {found:?}");
     refused(
-        proxy_command(&["--release", "--db", &source, "--mirror", &mirror]),
+        release_command(&["--db", &source, "--mirror", &mirror]),
         "still writes",
     );
 
@@ -234,10 +234,7 @@ async fn restart_and_release(
         "another pyql cluster",
     )
     .await;
-    refused(
-        proxy_command(&["--release", "--db", &source]),
-        "may have later writes",
-    );
+    refused(release_command(&["--db", &source]), "may have later writes");
 
     proxy.restart().await;
     run(&proxy.client().await, &insert("c")).await;
@@ -266,11 +263,11 @@ async fn captured_statements() {
         CREATE CAST (text AS mood) WITH FUNCTION gloomy(text)";
     let operator = "CREATE OPERATOR = (LEFTARG = mood, RIGHTARG = mood, FUNCTION = alike)";
     directly(&source, &format!("{objects}; {operator}")).await;
-    refused_start(&source, &[], &["--set-aside"], "DROP OPERATOR").await;
+    refused_start(&source, &[], &["--accept=source-rules"], "DROP OPERATOR").await;
     directly(&source, "DROP OPERATOR = (mood, mood)").await;
     refused_start(&source, &[], &[], "its function as the user of the URL").await;
 
-    let proxy = Proxied::try_start(&source, &[], &["--set-aside"]).await;
+    let proxy = Proxied::try_start(&source, &[], &["--accept=source-rules"]).await;
     let proxy = proxy.expect("it starts");
     let client = proxy.client().await;
     run(&client, "INSERT INTO moods VALUES (1, 'glad')").await;
@@ -319,10 +316,10 @@ async fn own_comparisons_and_implicit_casts() {
     directly(&as_superuser, IMPLICIT_CASTS_TO_TEXT).await;
     let from_enum = "CREATE TABLE sizes (k size PRIMARY KEY); CREATE CAST (size AS text) WITH INOUT AS IMPLICIT";
     directly(&source, from_enum).await;
-    refused_start(&source, &[], &["--set-aside"], "AS ASSIGNMENT").await;
+    refused_start(&source, &[], &["--accept=source-rules"], "AS ASSIGNMENT").await;
     directly(&source, "DROP CAST (size AS text)").await;
 
-    let proxy = Proxied::try_start(&source, &[&mirror], &["--set-aside"]).await;
+    let proxy = Proxied::try_start(&source, &[&mirror], &["--accept=source-rules"]).await;
     let mut proxy = proxy.expect("it starts");
     proxy.restart().await;
     let client = proxy.client().await;
@@ -453,7 +450,7 @@ async fn growth() {
     let flags = [
         "--cluster-svc",
         &service,
-        "--cluster=shop",
+        "--database=shop",
         "--user=app",
         "--password",
         SECRET,

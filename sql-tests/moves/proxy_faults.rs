@@ -174,7 +174,7 @@ async fn forced_release_stops_a_running_proxy() {
     let proxy = Proxied::start(&source, &[]).await;
     let client = proxy.client().await;
     run(&client, &insert("b")).await;
-    crate::harness::proxied::proxy_command(&["--release", "--force", "--db", &source])
+    crate::harness::proxied::release_command(&["--force", "--db", &source])
         .expect("it is released");
     assert_ne!(answer(&client, &insert("late")).await, "");
     directly(&source, &insert("c")).await;
@@ -487,7 +487,7 @@ async fn restore_during_a_refusal(on_follower: bool) {
         .await
         .expect("it starts");
     let directory = crate::directory();
-    let mut restore = vec!["restore", "--cluster=app/copy"];
+    let mut restore = vec!["restore", "--database=app/copy"];
     let _nodes = if on_follower {
         restore.push("--replace");
         Some(lead_copy_on_a_follower(&proxy, directory.path()).await)
@@ -505,7 +505,7 @@ async fn restore_during_a_refusal(on_follower: bool) {
         command.envs([("PYQL_USER", "admin"), ("PYQL_PASSWORD", PASSWORD)]);
         super::output(&mut command).expect("it succeeds")
     };
-    let printed = pyql(&["backup", "--cluster=app/shop", "--to"]);
+    let printed = pyql(&["backup", "--database=app/shop", "--to"]);
     let backup = printed.lines().next().expect("its name is printed");
     let running = start_slow_refusal(client, &source, insert("refused")).await;
     let now = answer(&admin, "SELECT clock_timestamp()").await;

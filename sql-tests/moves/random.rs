@@ -132,7 +132,7 @@ pub(crate) async fn random_writes(kind: Kind, seed: u64) -> Vec<String> {
         "{}",
         crate::harness::sandbox::logs()
     );
-    run(&client, "CALL pyql.cutover(set_aside => true)").await;
+    run(&client, "CALL pyql.cutover(accept => '{source-rules}')").await;
     for _ in 0..WRITES {
         let _ = client.batch_execute(&drawn(&mut random, STATEMENTS)).await;
     }
@@ -149,7 +149,7 @@ async fn import_twice(moved: &mut Move) {
         &[
             "--cluster-svc",
             &url,
-            "--cluster",
+            "--database",
             moved.name,
             "--join-token",
             &token,

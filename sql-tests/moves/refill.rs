@@ -58,7 +58,7 @@ async fn empty(moved: &mut Move, flags: &[&str]) {
 async fn refill(kind: Kind) {
     let mut moved = Move::new(kind, "shop", &format!("{}{COMMON}", items(kind))).await;
     let before = moved.dump().await;
-    let automatic = ["--action=init", "--set-aside", "--refill"];
+    let automatic = ["--action=init", "--accept=source-rules", "--refill"];
     let manual = &automatic[..2];
     moved.join(manual).await;
     let client = moved.client().await;
@@ -137,7 +137,7 @@ async fn refill_forms_and_index() {
         CREATE TRIGGER added AFTER INSERT ON posts BEGIN INSERT INTO words (rowid, body) VALUES (new.id, new.body); END;
         INSERT INTO posts VALUES (1, 1600000000123, 't', 'text', 'first')";
     let mut moved = Move::new(Kind::File, "shop", tables).await;
-    let flags = ["--action=init", "--set-aside"];
+    let flags = ["--action=init", "--accept=source-rules"];
     moved.join(&flags).await;
     let client = moved.client().await;
     let memory = moved.bed.directory.path().join("shop/replica/source");
@@ -167,7 +167,7 @@ async fn refill_forms_and_index() {
 async fn refill_security_definer() {
     let kind = Kind::Postgres;
     let mut moved = Move::new(kind, "shop", &format!("{}{COMMON}", items(kind))).await;
-    let flags = ["--action=init", "--set-aside"];
+    let flags = ["--action=init", "--accept=source-rules"];
     moved.join(&flags).await;
     let client = moved.client().await;
     let create = "CREATE FUNCTION secret() RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1'";

@@ -280,7 +280,7 @@ async fn recovery() {
     let client = serve(&mut moved).await;
     let tool = archive::tool(&directory, &moved.bed.node);
     let nodes = std::slice::from_ref(&moved.bed.node);
-    tool.run("backup --cluster strict --to here")
+    tool.run("backup --database strict --to here")
         .expect("it is backed up");
     archive::is_archived(nodes).await;
     assert_eq!(answer(&client, DUPLICATE).await, "23505");
@@ -290,11 +290,11 @@ async fn recovery() {
     for (copy, restore) in [
         (
             "from_log",
-            format!("restore --from here --at '{now}' --cluster"),
+            format!("restore --from here --at '{now}' --database"),
         ),
         (
             "from_archive",
-            "archive restore --from store --key-file key --cluster strict --as".to_owned(),
+            "archive restore --from store --key-file key --database strict --as".to_owned(),
         ),
     ] {
         tool.run(&format!("{restore} {copy}"))
@@ -316,7 +316,7 @@ async fn recovery_during_a_refusal(migration: &str) {
     run(&client, "CREATE TABLE orders (id serial PRIMARY KEY)").await;
     let tool = archive::tool(&directory, &moved.bed.node);
     let nodes = std::slice::from_ref(&moved.bed.node);
-    tool.run("backup --cluster strict --to before")
+    tool.run("backup --database strict --to before")
         .expect("it is backed up");
     archive::is_archived(nodes).await;
     run(&client, writes).await;
@@ -335,18 +335,18 @@ async fn recovery_during_a_refusal(migration: &str) {
     })
     .await;
     let now = answer(&clock, "SELECT clock_timestamp()").await;
-    tool.run("backup --cluster strict --to during")
+    tool.run("backup --database strict --to during")
         .expect("it is backed up");
     assert_eq!(refusing.await.expect("it ends"), "23514");
     run(&clock, "INSERT INTO notes VALUES (2)").await;
     archive::is_archived(nodes).await;
 
-    let from_archive = "archive restore --from store --key-file key --cluster strict";
+    let from_archive = "archive restore --from store --key-file key --database strict";
     for (copy, restore) in [
-        ("from_backup", "restore --from during --cluster".to_owned()),
+        ("from_backup", "restore --from during --database".to_owned()),
         (
             "from_log",
-            format!("restore --from before --at '{now}' --cluster"),
+            format!("restore --from before --at '{now}' --database"),
         ),
         ("from_archive", format!("{from_archive} --at '{now}' --as")),
     ] {

@@ -50,7 +50,7 @@ pub(crate) async fn rest_contract(kind: Kind) -> Vec<String> {
         let flags = [
             "--cluster-svc",
             &node,
-            "--cluster=company",
+            "--database=company",
             "--action=init",
             "--user",
             OWNER.0,

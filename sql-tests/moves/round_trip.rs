@@ -83,30 +83,33 @@ pub(crate) async fn as_later_source(kind: Kind) {
     let mut source = shop.direct().await;
     let before = shop.dump().await;
     source.run(&format!("BEGIN; {}", order("Admin"))).await;
-    tokio::join!(shop.join(&["--action=init", "--set-aside"]), async {
-        if kind != Kind::File {
-            becomes(
-                &client,
-                "SELECT activity FROM pyql.source",
-                "closing the guard",
-            )
-            .await;
-            refused(failure(&client, "TABLE users").await, "42P01");
-            refused(failure(&client, "CREATE TABLE users ()").await, "55006");
-            run(
-                &client,
-                "ALTER TABLE other ADD m int; UPDATE other SET n = 2",
-            )
-            .await;
-            becomes(
-                &client,
-                "SELECT error ~ 'lock|stays open' FROM pyql.source",
-                "t",
-            )
-            .await;
+    tokio::join!(
+        shop.join(&["--action=init", "--accept=source-rules,different-views"]),
+        async {
+            if kind != Kind::File {
+                becomes(
+                    &client,
+                    "SELECT activity FROM pyql.source",
+                    "closing the guard",
+                )
+                .await;
+                refused(failure(&client, "TABLE users").await, "42P01");
+                refused(failure(&client, "CREATE TABLE users ()").await, "55006");
+                run(
+                    &client,
+                    "ALTER TABLE other ADD m int; UPDATE other SET n = 2",
+                )
+                .await;
+                becomes(
+                    &client,
+                    "SELECT error ~ 'lock|stays open' FROM pyql.source",
+                    "t",
+                )
+                .await;
+            }
+            source.run("COMMIT").await;
         }
-        source.run("COMMIT").await;
-    });
+    );
     run(&client, &order("Cluster")).await;
     run(&client, "CALL pyql.verify()").await;
     assert_eq!(source.run(COUNTS).await, "2 2 2");
@@ -132,7 +135,8 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
     );
     if kind == Kind::File {
         refused(shop.try_join(FOLLOW).await, "cannot be followed");
-        shop.join(&["--action", "init", "--set-aside"]).await;
+        shop.join(&["--action", "init", "--accept=source-rules,different-views"])
+            .await;
         assert!(report.contains("search"), "{report}");
         let habits = "SELECT iso = epoch, flag, anything FROM habits";
         assert_eq!(answer(&shop.client().await, habits).await, "t t 5");
@@ -170,7 +174,7 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
         over_and_back(&shop, round).await;
     }
     assert!(
-        shop.step(&["cutover", "--set-aside"])
+        shop.step(&["cutover", "--accept=source-rules,different-views"])
             .is_ok_and(|output| output.contains("shop is serving"))
     );
     run(&shop.client().await, &order("Last")).await;
@@ -186,7 +190,11 @@ async fn over_and_back(shop: &Move, round: usize) {
     let client = shop.client().await;
     let mut source = shop.direct().await;
     source_is_written(shop, round).await;
-    run(&client, "CALL pyql.cutover(set_aside => true)").await;
+    run(
+        &client,
+        "CALL pyql.cutover(accept => '{source-rules,different-views}')",
+    )
+    .await;
     assert_eq!(answer(&client, PHASE).await, "serving");
     refused(
         source.answer(&order("Refused")).await,

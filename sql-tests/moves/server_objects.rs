@@ -231,7 +231,7 @@ async fn followed_source() {
     let total = "SELECT sum(area(b)) FROM rooms";
     refused(failure(&client, total).await, "until the cutover");
 
-    run(&client, "CALL pyql.cutover(set_aside => true)").await;
+    run(&client, "CALL pyql.cutover(accept => '{source-rules}')").await;
     becomes(&client, total, "5").await;
     assert_eq!(
         answer(&client, "INSERT INTO rooms VALUES (3, '(0,0),(0,0)')").await,

@@ -22,7 +22,7 @@ impl Move {
     fn give(&self, cluster: &str, tables: &str, more: &[&str]) -> Agent {
         let node = self.bed.node.url();
         let joins = ["--cluster-svc", &node, "--join-token", &self.bed.token];
-        let gives = ["--action=init", "--cluster", cluster, "--tables", tables];
+        let gives = ["--action=init", "--database", cluster, "--tables", tables];
         self.bed
             .serve(&self.url(), cluster, &[&joins[..], &gives, more].concat())
     }
@@ -59,7 +59,7 @@ impl Move {
     }
 
     fn leave(&self, cluster: &str) {
-        let said = self.command("move", &["--cluster", cluster, "remove"]);
+        let said = self.command("move", &["--database", cluster, "remove"]);
         assert!(
             said.as_ref()
                 .is_ok_and(|output| !output.contains("not given back")),
@@ -133,7 +133,7 @@ async fn second_shard_keeps_to_itself(moved: &Move, events: &Client) {
     run(events, "DROP TABLE \"x\norders\"").await;
     run(events, "CREATE USER eve PASSWORD 'eve-12345'").await;
     let flags = format!(
-        "--cluster-svc {} --user eve --password eve-12345 --action init --cluster of_eve --tables unlisted",
+        "--cluster-svc {} --user eve --password eve-12345 --action init --database of_eve --tables unlisted",
         moved.bed.node.url()
     );
     let mut agent = moved.bed.serve(
@@ -191,20 +191,14 @@ async fn swapped_tables(kind: Kind) {
     drop(agents);
     let release = |flags: &[&str]| moved.bed.serve(&moved.url(), "new", flags);
     assert!(release(&["--release"]).says("is ready").await.is_err());
-    release(&["--release", "--cluster=orders"])
+    release(&["--release", "--database=orders"])
         .says("is ready")
         .await
         .expect("it releases");
     direct.run("INSERT INTO orders VALUES (3, 3)").await;
     refused(direct.answer("DELETE FROM events").await, "is a replica");
-    output(Command::new(crate::program()).args([
-        "proxy",
-        "--release",
-        "--force",
-        "--db",
-        &moved.url(),
-    ]))
-    .expect("it releases");
+    output(Command::new(crate::program()).args(["release", "--force", "--db", &moved.url()]))
+        .expect("it releases");
     direct.run("DELETE FROM events").await;
     assert!(!moved.dump().await.contains("pyql"));
 }
@@ -223,11 +217,11 @@ pub(crate) async fn one_agent() {
     let more = [
         "--db",
         &url,
-        "--cluster=events",
+        "--database=events",
         "--tables=events",
         "--db",
         &other,
-        "--cluster=stocks",
+        "--database=stocks",
         "--tables=ALL",
         "--local-user=ann",
         "--local-password=secret",
@@ -289,7 +283,7 @@ async fn seed_with_two_databases() {
                 .args([
                     "--data=seed",
                     "--action=init",
-                    "--cluster=orders",
+                    "--database=orders",
                     "--tables=orders,stocks",
                     "--refill",
                 ])

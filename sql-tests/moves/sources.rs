@@ -208,11 +208,11 @@ async fn restore_of_two_sources() {
     )
     .await;
     let store = moved.backup_store();
-    let backup = moved.command("backup", &["--cluster", "shop", "--to", &store]);
+    let backup = moved.command("backup", &["--database", "shop", "--to", &store]);
     backup.expect("it is backed up");
     let restore = |accepted: &str| {
         let flags = format!(
-            "--from={store} --cluster=shop --replace --backup-to={store}_before --accept={accepted}"
+            "--from={store} --database=shop --replace --backup-to={store}_before --accept={accepted}"
         );
         moved.command("restore", &flags.split(' ').collect::<Vec<_>>())
     };
@@ -300,7 +300,7 @@ async fn two_sources_go_back_in_time() {
     let (file, shop) = two_sources(Testbed::start_with(&["--keep-log=1h"]).await).await;
     let client = file.client().await;
     let store = file.backup_store();
-    let backup = file.command("backup", &["--cluster=company", "--to", &store]);
+    let backup = file.command("backup", &["--database=company", "--to", &store]);
     backup.expect("it is backed up");
     expect(&client, &[(WRITE_TO_ALL, "")]).await;
     let at = answer(&client, "SELECT clock_timestamp()").await;
@@ -308,7 +308,7 @@ async fn two_sources_go_back_in_time() {
     expect(&client, &[(mistake, ""), (TOTALS, "0 NULL 0")]).await;
 
     let flags = [
-        "--cluster=company",
+        "--database=company",
         "--replace",
         "--accept=overwrite,storage:stocks",
         &format!("--from={store}"),
@@ -411,9 +411,9 @@ async fn source_is_away_and_leaves(hr: &mut Move, shop: &Other) {
     shows(&mut hr.direct().await, "SELECT sum(lot) FROM stocks", "10").await;
 
     let store = hr.backup_store();
-    hr.command("backup", &["--cluster=company", "--to", &store])
+    hr.command("backup", &["--database=company", "--to", &store])
         .expect("it is backed up");
-    hr.command("restore", &["--cluster=copy", "--from", &store])
+    hr.command("restore", &["--database=copy", "--from", &store])
         .expect("it is restored");
     assert_eq!(
         answer(&hr.bed.client("copy").await, JOINED).await,

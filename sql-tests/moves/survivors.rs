@@ -129,7 +129,7 @@ async fn mirror_survives_behind_three_nodes() {
     let flags = [
         "--cluster-svc",
         &service,
-        "--cluster=demo/company",
+        "--database=demo/company",
         "--join-token",
         &token,
         "--no-embedded",

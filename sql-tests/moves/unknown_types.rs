@@ -10,7 +10,7 @@ use tokio_postgres::Client;
 
 use super::proxy::{Server, directly};
 use super::{FOLLOW, Kind, Move, failure, refused};
-use crate::cluster::upgrades::previous_program;
+use crate::cluster::upgrades::oldest_program;
 use crate::engines::files::ask;
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, run};
@@ -146,11 +146,11 @@ async fn off_postgresql() {
         "100 1 7 200 2 8"
     );
 
-    let unaccepted = failure(&client, "CALL pyql.cutover(set_aside => true)").await;
+    let unaccepted = failure(&client, "CALL pyql.cutover(accept => '{source-rules}')").await;
     refused(unaccepted, "--accept extension:cube");
     run(
         &client,
-        "CALL pyql.cutover(set_aside => true, accept => '{extension:cube}')",
+        "CALL pyql.cutover(accept => '{source-rules,extension:cube}')",
     )
     .await;
     let bed = &moved.bed;
@@ -188,7 +188,7 @@ async fn differing_catalog() {
         CREATE TABLE part (id int, v int GENERATED ALWAYS AS (id * 2) STORED);
         ALTER TABLE p ATTACH PARTITION part DEFAULT";
     directly(&source, tables).await;
-    let started = Proxied::try_start(&source, &[], &["--set-aside"]).await;
+    let started = Proxied::try_start(&source, &[], &["--accept=source-rules"]).await;
     refused(
         started.map(|_| String::new()),
         "column v is integer instead of integer GENERATED",
@@ -202,8 +202,8 @@ async fn upgraded_proxy() {
     let source = server.create("shop").await;
     let mirror = server.create("copy").await;
     directly(&source, &format!("{SHAPES}; {PARTITION}")).await;
-    let started = Proxied::try_start_program(&previous_program(), &source, &[], &[]).await;
-    let mut proxy = started.expect("the previous release starts");
+    let started = Proxied::try_start_program(&oldest_program(), &source, &[], &[]).await;
+    let mut proxy = started.expect("0.5.0 starts");
     proxy.databases.push(format!("--mirror={mirror}"));
     proxy.restart().await;
     proxy.await_sync().await;

@@ -71,7 +71,7 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     drop(bed.create_file("shop", TABLES));
     let login = ["--user", ADMIN.0, "--password", ADMIN.1];
     let node = bed.node.url();
-    let joins = ["--cluster-svc", &node, "--cluster=shop", "--tables=items"];
+    let joins = ["--cluster-svc", &node, "--database=shop", "--tables=items"];
     let joins = [&joins[..], &login].concat();
     let stored = bed.directory.path().join("shop/user");
 
@@ -135,7 +135,7 @@ async fn joined_agent_has_only_the_login_that_was_asked_for() {
     assert_eq!(served.status_with_token(&token).await, 401);
 
     // A release does not bring that login back.
-    tool.run("release --cluster shop").unwrap();
+    tool.run("release --database shop").unwrap();
     assert_eq!(served.status("items", ADMIN).await, 401);
 }
 

@@ -49,8 +49,8 @@ async fn bare_name_never_selects_the_database_of_another_user() {
         "42501"
     );
     let tool = Tool::new(&bed.node, "admin", PASSWORD);
-    tool.run("backup --cluster shop --to here").unwrap();
-    tool.fails("restore --from here --cluster shop --replace", REFUSED);
+    tool.run("backup --database shop --to here").unwrap();
+    tool.fails("restore --from here --database shop --replace", REFUSED);
 
     // With the owner in the name, the admin means Eve's database.
     run(&admin, "CREATE DATABASE copy TEMPLATE \"eve/shop\"").await;
@@ -73,5 +73,5 @@ async fn bare_name_never_selects_the_database_of_another_user() {
         .await
         .unwrap();
     run(&ann, "CREATE DATABASE shop").await;
-    tool.fails("move repair --cluster shop", REFUSED);
+    tool.fails("move repair --database shop", REFUSED);
 }

@@ -301,7 +301,7 @@ impl Life {
         run(&mut self.application().await, &share).await;
         let store = format!("backup{}", self.next_number());
         tool.says(
-            &format!("backup --cluster {name} --to {store}"),
+            &format!("backup --database {name} --to {store}"),
             "backed up",
         );
         let moment = Moment {
@@ -323,7 +323,7 @@ impl Life {
         let moment = self.choose_moment();
         let (tool, name) = self.tool().await;
         let command = format!(
-            "archive restore {ARCHIVE} --cluster {name} --as copy {}",
+            "archive restore {ARCHIVE} --database {name} --as copy {}",
             moment.at
         );
         println!("    pyql {command}");
@@ -375,7 +375,8 @@ impl Life {
         } else {
             format!("archive restore {ARCHIVE} {}", moment.at)
         };
-        let command = format!("{from} --cluster {name} --replace --accept overwrite,drop,recreate");
+        let command =
+            format!("{from} --database {name} --replace --accept overwrite,drop,recreate");
         println!("    pyql {command}");
         (tool, command)
     }

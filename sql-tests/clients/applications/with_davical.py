@@ -10,7 +10,7 @@ from common import WAIT_MAX, at_once, free_port, run, serving
 
 SHARE = pathlib.Path(__file__).parents[3] / "target/tools/davical/usr/share"
 # The rules of the view dav_principal, through which it changes users.
-PROXY_OPTIONS = ["--set-aside"]
+PROXY_OPTIONS = ["--accept=source-rules"]
 FUNCTIONS = ["davical/dba/caldav_functions.sql", "davical/dba/rrule_functions.sql"]
 EVENTS = 6
 

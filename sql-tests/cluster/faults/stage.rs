@@ -149,7 +149,7 @@ impl Stage {
     pub(super) async fn start_agent(&self, flags: &str) -> Result<(), String> {
         let token = json(&get(0, "/auth/token/join").await?);
         let flags = format!(
-            "rest --db sqlite:{} {flags} --cluster {DATABASE} --cluster-svc {} --join-token {}",
+            "rest --db sqlite:{} {flags} --database {DATABASE} --cluster-svc {} --join-token {}",
             agent_file().display(),
             url(0, ""),
             token["join"].as_str().unwrap_or_default()

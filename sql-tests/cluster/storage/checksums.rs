@@ -113,13 +113,13 @@ async fn lone_damaged_replica_fails_only_what_needs_the_page() {
     {
         assert_eq!(answer(&client, sql).await, "XX001", "{sql}");
     }
-    Tool::new(&sandbox, "demo", "demo1234").fails("backup --cluster company --to here", "damaged");
+    Tool::new(&sandbox, "demo", "demo1234").fails("backup --database company --to here", "damaged");
     let intact =
         "INSERT INTO other VALUES (1); SELECT fact FROM facts JOIN other ON id = n WHERE id = 1";
     assert_eq!(answer(&client, intact).await, "hay");
 
     let file = replicas::file(data.path(), 0);
-    let restore = format!("restore --cluster demo/saved --from {}", file.display());
+    let restore = format!("restore --database demo/saved --from {}", file.display());
     // The node may still be writing the file.
     eventually(&restore, async || {
         Tool::new(&sandbox, "demo", "demo1234").run(&restore)

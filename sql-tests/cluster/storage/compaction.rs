@@ -68,7 +68,7 @@ pub(crate) async fn the_log_is_compacted(data: &Path) -> Vec<String> {
     if first <= 1 || count >= ENTRIES {
         wrong.push(format!("the log begins at {first} and has {count} entries"));
     }
-    let restore = format!("restore --from here --cluster lost --at '{moment}'");
+    let restore = format!("restore --from here --database lost --at '{moment}'");
     let admin = tool.on(&sandbox, "admin", "abcd1234");
     admin.fails(&restore, "the log does not reach back");
     drop(client);

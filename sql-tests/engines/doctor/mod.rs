@@ -170,7 +170,7 @@ async fn mysql_schemas_are_fixed_and_imported() {
     server.run("shop", BY_HAND);
     doctor(&url, 0);
     let mut agent = testbed
-        .join("shop", &[INIT, "--set-aside"])
+        .join("shop", &[INIT, "--accept=source-rules"])
         .await
         .expect("it joins");
     agent
@@ -287,7 +287,7 @@ async fn postgresql_and_sqlite_are_fixed() {
     drop(file);
     doctor(&url, 0);
     let _agent = testbed
-        .join_at(&url, "file", "file", &[INIT, "--set-aside"])
+        .join_at(&url, "file", "file", &[INIT, "--accept=source-rules"])
         .await
         .expect("it joins");
     let client = testbed.client("file").await;

@@ -57,7 +57,7 @@ async fn objects_and_settings() -> Vec<String> {
         failure(&client, "CALL pyql.cutover()").await,
         "trigger rare",
     );
-    run(&client, "CALL pyql.cutover(set_aside => true)").await;
+    run(&client, "CALL pyql.cutover(accept => '{source-rules}')").await;
     let expected = [
         (
             "INSERT INTO events (at) VALUES ('2024-01-01 09:00'); TABLE log",

@@ -94,7 +94,7 @@ async fn later_changes(moved: &Move, clerk: &Client) -> Vec<String> {
         run(&admin, "CALL pyql.catch_up()").await;
         check(clerk, &[("SELECT secret FROM notes", seen)], &mut wrong).await;
     }
-    run(&admin, "CALL pyql.cutover(set_aside => true)").await;
+    run(&admin, "CALL pyql.cutover(accept => '{source-rules}')").await;
     run(
         &admin,
         "CREATE TABLE later (n int); REVOKE ALL ON prices FROM readers",

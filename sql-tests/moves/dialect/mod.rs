@@ -12,7 +12,7 @@ use crate::harness::query::{answer, run};
 use crate::harness::sampling::rotate;
 use crate::harness::{seed, tests};
 
-const INIT: &[&str] = &["--action", "init", "--set-aside"];
+const INIT: &[&str] = &["--action", "init", "--accept=source-rules,different-views"];
 
 /// The lines of a section of the engine's cases, after those for both engines.
 fn section(kind: Kind, name: &str) -> Vec<&'static str> {

@@ -258,11 +258,11 @@ impl Checks<'_> {
             self.expect(&ida, "UPDATE t SET b = b + 1", "").await;
         }
         let tool = Tool::new(self.sandbox, "ida", "ida-one");
-        tool.run("backup --cluster grows --to here")
+        tool.run("backup --database grows --to here")
             .expect("it is backed up");
         self.admin("CALL pyql.set_limit('storage_bytes_per_user', 6000000, 'ida')")
             .await;
-        let copied = tool.run("restore --from here --cluster copy");
+        let copied = tool.run("restore --from here --database copy");
         assert!(copied.is_err_and(|said| said.contains("storage_bytes_per_user")));
         self.admin("DROP DATABASE grows WITH (FORCE)").await;
         // A data cluster has its limit from the first statement on.

@@ -67,7 +67,7 @@ pub(crate) async fn names(sandbox: &Sandbox) -> Vec<String> {
         .expect(&ann, "CREATE TABLE t (a int); GRANT SELECT ON t TO app", "")
         .await;
     let tool = Tool::new(sandbox, "ann", "ann-one");
-    tool.run("backup --cluster shop --to here")
+    tool.run("backup --database shop --to here")
         .expect("it is backed up");
     checks.expect(&ann, "REVOKE SELECT ON t FROM app", "").await;
     checks.admin("DROP USER app").await;
@@ -94,7 +94,7 @@ pub(crate) async fn names(sandbox: &Sandbox) -> Vec<String> {
         ] {
             checks.expect(&ann, sql, state).await;
         }
-        match (tool.run("restore --from here --cluster copy"), state) {
+        match (tool.run("restore --from here --database copy"), state) {
             (Ok(_), "") => {}
             (Err(said), "42501") if said.contains("created by role \"eve\"") => {}
             other => checks.wrong.push(format!("the restore: {other:?}")),

@@ -279,8 +279,8 @@ fn compare_restored(
     let copy = format!("{name}_copy");
     let tool = Tool::new(node, "admin", PASSWORD);
     let expected = dump(node.pg, name);
-    tool.run(&format!("backup --cluster {name} --to here"))?;
-    tool.run(&format!("restore --from here --cluster {copy}"))?;
+    tool.run(&format!("backup --database {name} --to here"))?;
+    tool.run(&format!("restore --from here --database {copy}"))?;
     same(
         testbed,
         "under a new name",
@@ -288,7 +288,7 @@ fn compare_restored(
         &dump(node.pg, &copy),
     )?;
     client(node.pg, "pyql", &format!("dropdb {copy}"));
-    tool.run(&format!("restore --from here --cluster {name} --replace"))?;
+    tool.run(&format!("restore --from here --database {name} --replace"))?;
     same(testbed, "in place", &expected, &dump(node.pg, name))
 }
 

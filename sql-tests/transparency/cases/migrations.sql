@@ -147,7 +147,7 @@ comment on function s.f(int) is null;
 
 -- view-with-rule [pg] a view is not dropped with a rule that pyql has set aside
 -- before: create table t (id int primary key); create view v as select id from t; create rule keep as on delete to v do instead nothing;
--- flags: --set-aside
+-- flags: --accept=source-rules
 -- fails 0A000: drop view v;
 -- fails 0A000: drop table t cascade;
 create or replace view v as select id, 1 as one from t;

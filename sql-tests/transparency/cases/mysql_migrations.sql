@@ -42,7 +42,7 @@ update t set views = 2, seen = seen where id = 1;
 update t set edited = default, seen = null;
 
 -- checked-columns [maria+pg mysql+pg] checks with quotes and backslashes follow their columns
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 -- before: create table t (id int primary key, n int check (n > 0), host varchar(40), s varchar(9), constraint h check (host regexp '^[a-z]+\\.[a-z]+$'), constraint q check (s <> 'it''s é'), g int as (n * 2) stored);
 -- reference: create table t (id int primary key, n int check (n > 0), host varchar(40), s varchar(9), constraint h check (host ~ '^[a-z]+\.[a-z]+$'), constraint q check (s <> 'it''s é'), g int generated always as (n * 2) stored);
 insert into t values (1, 1, 'example.org', 'a\');
@@ -107,7 +107,7 @@ alter table t drop constraint t_pkey, add primary key (n), drop constraint b;
 insert into t values ('a', 'a', 2);
 
 -- dependent-objects [maria mysql+pg] the source's views and triggers keep what they use
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 -- before: create table t (id int primary key, a int, b int, c int); create view v as select a from t; create trigger g before insert on t for each row set new.b = 1;
 -- reference: create table t (id int primary key, a int, b int, c int);
 -- fails 0A000: alter table t rename a to x;

@@ -309,7 +309,7 @@ select id, tag from doc, unnest(tags) tag;
 -- before lite: create trigger audited after update on item begin insert into audit values (old.id, old.price, new.price); end;
 -- reference: create table item (id int primary key, price int not null); create table audit (item int, old_price int, new_price int); insert into item values (1, 10), (2, 200); create view cheap as select id, price from item where price < 100;
 -- reference: create function audit() returns trigger language plpgsql as $$ begin insert into audit values (old.id, old.price, new.price); return null; end $$; create trigger audited after update on item for each row execute function audit();
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 update item set price = price / 4;
 begin; update item set price = 500 where id = 1; select * from cheap; rollback;
 select * from cheap join audit on item = id;

@@ -146,7 +146,7 @@ select * from book join writer on writer.id = author_id;
 -- before: create table doc (id integer primary key, body text, n int); create virtual table search using fts5(body, content=doc, content_rowid=id); create trigger indexed after insert on doc begin insert into search (rowid, body) values (new.id, new.body); end; insert into doc values (1, 'a', 1);
 -- before: create table log (n int, m int); create trigger logged after delete on doc begin insert into log (n) values (old.n); end;
 -- reference: create table doc (id bigint primary key, body text, n bigint); insert into doc values (1, 'a', 1); create table log (n bigint, m bigint);
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 -- fails 55000: begin; alter table doc alter n set not null; update doc set n = 2; alter table doc drop body; commit;
 -- fails 55000: alter table doc rename body to text;
 -- fails 55000: alter table doc rename to page;
@@ -221,7 +221,7 @@ truncate t;
 
 -- odd-keyword-columns [lite] dropping a column keeps the checks that have its name as a keyword
 -- before: create table t (id int primary key, s text, "end" int, "like" int, "null" int, constraint signed check (case when id > 0 then s is not null else false end), constraint plain check (s not like '%!'));
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 alter table t drop "end", drop "like", drop "null";
 -- released signed: insert into t values (0, 'a')
 -- released plain: insert into t values (1, 'a!')
@@ -241,7 +241,7 @@ alter table t alter n set default 1;
 -- before: create table t (id int primary key, state text check (state in ("active", "gone")), note text, n int); create index current on t (id) where state = "active"; insert into t values (1, 'active', 'a', 1);
 -- before: create view notes as select printf("%s!", "note") from t;
 -- reference: create table t (id bigint primary key, state text, note text, n bigint); insert into t values (1, 'active', 'a', 1);
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 -- fails 55000: alter table t drop note;
 alter table t add active bool;
 insert into t values (2, 'active', 'b');
@@ -272,7 +272,7 @@ alter table t add check (loose in ('5', '6', 'x')), add constraint no_six check 
 -- odd-replacing-keys [lite may-refuse] conflicts that only SQLite sees would delete rows
 -- before: create table a (s text collate rtrim unique on conflict replace); create table b (n int, g as (printf('%x', n)), unique (g) on conflict replace);
 -- reference: select
--- flags: --set-aside
+-- flags: --accept=source-rules,different-views
 -- says: table a: pyql cannot enforce its unique key (s)
 -- says: table b: pyql cannot enforce its unique key (g)
 

@@ -102,7 +102,7 @@ insert into r select 2, t, j, x, n from r;
 
 -- unknown-key [pg may-refuse] a primary key of an unknown type refuses the join
 -- before: create extension isn; create table book (i isbn13 primary key);
--- flags: --accept=unknown-type --set-aside
+-- flags: --accept=unknown-type,source-rules
 -- says: a key for type isbn13
 
 -- unknown-to-text [pg] the owner converts such columns to text
@@ -214,7 +214,7 @@ select * from post;
 -- settings-of-the-source [pg] the database's settings would change what pyql's statements mean
 -- before: create table t (id serial primary key, a text[]); do $$ begin execute format('alter database %1$I set array_nulls = off; alter database %1$I set quote_all_identifiers = on', current_database()); end $$;
 -- reference: create table t (id serial primary key, a text[]);
--- flags: --set-aside
+-- flags: --accept=source-rules
 insert into t (a) values (array[null, 'NULL']);
 -- direct: select id, a[1] is null, a[2] from t;
 

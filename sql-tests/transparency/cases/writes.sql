@@ -163,7 +163,7 @@ select * from k, n;
 
 -- conflict-clause [lite+pg] rows exchange unique values in a table that would replace or ignore one
 -- before: create table r (id int primary key, n int unique on conflict replace, m int unique on conflict ignore); insert into r values (1, 1, 1), (2, 2, 2);
--- flags: --set-aside
+-- flags: --accept=source-rules
 -- reference: create table r (id bigint primary key, n bigint unique, m bigint unique); insert into r values (1, 1, 1), (2, 2, 2);
 begin; update r set n = -n; update r set n = 3 + n; commit;
 begin; update r set m = -m; update r set m = 3 + m; commit;
@@ -211,7 +211,7 @@ select * from k;
 -- before: create table doc (id integer primary key, body text, n int); create virtual table search using fts5(body);
 -- before: create trigger indexed after insert on doc begin insert into search (rowid, body) values (new.id, new.body); end;
 -- reference: create table doc (id bigint primary key, body text, n bigint);
--- flags: --set-aside
+-- flags: --accept=source-rules
 -- fails 55000: alter table doc drop body;
 insert into doc values (1, 'a', 1);
 select * from doc;
@@ -287,7 +287,7 @@ select * from t;
 -- generated-not-null [mysql+pg] generated columns with NOT NULL, of which pyql can compute only one
 -- before: create table g (id int primary key, n int, twice int as (n * 2) stored not null, digest char(32) as (md5(n)) virtual not null);
 -- reference: create table g (id int primary key, n int, twice int generated always as (n * 2) stored not null);
--- flags: --set-aside
+-- flags: --accept=source-rules
 insert into g (id, n) values (1, 1), (2, 2);
 update g set n = 3;
 select * from g;

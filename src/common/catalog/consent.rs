@@ -21,17 +21,6 @@ pub const END_NATIVE_MODE: &str = "end-native-mode";
 /// The name of all objects, constraints and defaults that a released mirror lacks.
 pub const MISSING_OBJECTS: &str = "missing-objects";
 
-/// The only consent that version 0.5.0 knows, as `--set-aside` and `set_aside`.
-const SET_ASIDE: &str = "set-aside";
-
-/// The names that [`SET_ASIDE`] accepts.
-const SET_ASIDE_NAMES: [&str; 4] = [
-    SOURCE_RULES,
-    DIFFERENT_VIEWS,
-    END_NATIVE_MODE,
-    MISSING_OBJECTS,
-];
-
 /// The maximum number of names of one kind that an error recommends. Beyond that it names the kind.
 const NAMES_OF_KIND_MAX: usize = 10;
 
@@ -78,10 +67,9 @@ impl fmt::Display for Finding {
 }
 
 impl Consent {
-    /// The consent that `--accept` and `--set-aside` give.
-    pub fn new(names: Vec<String>, sets_aside: bool) -> Consent {
-        let set_aside = sets_aside.then(|| SET_ASIDE.to_owned());
-        Consent(names.into_iter().chain(set_aside).collect())
+    /// The consent that `--accept` gives.
+    pub fn new(names: Vec<String>) -> Consent {
+        Consent(names.into_iter().collect())
     }
 
     /// Adds the name of a finding, or a whole kind.
@@ -91,18 +79,12 @@ impl Consent {
 
     /// Whether a name or a kind is accepted.
     pub fn accepts(&self, name: &str) -> bool {
-        self.0.contains(name) || self.sets_aside() && SET_ASIDE_NAMES.contains(&name)
+        self.0.contains(name)
     }
 
-    /// Whether `--set-aside` was given.
-    pub fn sets_aside(&self) -> bool {
-        self.0.contains(SET_ASIDE)
-    }
-
-    /// The accepted names apart from `set-aside`, for which requests have a member of their own.
-    pub fn other_names(&self) -> Vec<String> {
-        let others = self.0.iter().filter(|name| *name != SET_ASIDE);
-        others.cloned().collect()
+    /// The accepted names and kinds.
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().cloned().collect()
     }
 
     /// Returns the findings that are accepted neither by their name nor by their kind.
@@ -148,26 +130,18 @@ mod tests {
             Finding::new("job", "nightly", String::new()),
             Finding::new(SOURCE_RULES, "", String::new()),
         ];
-        let lacking = |names: &[&str], sets_aside| {
+        let lacking = |names: &[&str]| {
             let names = names.iter().map(|name| name.to_string()).collect();
-            flags_for(&Consent::new(names, sets_aside).missing(findings.clone()))
+            flags_for(&Consent::new(names).missing(findings.clone()))
         };
         assert_eq!(
-            lacking(&["nightly", "job:"], false),
+            lacking(&["nightly", "job:"]),
             "--accept job:a_b__c --accept job:nightly --accept source-rules"
         );
-        assert_eq!(lacking(&["job:nightly"], true), "--accept job:a_b__c");
-        assert_eq!(lacking(&["job", "source-rules"], false), "");
-    }
-
-    #[test]
-    fn each_name_accepts_only_itself_and_set_aside_accepts_all_four() {
-        for name in SET_ASIDE_NAMES {
-            let consent = Consent::new(vec![name.to_owned()], false);
-            for other in SET_ASIDE_NAMES {
-                assert_eq!(consent.accepts(other), other == name);
-            }
-            assert!(Consent::new(Vec::new(), true).accepts(name));
-        }
+        assert_eq!(
+            lacking(&["job:nightly", "source-rules"]),
+            "--accept job:a_b__c"
+        );
+        assert_eq!(lacking(&["job", "source-rules"]), "");
     }
 }

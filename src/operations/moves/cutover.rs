@@ -54,8 +54,12 @@ pub(crate) fn check_consent(report: &Report, consent: &Consent) -> Result<()> {
 /// Like [`check_consent`], for the later steps of an automatic cutover, whose order was checked when
 /// it was given. The import itself can find more to set aside.
 pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<()> {
-    let consent = Consent::new(Vec::new(), options.sets_aside);
-    refuse_cutover(report, &consent.missing(report.set_aside_findings()))
+    let unaccepted = if options.sets_aside {
+        Vec::new()
+    } else {
+        report.set_aside_findings()
+    };
+    refuse_cutover(report, &unaccepted)
 }
 
 fn refuse_cutover(report: &Report, unaccepted: &[Finding]) -> Result<()> {

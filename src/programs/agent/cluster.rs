@@ -252,7 +252,7 @@ fn join_body(served: &ServedDatabase, joining: &JoinConfig) -> serde_json::Value
         TablesToImport::Some(names) => json!(names),
         TablesToImport::All => json!("ALL"),
     };
-    let mut body = json!({
+    json!({
         "name": joining.address.replace(['.', ':'], "-"),
         "path": joining.address,
         "token": served.access.pairing.token(),
@@ -261,18 +261,9 @@ fn join_body(served: &ServedDatabase, joining: &JoinConfig) -> serde_json::Value
         "replace": joining.replace,
         "embedded": joining.embedded,
         "follow": joining.follow,
-        "set_aside": joining.consent.sets_aside(),
-    });
-    // Nodes of 0.5.0 refuse this member.
-    if !joining.rejoin.is_empty() {
-        body["rejoin"] = json!(joining.rejoin);
-    }
-    // A node of version 0.5.0 refuses the member, even if it is empty.
-    let accepted = joining.consent.other_names();
-    if !accepted.is_empty() {
-        body["accept"] = json!(accepted);
-    }
-    body
+        "rejoin": joining.rejoin,
+        "accept": joining.consent.names(),
+    })
 }
 
 /// The notes in a node's answer.

@@ -181,7 +181,6 @@ struct Cluster {
     /// pyql database
     #[arg(
         long = "database",
-        alias = "cluster",
         env = "PYQL_DATABASE",
         value_name = "NAME",
         help_heading = "Cluster"
@@ -235,9 +234,6 @@ struct Cluster {
         help_heading = "Replication"
     )]
     accept: Vec<String>,
-    /// The flag of 0.5.0 for several names of --accept
-    #[arg(long, env = "PYQL_SET_ASIDE", hide = true)]
-    set_aside: bool,
     /// Stores the tables only in external replicas, and not on the nodes
     #[arg(long, env = "PYQL_NO_EMBEDDED", help_heading = "Replication")]
     no_embedded: bool,
@@ -357,7 +353,7 @@ impl Cluster {
             tables,
             replace: self.replace,
             follow: self.action == Action::Follow,
-            consent: Consent::new(self.accept.clone(), self.set_aside),
+            consent: Consent::new(self.accept.clone()),
             embedded: self.no_embedded.then_some(false),
             rejoin: self.rejoin.clone(),
         }))
@@ -391,7 +387,7 @@ impl Agent {
             tls: self.tls.config(),
             data: self.data,
             login: self.local.login(user, !joins.is_empty())?,
-            consent: Consent::new(self.cluster.accept.clone(), self.cluster.set_aside),
+            consent: Consent::new(self.cluster.accept.clone()),
             options: AgentOptions {
                 auth_query: None,
                 allows_unguarded: self.allow_unguarded,

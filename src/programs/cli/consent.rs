@@ -14,14 +14,11 @@ pub(crate) struct ConsentFlags {
     /// job:nightly, or a whole kind, such as job. Repeat the flag for more names
     #[arg(long, env = "PYQL_ACCEPT", value_name = "NAME", value_delimiter = ',')]
     accept: Vec<String>,
-    /// The flag of 0.5.0 for several names of --accept
-    #[arg(long, env = "PYQL_SET_ASIDE", hide = true)]
-    set_aside: bool,
 }
 
 impl ConsentFlags {
     pub(crate) fn consent(&self) -> Consent {
-        Consent::new(self.accept.clone(), self.set_aside)
+        Consent::new(self.accept.clone())
     }
 }
 

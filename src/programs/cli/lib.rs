@@ -228,7 +228,7 @@ pub fn run() -> ExitCode {
 
 /// Reads the settings, and returns them with their definitions. Exits if they are invalid.
 fn settings() -> (config::Settings, clap::Command) {
-    let program = config::with_former_variables(config::with_booleans(Arguments::command()))
+    let program = config::with_original_variables(config::with_booleans(Arguments::command()))
         .mut_subcommand("node", original::with_defaults);
     match config::parse(&program, std::env::args_os().collect()) {
         Ok(settings) => (settings, program),

@@ -45,12 +45,7 @@ pub(super) struct Move {
     #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL)]
     url: Vec<String>,
     /// The name of the pyql database (required)
-    #[arg(
-        long = "database",
-        alias = "cluster",
-        env = "PYQL_DATABASE",
-        value_name = "NAME"
-    )]
+    #[arg(long = "database", env = "PYQL_DATABASE", value_name = "NAME")]
     cluster: Option<String>,
     #[command(flatten)]
     login: Login,
@@ -72,12 +67,7 @@ enum Step {
         /// Accepts that something stops working. Give the name that "pyql move" shows in brackets, such as
         /// job:nightly, or a whole kind, such as job. Repeat the flag for more names
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        // A node of version 0.5.0 refuses the member, even if it is empty.
-        #[serde(skip_serializing_if = "Vec::is_empty")]
         accept: Vec<String>,
-        /// The flag of 0.5.0 for several names of --accept
-        #[arg(long, hide = true)]
-        set_aside: bool,
     },
     /// Switches writes back to the source
     #[command(after_help = example("cutback"))]
@@ -107,11 +97,7 @@ enum Step {
         /// Accepts that the database lacks something. Give the name that the error shows in brackets, such as
         /// primary-key:pages. Repeat the flag for more names
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        #[serde(skip_serializing_if = "Vec::is_empty")]
         accept: Vec<String>,
-        /// The flag of 0.5.0 for several names of --accept
-        #[arg(long, hide = true)]
-        set_aside: bool,
     },
     /// Lets pyql accept writes again after a hand-over or a release. A released database accepts writes too, so use only one
     #[command(after_help = example("reopen"))]
@@ -128,7 +114,7 @@ impl Step {
             return Ok(());
         }
         let mut replicas = list(&state.as_ref().map_err(Error::clone)?["databases"]);
-        let Some(replica) = replicas.find(|replica| replica_id(replica) == *endpoint) else {
+        let Some(replica) = replicas.find(|replica| cell(replica, "id") == *endpoint) else {
             let message = format!("database {cluster} has no external replica {endpoint}");
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, message)
                 .hint("`pyql move` without a step shows the ids."));
@@ -139,14 +125,13 @@ impl Step {
 
     /// On a terminal, asks for the consent that the flags lack. The leader checks the result.
     fn ask_for_consent(&mut self, state: &Json) {
-        let Step::Cutover { accept, set_aside } = self else {
+        let Step::Cutover { accept } = self else {
             return;
         };
         let findings = serde_json::from_value(state["source"]["findings"].clone());
-        let mut consent = Consent::new(std::mem::take(accept), *set_aside);
+        let mut consent = Consent::new(std::mem::take(accept));
         ask_for(&mut consent, findings.unwrap_or_default());
-        *accept = consent.other_names();
-        *set_aside = consent.sets_aside();
+        *accept = consent.names();
     }
 
     /// Says which rows the step overwrites, and with what.
@@ -332,19 +317,13 @@ fn standing(cluster: &str, state: &Json) -> String {
     )
 }
 
-/// A node of version 0.5.0 only tells the uuid.
-fn replica_id(replica: &Json) -> String {
-    let has_id = !replica["id"].is_null();
-    cell(replica, if has_id { "id" } else { "endpoint" })
-}
-
 fn databases(state: &Json) -> String {
     let rows = list(&state["databases"]).map(|database| {
         let has_own = source_count(state) > 1 && database["error"].is_string();
         let note = if has_own { "error" } else { "reason" };
         let [engine, address, state, note] =
             ["engine", "address", "state", note].map(|name| cell(database, name));
-        [replica_id(database), engine, address, state, note]
+        [cell(database, "id"), engine, address, state, note]
     });
     table(["REPLICA", "ENGINE", "ADDRESS", "STATE", "NOTE"], rows)
 }

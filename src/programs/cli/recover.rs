@@ -62,7 +62,7 @@ pub(super) struct Recover {
     )]
     data: Option<PathBuf>,
     /// Recovers only this database, through a running node. Requires an admin
-    #[arg(long = "database", alias = "cluster", value_name = "NAME")]
+    #[arg(long = "database", value_name = "NAME")]
     cluster: Option<String>,
     /// With --database: the REST addresses of one or more nodes, separated by commas
     #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL)]

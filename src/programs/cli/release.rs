@@ -23,7 +23,7 @@ use super::tls::ClientFlags;
 const RELEASE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The flags for a stopped proxy, and those for a running cluster.
-const OFFLINE_FLAGS: [&str; 3] = ["db", "mirror", "data"];
+const OFFLINE_FLAGS: [&str; 4] = ["config", "db", "mirror", "data"];
 const CLUSTER_FLAGS: [&str; 6] = [
     "url",
     "drop_database",
@@ -43,12 +43,24 @@ Examples:
   pyql release --db postgres://ann:password@db1/shop \\
     --mirror postgres://ann:password@db2/shop --data /var/lib/pyql
 
+  # The same, for a proxy with a configuration file
+  pyql release --config /etc/pyql/proxy.toml
+
   # Give back the databases of \"shop\", while its nodes and agents are running
   pyql release --database shop --user ann --password-file password";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Release {
+    /// Reads db, mirror, data and accept from the proxy's configuration file. Flags and environment
+    /// variables override the file
+    #[arg(
+        long,
+        env = "PYQL_CONFIG",
+        value_name = "FILE",
+        help_heading = "A stopped proxy"
+    )]
+    config: Option<PathBuf>,
     /// Your database, as you gave it to the proxy. Repeat the flag for each database
     #[arg(
         long,
@@ -78,7 +90,6 @@ pub(super) struct Release {
     /// The pyql database whose source and mirrors you get back, as NAME or OWNER/NAME
     #[arg(
         long = "database",
-        alias = "cluster",
         value_name = "NAME",
         help_heading = "A running cluster"
     )]
@@ -92,11 +103,8 @@ pub(super) struct Release {
     drop_database: bool,
     /// Accepts that a mirror lacks something that no source has. Give the name that the error shows in
     /// brackets, such as primary-key:pages. Repeat the flag for more names
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, env = "PYQL_ACCEPT", value_name = "NAME", value_delimiter = ',')]
     accept: Vec<String>,
-    /// The flag of 0.5.0 for several names of --accept
-    #[arg(long, hide = true)]
-    set_aside: bool,
     /// Makes all checks, lists what exists only in pyql, and changes nothing
     #[arg(long)]
     dry_run: bool,
@@ -141,7 +149,7 @@ impl Release {
             mirrors: &self.mirror,
             data: self.data.as_deref(),
             force: self.force,
-            consent: Consent::new(self.accept.clone(), self.set_aside),
+            consent: Consent::new(self.accept.clone()),
             is_dry_run: self.dry_run,
             runtime: &runtime,
         };
@@ -158,7 +166,6 @@ impl Release {
             "step": "release",
             "dry_run": self.dry_run,
             "force": self.force,
-            "set_aside": self.set_aside,
             "accept": self.accept,
             "drop_database": self.drop_database,
         });

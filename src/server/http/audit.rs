@@ -23,23 +23,9 @@ use super::error::Failure;
 use super::request_id;
 
 /// The members of a body whose values are logged, at any depth. Any other may be a secret.
-const SHOWN: [&str; 16] = [
-    "accept",
-    "address",
-    "allow",
-    "cluster",
-    "discard",
-    "embedded",
-    "endpoint",
-    "follow",
-    "id",
-    "in_sync",
-    "name",
-    "path",
-    "replace",
-    "set_aside",
-    "state",
-    "username",
+const SHOWN: [&str; 15] = [
+    "accept", "address", "allow", "cluster", "discard", "embedded", "endpoint", "follow", "id",
+    "in_sync", "name", "path", "replace", "state", "username",
 ];
 
 /// Longer values are cut, so that they cannot hide the others.

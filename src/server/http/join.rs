@@ -9,7 +9,9 @@ use axum::response::Response;
 use axum::routing::{delete, get, post};
 use pyql_auth::account;
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::consent::Consent;
+use pyql_catalog::consent::{
+    Consent, DIFFERENT_VIEWS, END_NATIVE_MODE, MISSING_OBJECTS, SOURCE_RULES,
+};
 use pyql_catalog::group::Version;
 use pyql_catalog::{ClusterState, ReplicaState, SYSTEM_CLUSTER};
 use pyql_json::{Json, check_description};
@@ -28,7 +30,7 @@ use super::request::{Admin, Joiner, NamedCluster, RestCaller, ServedCluster};
 use super::unused_input::NoBody;
 
 /// The members of a request to join a data cluster. The original's endpoints send `consistency`,
-/// which every table has here.
+/// which every table has here. Agents of 0.6.0 send `set_aside` at each start.
 const JOIN_MEMBERS: &[&str] = &[
     "name",
     "path",
@@ -433,7 +435,7 @@ async fn join_new(
     joined
 }
 
-/// The consent that the members `accept` and `set_aside` give.
+/// The consent that the member `accept` gives.
 fn consent(body: &Json) -> Result<Consent, Error> {
     let names: Option<Vec<String>> = match body.get("accept") {
         None | Some(Json::Null) => Some(Vec::new()),
@@ -444,8 +446,19 @@ fn consent(body: &Json) -> Result<Consent, Error> {
         Some(_) => None,
     };
     let wrong = || Error::new(SqlState::SYNTAX_ERROR, "accept must be a list of names");
-    let sets_aside = matches!(body.get("set_aside"), Some(Json::Bool(true)));
-    Ok(Consent::new(names.ok_or_else(wrong)?, sets_aside))
+    let mut consent = Consent::new(names.ok_or_else(wrong)?);
+    // An agent of 0.6.0 must be able to restart with its flags during a rolling upgrade.
+    if matches!(body.get("set_aside"), Some(Json::Bool(true))) {
+        for name in [
+            SOURCE_RULES,
+            DIFFERENT_VIEWS,
+            END_NATIVE_MODE,
+            MISSING_OBJECTS,
+        ] {
+            consent.accept(name);
+        }
+    }
+    Ok(consent)
 }
 
 /// Checks the members of a request to join that are not read one by one.

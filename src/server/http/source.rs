@@ -23,8 +23,8 @@ enum Step {
     Verify {},
     CatchUp {},
     Cutover {
-        #[serde(default)]
-        set_aside: bool,
+        #[serde(default, rename = "set_aside")]
+        _set_aside: NeverSet,
         #[serde(default)]
         accept: Vec<String>,
     },
@@ -41,8 +41,8 @@ enum Step {
     Reopen {},
     HandOver {
         endpoint: uuid::Uuid,
-        #[serde(default)]
-        set_aside: bool,
+        #[serde(default, rename = "set_aside")]
+        _set_aside: NeverSet,
         #[serde(default)]
         accept: Vec<String>,
     },
@@ -51,13 +51,29 @@ enum Step {
         dry_run: bool,
         #[serde(default)]
         force: bool,
-        #[serde(default)]
-        set_aside: bool,
+        #[serde(default, rename = "set_aside")]
+        _set_aside: NeverSet,
         #[serde(default)]
         accept: Vec<String>,
         #[serde(default)]
         drop_database: bool,
     },
+}
+
+/// The member `set_aside`, which the commands of 0.6.0 send with each step. It must be false.
+#[derive(Default, Deserialize)]
+#[serde(try_from = "bool")]
+struct NeverSet;
+
+impl TryFrom<bool> for NeverSet {
+    type Error = &'static str;
+
+    fn try_from(is_set: bool) -> Result<NeverSet, &'static str> {
+        if is_set {
+            return Err("set_aside no longer exists: list the names of the findings in accept");
+        }
+        Ok(NeverSet)
+    }
 }
 
 pub(super) fn routes() -> Router {
@@ -127,30 +143,28 @@ async fn take_step(
     let order = match step {
         Step::Verify {} => Order::Verify,
         Step::CatchUp {} => Order::CatchUp,
-        Step::Cutover { set_aside, accept } => Order::Cutover(Consent::new(accept, set_aside)),
+        Step::Cutover { accept, .. } => Order::Cutover(Consent::new(accept)),
         Step::Cutback { discard } => Order::Cutback { discards: discard },
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,
         Step::Remove {} => Order::Detach(None),
         Step::Reopen {} => Order::Reopen,
         Step::HandOver {
-            endpoint,
-            set_aside,
-            accept,
+            endpoint, accept, ..
         } => Order::Release {
             database: endpoint,
-            consent: Consent::new(accept, set_aside),
+            consent: Consent::new(accept),
         },
         Step::Release {
             dry_run,
             force,
-            set_aside,
             accept,
             drop_database,
+            ..
         } => Order::ReleaseAll(ReleaseOptions {
             is_dry_run: dry_run,
             force,
-            consent: Consent::new(accept, set_aside),
+            consent: Consent::new(accept),
             drops_database: drop_database,
         }),
     };
@@ -162,4 +176,25 @@ async fn take_step(
     Ok(ok(
         &json!({"notes": notes.map_err(|error| Failure::request(&error))?}),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn set_aside_is_refused_unless_it_is_false() {
+        let hand_over = json!({"step": "hand_over", "endpoint": uuid::Uuid::nil()});
+        for mut step in [
+            json!({"step": "cutover"}),
+            json!({"step": "release"}),
+            hand_over,
+        ] {
+            step["set_aside"] = json!(false);
+            assert!(Step::deserialize(&step).is_ok(), "{step}");
+            step["set_aside"] = json!(true);
+            let refusal = Step::deserialize(&step).err().unwrap().to_string();
+            assert!(refusal.contains("in accept"), "{refusal}");
+        }
+    }
 }

@@ -169,7 +169,6 @@ impl Procedure {
                     option("replace"),
                     parameter("embedded", Type::Bool, Some(Value::Null)),
                     option("follow"),
-                    option("set_aside"),
                     accept,
                 ]
             }
@@ -203,12 +202,12 @@ impl Procedure {
                 vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
             }
             Procedure::EndArchiving | Procedure::AcceptArchive => Vec::new(),
-            Procedure::Cutover => vec![option("set_aside"), accept],
+            Procedure::Cutover => vec![accept],
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
             Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],
             Procedure::Remove => vec![endpoint],
-            Procedure::HandOver => vec![endpoint, option("set_aside"), accept],
+            Procedure::HandOver => vec![endpoint, accept],
             Procedure::SetNativeMode => vec![parameter("enabled", Type::Bool, None)],
             Procedure::MapRole => vec![
                 parameter("name", Type::Text, None),

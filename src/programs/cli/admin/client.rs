@@ -169,7 +169,7 @@ impl Client {
                 let cells = rows.iter().map(shown_texts).collect();
                 return self.show(result, &aligned(shown_texts(&result["columns"]), cells));
             }
-            // Rows are objects with --json, and from a node of version 0.5.0.
+            // Rows are objects with --json.
             let first = rows.first().and_then(Json::as_object);
             let columns: Vec<_> = first.into_iter().flat_map(|row| row.keys()).collect();
             return self.show(&result["data"], &table(&columns, rows));

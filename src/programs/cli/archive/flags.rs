@@ -80,7 +80,7 @@ pub(super) struct SourceFlags {
     #[arg(long, env = "PYQL_ARCHIVE_KEY_FILE", value_name = "FILE")]
     key_file: PathBuf,
     /// Selects an archive by its ID, if several clusters have archived to this location
-    #[arg(long = "archive-id", alias = "group", value_name = "UUID")]
+    #[arg(long = "archive-id", value_name = "UUID")]
     group: Option<Uuid>,
     #[command(flatten)]
     pub(super) s3: S3Flags,

@@ -80,7 +80,7 @@ struct Wanted {
     #[arg(long)]
     dry_run: bool,
     /// Restores only this database, OWNER/NAME or your own NAME, and the roles that it needs
-    #[arg(long = "database", alias = "cluster", value_name = "NAME")]
+    #[arg(long = "database", value_name = "NAME")]
     cluster: Option<String>,
     /// Restores the database under another name
     #[arg(long = "as", value_name = "NAME", requires = "cluster")]

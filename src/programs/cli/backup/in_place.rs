@@ -121,7 +121,7 @@ impl Permission<'_> {
     }
 
     fn consent(self) -> Consent {
-        let mut consent = Consent::new(self.flags.accept.clone(), false);
+        let mut consent = Consent::new(self.flags.accept.clone());
         if self.is_authentic {
             consent.accept(RUNS_CODE);
         }

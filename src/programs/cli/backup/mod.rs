@@ -45,12 +45,7 @@ pub(super) struct Backup {
     #[command(subcommand)]
     action: Option<Action>,
     /// The database to back up
-    #[arg(
-        long = "database",
-        alias = "cluster",
-        required = true,
-        value_name = "NAME"
-    )]
+    #[arg(long = "database", required = true, value_name = "NAME")]
     cluster: Option<String>,
     /// The destination: a directory, s3://BUCKET/PREFIX, or - for standard output. An unfinished
     /// backup at the destination is resumed

@@ -46,7 +46,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// The database to restore into. Admins can name another owner with OWNER/NAME
-    #[arg(long = "database", alias = "cluster", value_name = "NAME")]
+    #[arg(long = "database", value_name = "NAME")]
     cluster: String,
     /// Overwrites the database if it exists
     #[arg(long)]

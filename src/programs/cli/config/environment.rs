@@ -1,4 +1,4 @@
-//! Reads renamed variables under their former names, and warns of `PYQL_…` variables that no
+//! Reads variables under the names that the original gave them, and warns of `PYQL_…` variables that no
 //! command reads, which are usually misspelled.
 
 use clap::{Arg, Command};
@@ -16,17 +16,19 @@ const TEST_PREFIXES: [&str; 4] = [
     "PYQL_DIFFERENTIAL",
 ];
 
-/// The renamed variables, each with its former name.
+/// The variables that have another name in the original, each with that name.
 pub(super) const RENAMED: [(&str, &str); 1] = [("PYQL_DATABASE", "PYQL_CLUSTER_NAME")];
 
-/// Lets each flag read the former name of its variable, if only that name is set.
-pub(crate) fn with_former_variables(command: Command) -> Command {
+/// Lets each flag read the original's name of its variable, if only that name is set.
+pub(crate) fn with_original_variables(command: Command) -> Command {
     let is_set = |name| std::env::var_os(name).is_some();
-    let command = command.mut_subcommands(with_former_variables);
+    let command = command.mut_subcommands(with_original_variables);
     command.mut_args(|flag| {
         let mut renamed = RENAMED.into_iter();
         match renamed.find(|(name, _)| variable(&flag) == Some(name)) {
-            Some((name, former)) if !is_set(name) && is_set(former) => flag.env(former),
+            Some((name, original_name)) if !is_set(name) && is_set(original_name) => {
+                flag.env(original_name)
+            }
             _ => flag,
         }
     })

@@ -12,6 +12,10 @@ use toml::{Spanned, Value};
 use super::{is_given, is_list, is_switch, key, most_similar, setting, settings};
 use crate::quantities::boolean;
 
+/// The keys of a proxy's file that apply to its release. `force` is left out, because it would accept
+/// the loss of writes there.
+const RELEASE_KEYS: [&str; 5] = ["db", "mirror", "data", "accept", "log-format"];
+
 /// The valid values of each key, as they would be written on the command line.
 #[derive(Default)]
 pub(super) struct ConfigFile(BTreeMap<String, Vec<String>>);
@@ -30,7 +34,7 @@ impl ConfigFile {
         for (key, value) in table {
             let wrong = |reason: String| text.error_at(key.span().start, reason);
             let key = key.get_ref();
-            let Some((name, flag)) = setting(command, key) else {
+            let Some(flag) = setting(command, key) else {
                 return Err(wrong(unknown_key(key, &value, command)));
             };
             let values = match value {
@@ -43,13 +47,21 @@ impl ConfigFile {
                 .collect();
             let values =
                 values.map_err(|reason| wrong(format!("invalid value for \"{key}\": {reason}")))?;
-            if file.0.insert(name.to_owned(), values).is_some() {
-                return Err(wrong(format!(
-                    "\"{name}\" is also set under its former name"
-                )));
-            }
+            file.0.insert(key.clone(), values);
         }
         Ok(file)
+    }
+
+    /// The part of a proxy's file that `pyql release` with the `given` flags uses.
+    pub(super) fn for_release(mut self, given: &ArgMatches) -> ConfigFile {
+        self.0.retain(|key, _| RELEASE_KEYS.contains(&key.as_str()));
+        // The file describes the proxy's databases, and --db may name a copy.
+        if let (Some(sources), Some(mut named)) = (self.0.get("db"), given.get_many::<String>("db"))
+            && !named.any(|url| sources.contains(url))
+        {
+            self.0.remove("mirror");
+        }
+        self
     }
 
     pub(super) fn has(&self, flag: &Arg) -> bool {
@@ -95,8 +107,7 @@ fn unknown_key(key: &str, value: &Value, command: &Command) -> String {
         return format!("unknown section [{key}]; the file has no sections");
     }
     let normalized = key.to_lowercase().replace('_', "-");
-    let visible = settings(command).filter(|(_, flag)| !flag.is_hide_set());
-    match most_similar(&normalized, visible.map(|setting| setting.0)) {
+    match most_similar(&normalized, settings(command).map(|setting| setting.0)) {
         Some(known) => format!("unknown key \"{key}\"; did you mean \"{known}\"?"),
         None => format!("unknown key \"{key}\"; the keys are the flags that --help lists"),
     }

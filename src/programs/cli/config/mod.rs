@@ -18,7 +18,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
 use crate::original;
 use crate::quantities::boolean;
-pub(crate) use environment::{warn_of_unknown_variables, with_former_variables};
+pub(crate) use environment::{warn_of_unknown_variables, with_original_variables};
 use file::ConfigFile;
 
 /// The flags of the commands that can read a configuration file.
@@ -68,21 +68,43 @@ pub(crate) fn parse(program: &Command, mut words: Vec<OsString>) -> Result<Setti
         reads_file(command).then_some((command, given))
     });
     let mut file = ConfigFile::default();
-    if let Some((command, given)) = configurable
-        && let Some(path) = given.get_one::<PathBuf>("config")
-    {
-        file = ConfigFile::read(path, command)
-            .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
+    if let Some((command, given)) = configurable {
+        file = read_file(&lenient, command, given)?;
         words.extend(file.flags(command, given));
     }
     let matches = program.clone().try_get_matches_from(words)?;
     let report = match (configurable, matches.subcommand()) {
-        (Some((command, given)), Some((_, effective))) if effective.get_flag("check_config") => {
+        (Some((command, given)), Some((_, effective)))
+            if matches!(
+                effective.try_get_one::<bool>("check_config"),
+                Ok(Some(&true))
+            ) =>
+        {
             report(command, given, effective, &file)
         }
         _ => String::new(),
     };
     Ok(Settings { matches, report })
+}
+
+/// Reads the file that the `given` flags of a command name, if they name one.
+fn read_file(
+    program: &Command,
+    command: &Command,
+    given: &ArgMatches,
+) -> Result<ConfigFile, clap::Error> {
+    let Some(path) = given.get_one::<PathBuf>("config") else {
+        return Ok(ConfigFile::default());
+    };
+    let read = match (command.get_name(), program.find_subcommand("proxy")) {
+        // A release through the nodes needs no file, and PYQL_CONFIG may name that of a node.
+        ("release", _) if given.contains_id("cluster") => Ok(ConfigFile::default()),
+        ("release", Some(proxy)) => {
+            ConfigFile::read(path, proxy).map(|file| file.for_release(given))
+        }
+        _ => ConfigFile::read(path, command),
+    };
+    read.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))
 }
 
 /// Lists the effective values as TOML. `given` has the values without the file.
@@ -95,9 +117,6 @@ fn report(
     let mut set = String::new();
     let mut unset = String::new();
     for (key, flag) in settings(command) {
-        if flag.is_hide_set() && !is_given(flag, effective) {
-            continue;
-        }
         let id = flag.get_id().as_str();
         let Some(value) = shown_value(flag, effective) else {
             unset += &format!("# {key} is not set\n");
@@ -157,17 +176,15 @@ fn settings(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
         .filter_map(|flag| Some((key(flag)?, flag)))
 }
 
-/// A hidden flag has a key too, because it may have been visible in an earlier version.
+/// The key that sets a flag in the file.
 fn key(flag: &Arg) -> Option<&str> {
     flag.get_long()
         .filter(|name| !["config", "check-config", "help", "member"].contains(name))
 }
 
-/// The flag that a key sets. The key may be a former name of the flag.
-fn setting<'a>(command: &'a Command, name: &str) -> Option<(&'a str, &'a Arg)> {
-    settings(command).find(|(key, flag)| {
-        *key == name || flag.get_all_aliases().unwrap_or_default().contains(&name)
-    })
+/// The flag that a key sets.
+fn setting<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    settings(command).find_map(|(key, flag)| (key == name).then_some(flag))
 }
 
 fn is_switch(flag: &Arg) -> bool {

@@ -1,4 +1,4 @@
-//! The flags, variables and keys of the last release must keep working, also if they are renamed.
+//! The flags, variables and keys of earlier releases must keep working, unless the changelog replaces them.
 
 use clap::CommandFactory;
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::Arguments;
 
 /// A line for each command, with the flags of its `--help`. A variable follows its flag.
-const FLAGS_OF_0_5_0: &str = include_str!("flags-0.5.0.txt");
+const RELEASED_FLAGS: &str = include_str!("released-flags.txt");
 
 fn check_flag(program: &Command, path: &str, flag: &str) {
     let words = path.split(' ').chain([flag]);
@@ -24,25 +24,27 @@ fn check_flag(program: &Command, path: &str, flag: &str) {
 
 /// Fails unless a variable sets the flag with this name. Without a name, it sets a positional argument.
 fn check_variable(command: &Command, flag: Option<&str>, variable: &str) {
-    let renamed = RENAMED.into_iter().find(|(_, former)| *former == variable);
+    let renamed = RENAMED
+        .into_iter()
+        .find(|(_, original)| *original == variable);
     let name = renamed.map_or(variable, |(name, _)| name);
     let mut arguments = command.get_arguments();
     let reader = arguments.find(|argument| argument.get_env() == Some(OsStr::new(name)));
     let reader = reader.unwrap_or_else(|| panic!("{command} does not read {variable}"));
-    let aliases = reader.get_all_aliases().unwrap_or_default();
-    assert!(
-        reader.get_long() == flag || flag.is_some_and(|flag| aliases.contains(&flag)),
+    assert_eq!(
+        reader.get_long(),
+        flag,
         "{variable} sets {reader} of {command}"
     );
 }
 
 #[test]
-fn flags_variables_and_keys_of_the_last_release_are_accepted() {
+fn flags_variables_and_keys_of_earlier_releases_are_accepted() {
     let program = with_booleans(Arguments::command());
     // This hands the global flags down.
     let mut built = program.clone();
     built.build();
-    for line in FLAGS_OF_0_5_0.lines() {
+    for line in RELEASED_FLAGS.lines() {
         let (path, words) = line.split_once(':').unwrap();
         let command = path.split(' ').skip(1).fold(&built, |command, name| {
             command.find_subcommand(name).expect(path)

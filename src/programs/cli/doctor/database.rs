@@ -52,7 +52,6 @@ pub(super) async fn examine(
     }
     let scope = Scope {
         chosen: tables.to_vec(),
-        keeps_collations: true,
         takes_large_objects: true,
         ..Scope::default()
     };

@@ -72,11 +72,11 @@ pub(super) async fn refuse_aliases(settings: &Settings<'_>) -> Result<()> {
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }
 
-/// Fails if a mirror answers and cannot be used, as long as 0.5.0 can open the directory. Only that
-/// version removes its PostgreSQL mirrors cleanly, and the start of the node would lock it out.
+/// Fails if the directory is of 0.5.0, and a mirror answers and cannot be used. Only that version
+/// removes its PostgreSQL mirrors cleanly, and the start of the node would lock it out.
 pub(super) async fn refuse_old_mirrors(settings: &Settings<'_>) -> Result<()> {
     let runtime = settings.runtime;
-    if !pyql_node::allows_downgrade(&settings.config.data, runtime)? {
+    if !pyql_node::is_of_0_5(&settings.config.data, runtime)? {
         return Ok(());
     }
     let mirrors = settings.given.iter().flat_map(|urls| &urls.mirrors);
@@ -300,7 +300,6 @@ pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> 
     let scope = Scope {
         lacks_embedded: true,
         skips_stream: true,
-        keeps_collations: true,
         takes_large_objects: true,
         ..Scope::default()
     };

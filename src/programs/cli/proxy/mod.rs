@@ -101,7 +101,7 @@ pub(super) struct Proxy {
         long,
         env = "PYQL_DATA",
         value_name = "DIR",
-        required_unless_present_any = ["release", "check"]
+        required_unless_present = "check"
     )]
     data: Option<PathBuf>,
     /// Lets the roles of a PostgreSQL server log in with their own passwords, and follows their changes.
@@ -112,9 +112,6 @@ pub(super) struct Proxy {
     auth_query: Option<String>,
     #[command(flatten)]
     approvals: crate::approvals::ApprovalFlags,
-    /// Does the same as "pyql release" with these --db, --mirror and --data, and exits
-    #[arg(long)]
-    release: bool,
     #[command(flatten)]
     trial: TrialFlags,
     #[command(flatten)]
@@ -186,7 +183,7 @@ pub(super) struct Proxy {
 struct TrialFlags {
     /// Reports how the proxy would serve the database and its statements, and exits. It changes nothing,
     /// and fails if something is refused or a statement would fail
-    #[arg(long, conflicts_with = "release", help_heading = "Trial")]
+    #[arg(long, help_heading = "Trial")]
     check: bool,
     /// With --check: a file of SQL statements to plan [default: those in pg_stat_statements]
     #[arg(long, value_name = "FILE", requires = "check", help_heading = "Trial")]
@@ -205,9 +202,8 @@ struct Consent {
     /// Moves a mirror's own tables aside if pyql needs their names
     #[arg(long)]
     replace: bool,
-    /// With --release: accepts the loss of writes that only a mirror has. Otherwise: serves from the
-    /// mirrors although your database was emptied or replaced, or from a copied directory although a
-    /// database does not answer
+    /// Serves from the mirrors although your database was emptied or replaced, or from a copied directory
+    /// although a database does not answer
     #[arg(long)]
     force: bool,
 }
@@ -224,7 +220,7 @@ impl Proxy {
             is_proxy: true,
             ..self.listen.config(self.data.clone().unwrap_or_default())?
         };
-        let list = if self.release || self.trial.check {
+        let list = if self.trial.check {
             &[]
         } else {
             &self.proxies[..]
@@ -239,18 +235,6 @@ impl Proxy {
         config.check()?;
         if self.settings.check_config {
             return Ok(());
-        }
-        if self.release {
-            let release = OfflineRelease {
-                sources: &self.db,
-                mirrors: &self.mirror,
-                data: self.data.as_deref(),
-                force: self.consent.force,
-                consent: self.accepted.consent(),
-                is_dry_run: false,
-                runtime: &runtime,
-            };
-            return release.run().await;
         }
         if self.data.is_none() && !self.trial.check {
             return Err(refused("the data directory is missing: set --data"));
@@ -298,6 +282,7 @@ async fn start<'a>(
     let mut config = settings.config.clone();
     // The agents start before the node, and must not touch the databases of a refused directory.
     pyql_node::check_format(&config.data, settings.runtime)?;
+    pyql_node::refuse_old_nodes(&config.data, settings.runtime).await?;
     checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;

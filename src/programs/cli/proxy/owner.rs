@@ -9,7 +9,6 @@ use std::time::Duration;
 use pyql_auth::password::random_verifier;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
-use pyql_catalog::group::Format;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::source::RoleOrigin;
 use pyql_catalog::{Cluster, UserKind};
@@ -47,7 +46,6 @@ impl Setup<'_> {
         if let Some(id) = stored.filter(|id| catalog.clusters.contains_key(id)) {
             return Ok(id);
         }
-        catalog.require_format(Format::V0_6)?;
         let origin = self.role_origin(node).await?;
         let owner = role_id(&origin, &self.user()?);
         let mut clusters = catalog.clusters.values();

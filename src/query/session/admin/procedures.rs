@@ -26,9 +26,9 @@ use super::arguments::{names, null_argument, text};
 use super::ownership::not_owner;
 use crate::joining::{JoinOptions, join, remove};
 
-/// The consent that the arguments `accept` and `set_aside` give.
-fn consent(accept: &Value, sets_aside: bool) -> Result<Consent> {
-    Ok(Consent::new(names(accept)?.unwrap_or_default(), sets_aside))
+/// The consent that the argument `accept` gives.
+fn consent(accept: &Value) -> Result<Consent> {
+    Ok(Consent::new(names(accept)?.unwrap_or_default()))
 }
 
 impl Administration<'_> {
@@ -75,9 +75,7 @@ impl Administration<'_> {
             self.own_cluster()?;
         }
         let order = match (procedure, values) {
-            (Procedure::Cutover, [Value::Bool(sets_aside), accept]) => {
-                Order::Cutover(consent(accept, *sets_aside)?)
-            }
+            (Procedure::Cutover, [accept]) => Order::Cutover(consent(accept)?),
             (Procedure::Cutback, [Value::Bool(discards)]) => Order::Cutback {
                 discards: *discards,
             },
@@ -95,12 +93,10 @@ impl Administration<'_> {
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
             (Procedure::RepairSource, []) => Order::Repair,
-            (Procedure::HandOver, [Value::Uuid(endpoint), Value::Bool(sets_aside), accept]) => {
-                Order::Release {
-                    database: uuid::Uuid::from_bytes(*endpoint),
-                    consent: consent(accept, *sets_aside)?,
-                }
-            }
+            (Procedure::HandOver, [Value::Uuid(endpoint), accept]) => Order::Release {
+                database: uuid::Uuid::from_bytes(*endpoint),
+                consent: consent(accept)?,
+            },
             _ => return Err(null_argument()),
         };
         let manager = self.env.services.manager()?.clone();
@@ -121,19 +117,7 @@ impl Administration<'_> {
         let values = self.arguments(call, parameters)?;
         self.admin.note_request().await?;
         match (call.procedure, values.as_slice()) {
-            (
-                Procedure::Join,
-                [
-                    address,
-                    token,
-                    tables,
-                    replace,
-                    embedded,
-                    follow,
-                    set_aside,
-                    accept,
-                ],
-            ) => {
+            (Procedure::Join, [address, token, tables, replace, embedded, follow, accept]) => {
                 self.require_named_owner()?;
                 let joining = JoinOptions {
                     imports_empty: false,
@@ -149,7 +133,7 @@ impl Administration<'_> {
                     tables: names(tables)?,
                     embedded: boolean(embedded),
                     follow: *follow == Value::Bool(true),
-                    consent: consent(accept, *set_aside == Value::Bool(true))?,
+                    consent: consent(accept)?,
                     cancel: self.env.control.token(),
                     start: None,
                 };
