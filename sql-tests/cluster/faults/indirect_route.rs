@@ -4,10 +4,6 @@ use super::connection::{DATABASE, ask, require, until};
 use super::network::{self, cut, from, to};
 use super::stage::{ENDPOINT, Stage, agent_file};
 
-/// pyql refuses this while it takes an agent for one of 0.5.0.
-const NEW_FEATURE: &str = "CREATE FUNCTION is_near(int, int) RETURNS bool IMMUTABLE RETURN abs($1 - $2) < 2; \
-                           CREATE OPERATOR =~= (LEFTARG = int, RIGHTARG = int, FUNCTION = is_near)";
-
 fn leader_query() -> String {
     format!("SELECT leader FROM pyql.clusters WHERE name = '{DATABASE}'")
 }
@@ -84,14 +80,14 @@ async fn edit_after_an_interrupted_repair() -> Result<(), String> {
     quarantined
 }
 
-async fn use_new_feature() -> Result<(), String> {
+async fn write_and_lose_the_agent() -> Result<(), String> {
     let stage = led_by_first_host().await?;
     stage.move_to_endpoint().await?;
 
     cut(&[from(1) + &to(ENDPOINT)]);
     move_leader(1).await?;
-    until("the leader knows the agent's version", async || {
-        ask(1, DATABASE, NEW_FEATURE).await.map(drop)
+    until("the leader reaches the agent", async || {
+        ask(1, DATABASE, "CREATE TABLE later (id int)").await.map(drop)
     })
     .await?;
 
@@ -109,8 +105,8 @@ async fn use_new_feature() -> Result<(), String> {
 
 #[test]
 #[ignore = "run by ./test"]
-fn leader_learns_the_version_of_an_agent_through_another_node() {
-    let scenario = async || use_new_feature().await.expect("it works");
+fn leader_learns_the_fault_of_an_agent_through_another_node() {
+    let scenario = async || write_and_lose_the_agent().await.expect("it works");
     assert!(network::run("the indirect route".to_owned(), scenario));
 }
 

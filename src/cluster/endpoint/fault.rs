@@ -68,8 +68,8 @@ impl Fault {
         )
     }
 
-    /// Whether the agent serves another database than the call has named. Agents and nodes of 0.5.0
-    /// know no variant for this, so [`OTHER_DATABASE`] is its code in the protocol.
+    /// Whether the agent serves another database than the call has named. [`OTHER_DATABASE`] is the
+    /// code for that in the protocol.
     pub fn is_other_database(&self) -> bool {
         matches!(self, Fault::Unreachable(code) if code.contains(OTHER_DATABASE))
     }

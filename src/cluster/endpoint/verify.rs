@@ -27,8 +27,7 @@ pub struct HashRequest {
     pub incarnation: Incarnation,
     /// Whether to hash a table or the stored outcomes.
     pub subject: HashSubject,
-    /// The order of a table's rows. Version 0.5.0 ignores it.
-    #[serde(default)]
+    /// The order of a table's rows.
     pub order: HashOrder,
     /// Hashing starts after the row with this key. `None` starts at the first row.
     pub after: Option<Row>,

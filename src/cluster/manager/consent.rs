@@ -4,7 +4,6 @@
 //! a replica, and they do not bring it back after it has left.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Format;
 use pyql_catalog::joins::{JoinChange, UsedConsent};
 use pyql_catalog::source::Phase;
 use pyql_catalog::{ClusterState, ReplicaLocation};
@@ -168,13 +167,12 @@ impl JoinManager {
         !matches!(described, Ok(Ok(other)) if other.database == used.endpoint)
     }
 
-    /// Records that the flags have made the database with this endpoint id a replica. Nodes of
-    /// 0.5.0 cannot store that, so it then waits for the agent's next start.
+    /// Records that the flags have made the database with this endpoint id a replica.
     pub async fn use_consent(&self, endpoint: uuid::Uuid, consent: &Consent) -> Result<()> {
         let uses = self.uses_of(consent);
         let renewed = uses.iter().find(|used| consent.renews(used));
         let is_recorded = renewed.is_none() && uses.iter().any(|used| used.endpoint == endpoint);
-        if is_recorded || self.group.catalog().common_format() < Format::V0_6 {
+        if is_recorded {
             return Ok(());
         }
         let used = UsedConsent {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
@@ -445,9 +444,7 @@ impl JoinManager {
         };
         let replica = cluster.replicas.get(&id).ok_or_else(unknown)?;
         cluster.schema.check_open()?;
-        let obstacle = if self.group.catalog().common_format() < Format::V0_6 {
-            "a node still runs pyql 0.5.0"
-        } else if replica.state.needs_repair() {
+        let obstacle = if replica.state.needs_repair() {
             "it is not in sync"
         } else if cluster.schema.is_shared() {
             "the tables come from several databases, each of which decides about its own"

@@ -12,7 +12,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Scaled};
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::{GroupReport, Hibernation, MemberId, MemberRole, majority_of};
 use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_raft::command::{CatalogCommand, Command};
@@ -367,8 +366,7 @@ impl Membership {
             leader: Some(self.group.node),
             fencing_index: self.group.fencing_index().unwrap_or_default(),
             closure: self.closure(&state, known.closure.as_ref()),
-            is_stalled: self.cluster.replicas.health.is_stalled()
-                && self.group.catalog().common_format() >= Format::V0_6,
+            is_stalled: self.cluster.replicas.health.is_stalled(),
             ..known.clone()
         };
         if entry.group.is_moving() && self.is_fulfilled(&state) {

@@ -360,9 +360,6 @@ impl CatalogCommand {
                 Format::SIMULATED
             }
             CatalogCommand::ApiKeys(ApiKeyChange::Add(_, key)) if !key.is_signed() => Format::V0_7,
-            CatalogCommand::Joins(JoinChange::UseConsent(..)) | CatalogCommand::ApiKeys(_) => {
-                Format::V0_6
-            }
             _ => Format::OLDEST,
         }
     }

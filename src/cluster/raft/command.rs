@@ -102,7 +102,7 @@ pub enum Command {
         diverged_at: Option<i64>,
         /// Tells operators why the replica is not in sync.
         reason: Option<String>,
-        /// Replaces what is recorded. A node of 0.5.0 ignores it, which only costs a comparison.
+        /// Replaces what is recorded.
         #[serde(default, skip_serializing_if = "Soundness::is_unknown")]
         soundness: Soundness,
     },
@@ -138,7 +138,7 @@ pub enum Command {
         /// Relative to the weights of the other replicas.
         weight: u32,
     },
-    /// Lets a mirror decide first. With the source's id, it ends that. Only for `Format::V0_6`.
+    /// Lets a mirror decide first. With the source's id, it ends that.
     Promote {
         /// Must be the data cluster of this log, or the command is refused.
         cluster: ClusterId,
@@ -177,7 +177,6 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
-            Command::SaveDefinitions { .. } => Format::V0_6,
             _ => Format::OLDEST,
         }
     }

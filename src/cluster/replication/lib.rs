@@ -38,7 +38,6 @@ pub mod submit;
 pub mod successor;
 pub mod transaction;
 pub mod two_phase;
-pub mod upgrade;
 
 pub use prepared::PreparedOwners;
 pub use schema_job::{JobGuard, SchemaJob};

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_catalog::EngineKind;
-use pyql_catalog::group::Format;
 use pyql_catalog::server_statistics::ServerStatistics;
 use pyql_engine::source::maintenance::{Maintenance, MaintenanceKind, ServerMessage};
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
@@ -53,13 +52,6 @@ fn in_sync(replicas: &Replicas) -> Vec<Arc<ReplicaHandle>> {
     all.retain(|handle| handle.endpoint.agent().is_some());
     all.sort_by_key(|handle| Some(handle.id) == source);
     all
-}
-
-fn is_upgraded(handle: &ReplicaHandle) -> bool {
-    handle
-        .endpoint
-        .agent()
-        .is_some_and(|agent| agent.format() >= Format::V0_6)
 }
 
 /// Whether a statement keeps readers or writers from its tables.
@@ -123,7 +115,7 @@ impl Servers {
         };
         let mut messages = Vec::new();
         let mut done = Vec::new();
-        for handle in in_sync(replicas).into_iter().filter(|own| is_upgraded(own)) {
+        for handle in in_sync(replicas) {
             if alone.is_some()
                 && let Some(last) = done.last()
             {
@@ -150,7 +142,7 @@ impl Servers {
                 Some(EngineKind::Mysql | EngineKind::Sqlite) => {
                     "it is not PostgreSQL: maintain that database directly"
                 }
-                _ => "it is not in sync, or its agent is not upgraded",
+                _ => "it is not in sync",
             };
             messages.push(ServerMessage {
                 is_warning: true,
@@ -164,7 +156,7 @@ impl Servers {
     /// they are unknown. Concurrent callers share one reading.
     pub async fn read_statistics(&self, replicas: &Replicas) {
         let mut servers = in_sync(replicas);
-        servers.retain(|own| own.endpoint.engine() == EngineKind::Postgres && is_upgraded(own));
+        servers.retain(|own| own.endpoint.engine() == EngineKind::Postgres);
         let runtime = &replicas.runtime;
         let arrived = runtime.now();
         let _alone = self.reading.lock().await;

@@ -20,7 +20,6 @@ use pyql_types::id::ObjectId;
 use crate::cluster::DataCluster;
 use crate::replica::ReplicaHandle;
 use crate::transaction::{OpenTransaction, ReadState, WaitLimits};
-use crate::upgrade::is_upgraded;
 
 /// How long a client's schema change waits for the next one, which logs the originals itself.
 pub const BRIEF_WAIT: Duration = Duration::from_millis(200);
@@ -64,7 +63,7 @@ pub(crate) fn source_to_ask(cluster: &DataCluster, schema: &Schema) -> Option<Ar
 /// sources cannot be restored into them, and so needs none.
 fn due(cluster: &DataCluster, schema: &Schema) -> Option<(Arc<ReplicaHandle>, Schema)> {
     let source = source_to_ask(cluster, schema)?;
-    if schema.is_closed() || schema.is_shared() || !is_upgraded(cluster) {
+    if schema.is_closed() || schema.is_shared() {
         return None;
     }
     let mut lacking = Schema::empty();

@@ -310,7 +310,7 @@ pub enum Remark {
     Text(Option<String>),
     /// Replaces all properties of the object.
     Properties(Properties),
-    /// Records the definition that a table has in its source. Version 0.5.0 does not know it.
+    /// Records the definition that a table has in its source.
     Original(Original),
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::TableId;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer};
 use uuid::Uuid;
 
 use super::adoption::Share;
@@ -106,12 +106,6 @@ impl Schema {
 /// entries there, and its partly filled tables must not become visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct NoArrivals;
-
-impl Serialize for NoArrivals {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        BTreeMap::<Uuid, ()>::new().serialize(to)
-    }
-}
 
 impl<'de> Deserialize<'de> for NoArrivals {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<NoArrivals, D::Error> {

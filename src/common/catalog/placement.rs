@@ -154,7 +154,7 @@ pub struct GroupReport {
     /// Set while nobody uses the data cluster.
     #[serde(default)]
     pub closure: Option<Hibernation>,
-    /// Whether the last replica in sync fails. It is not reported while a node runs 0.5.0.
+    /// Whether the last replica in sync fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
 }

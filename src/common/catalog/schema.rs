@@ -67,8 +67,8 @@ pub struct Schema {
     pub comments: SharedMap<CommentTarget, Arc<str>>,
     /// The properties of the objects that have other than the default ones.
     pub properties: SharedMap<CommentTarget, Properties>,
-    /// An empty map, without which version 0.5.0 cannot decode a schema.
-    #[serde(default)]
+    /// Refuses a stored schema with an import that this version cannot finish.
+    #[serde(default, skip_serializing)]
     pub arrivals: super::import::NoArrivals,
     /// The database from which the tables were imported, as long as it is attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]

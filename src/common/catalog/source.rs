@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::adoption::Share;
 use super::consent::{Consent, DIFFERENT_VIEWS, SOURCE_RULES};
-use super::group::Format;
 use super::role::PREDEFINED;
 use super::schema::Schema;
 
@@ -142,19 +141,19 @@ pub struct CutoverOptions {
     pub sets_aside: bool,
     /// Whether no rows are copied, so that the source becomes the only replica.
     pub copies_nothing: bool,
-    /// Whether the owner accepts that views return other rows than in the source. Version 0.5.0
-    /// lacks this field, and lets `sets_aside` decide.
+    /// Whether the owner accepts that views return other rows than in the source. Where 0.5.0
+    /// has stored the options, this is `None` and `sets_aside` decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepts_views: Option<bool>,
 }
 
 impl CutoverOptions {
-    /// The options that a consent gives, as the log of a cluster with this format can hold them.
-    pub fn new(consent: &Consent, format: Format) -> CutoverOptions {
+    /// The options that a consent gives.
+    pub fn new(consent: &Consent) -> CutoverOptions {
         CutoverOptions {
             sets_aside: consent.accepts(SOURCE_RULES),
             copies_nothing: false,
-            accepts_views: (format >= Format::V0_6).then(|| consent.accepts(DIFFERENT_VIEWS)),
+            accepts_views: Some(consent.accepts(DIFFERENT_VIEWS)),
         }
     }
 }

@@ -159,8 +159,8 @@ impl StoredSql {
 
     /// Marks a new expression over a table as having the meaning that this version gives it.
     ///
-    /// Version 0.5.0 binds an expression without the mark by older rules. It sets the mark only
-    /// where those rules give another result, so most of its expressions lack the mark.
+    /// A stored expression without the mark is refused if the rules before 0.5.0 gave it another
+    /// meaning. Version 0.5.0 has set the mark only in that case, so most of its expressions lack it.
     pub fn marked(mut self) -> StoredSql {
         Arc::make_mut(&mut self.0).mark = Some(Mark::CurrentRules);
         self

@@ -48,7 +48,7 @@ impl IdempotencyRecord {
     }
 }
 
-/// Stands in place of a request id's hash. Version 0.5.0 takes it for one, which is harmless.
+/// Stands in place of a request id's hash.
 const RESTORE: u128 = 0;
 
 /// A request that another node has passed on to the leader.

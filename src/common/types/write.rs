@@ -202,7 +202,7 @@ pub struct Failure {
 }
 
 /// The message of a [`Failure`] whose detail is a source's own message, which can quote the row.
-/// Agents of 0.5.0 mark such a failure in no other way, so this text is a code in the protocol.
+/// Agents mark such a failure in no other way, so this text is a code in the protocol.
 pub const REFUSED_BY_SOURCE: &str = "the source has refused a row";
 
 impl Failure {

@@ -33,14 +33,14 @@ pub struct Definitions {
     pub after_rows: Vec<Definition>,
     /// The tables that a data cluster accepts.
     pub tables: Vec<ImportedTable>,
-    /// What the imported relations must look like afterwards. An agent of 0.5.0 sends none.
+    /// What the imported relations must look like afterwards.
     #[serde(default)]
     pub outlines: Vec<Outline>,
     /// The actions of foreign keys whose effects the change stream leaves out.
     pub cascades: Vec<Cascade>,
     /// The materialized views that have rows, as qualified names.
     pub populated: Vec<String>,
-    /// Always true. A leader of version 0.5.0 carries the settings only if it is set.
+    /// Always true. A leader of 0.6.0 cannot decode the definitions without it.
     pub is_complete: bool,
     /// All materialized views.
     pub materialized: Vec<MaterializedView>,
@@ -187,7 +187,7 @@ pub struct ImportedTable {
     pub rows: u64,
     /// The estimated size on disk.
     pub bytes: u64,
-    /// The generated columns that a data cluster cannot compute. An agent of 0.5.0 sends none.
+    /// The generated columns that a data cluster cannot compute.
     #[serde(default)]
     pub omitted_columns: Vec<OmittedColumn>,
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Phase, Source};
 use pyql_engine::source::message::{Scope, SourceAnswer, SourceRequest};
@@ -63,19 +62,13 @@ async fn examine(cluster: &DataCluster, schema: &Schema, source: &Source) -> Opt
     if source.phase == Phase::Serving && !in_sync.any(|own| own.id == handle.id) {
         return None;
     }
-    let format = cluster
-        .log
-        .node
-        .with_catalog(|catalog| catalog.common_format());
     let scope = Scope {
         chosen: source.chosen.clone(),
         known: Arc::new(schema.adopted_by(source.database)),
         lacks_embedded: true,
         skips_stream: true,
-        keeps_collations: format >= Format::V0_6,
-        has_old_nodes: pyql_replication::upgrade::has_old_readers(cluster),
-        takes_large_objects: format >= Format::V0_6,
-        taken: Vec::new(),
+        takes_large_objects: true,
+        ..Scope::default()
     };
     let asked = handle.endpoint.ask_source(SourceRequest::Examine(scope));
     let answer = cluster.runtime.timeout(ANSWER_MAX, asked).await;

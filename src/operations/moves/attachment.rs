@@ -8,7 +8,6 @@ use pyql_base::error::{Error, SqlState};
 use pyql_catalog::adoption::Share;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::consent::Consent;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, RoleOrigin, Source};
 use pyql_catalog::{Replica, ReplicaState, source_limits};
@@ -170,12 +169,9 @@ impl Migration {
             .await?)
     }
 
-    /// The origin that a proxy has chosen for the roles of its source. Nodes of 0.5.0 cannot store it.
+    /// The origin that a proxy has chosen for the roles of its source.
     fn role_origin(&self) -> Option<RoleOrigin> {
         let group = &self.site.group;
-        if group.catalog().common_format() < Format::V0_6 {
-            return None;
-        }
         group.parts.proxied.get(self.site.cluster.id)?.role_origin
     }
 

@@ -167,9 +167,7 @@ impl Migration {
             }
         }
         work.is_indivisible = false;
-        if self.site.is_upgraded(&self.agent()?) {
-            omitted::record(&mut work, definitions);
-        }
+        omitted::record(&mut work, definitions);
         if !work.progress.unloaded.is_empty()
             && work
                 .source

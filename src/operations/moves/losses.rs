@@ -8,7 +8,6 @@ use std::time::Duration;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::consent::{Consent, MISSING_OBJECTS};
 use pyql_catalog::generated::{assigning_routine, repeats_primary_key};
-use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_catalog::source::Source;
@@ -35,12 +34,6 @@ impl Migration {
         let mut losses = known_losses(&*self.site.schema()?, mirror.engine);
         let handle = cluster.replicas.handle(mirror.id);
         let handle = handle.ok_or_else(|| Failure::refused("the database is not in sync"))?;
-        let format = handle.endpoint.agent().map(|agent| agent.format());
-        if format < Some(Format::V0_6) {
-            let text = "the agent runs pyql 0.5.0, and names only in its log what the tables lack. Upgrade the agent first";
-            losses.add(MISSING_OBJECTS, "", text.to_owned());
-            return Ok(losses);
-        }
         self.show_activity(Some("rehearsing the release"));
         let rehearsed = Agent(handle.endpoint.clone()).rehearse_release().await;
         losses.extend(rehearsed.map_err(|failure| {

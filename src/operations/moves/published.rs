@@ -17,7 +17,7 @@ impl Migration {
     /// so this is repeated while the data cluster serves.
     pub(crate) async fn note_published(&self) -> Result<()> {
         let agent = self.agent()?;
-        if agent.0.engine() != EngineKind::Postgres || !self.site.is_upgraded(&agent) {
+        if agent.0.engine() != EngineKind::Postgres {
             return Ok(());
         }
         let runtime = &self.site.cluster.runtime;

@@ -26,9 +26,6 @@ impl Migration {
             _ if self.site.schema()?.is_shared() => {
                 "roles cannot be mapped while the database has tables that its source has not brought"
             }
-            _ if !self.site.is_upgraded(&agent) => {
-                "roles can be mapped once all nodes and the source's agent are upgraded"
-            }
             Some(known) if known == name => return Ok(Vec::new()),
             _ if is_predefined(role) => "a predefined role has the same name in the source",
             Some(_) => "the role is mapped already",

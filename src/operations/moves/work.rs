@@ -8,7 +8,6 @@ use pyql_base::limits::Limits;
 use pyql_catalog::Catalog;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::WriteExecutor;
@@ -28,7 +27,6 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
-use crate::agent::Agent;
 use crate::failure::{Failure, Result};
 use crate::invariants::{check_advance, check_transition};
 
@@ -84,22 +82,14 @@ impl MoveContext {
             .source
             .as_ref()
             .and_then(|source| source.automatic);
-        let format = self
-            .cluster
-            .log
-            .node
-            .with_catalog(|catalog| catalog.common_format());
         Ok(Scope {
-            keeps_collations: format >= Format::V0_6,
-            has_old_nodes: pyql_replication::upgrade::has_old_readers(&self.cluster),
             chosen: chosen.to_vec(),
             known,
-            taken: Vec::new(),
             skips_stream: automatic.is_some_and(|options| options.copies_nothing),
-            // A leader of 0.5.0 would cut over without the latest objects.
-            takes_large_objects: format >= Format::V0_6,
+            takes_large_objects: true,
             lacks_embedded: definition.no_embedded
                 || automatic.is_some_and(|options| options.copies_nothing),
+            ..Scope::default()
         })
     }
 
@@ -541,14 +531,6 @@ fn progress_table(schema: &Schema, source: &Source) -> Option<Arc<Table>> {
 }
 
 impl MoveContext {
-    /// Whether all nodes and a source's agent know the fields of a source that 0.5.0 lacks.
-    pub(crate) fn is_upgraded(&self, agent: &Agent) -> bool {
-        let node = &self.cluster.log.node;
-        let of_agent = agent.0.agent().map(|agent| agent.format());
-        node.with_catalog(|catalog| catalog.common_format()) >= Format::V0_6
-            && of_agent.is_some_and(|format| format >= Format::V0_6)
-    }
-
     /// The progress that the log has.
     pub(crate) async fn progress(&self) -> Result<Progress> {
         Ok(ImportTransaction::begin(self).await?.progress)

@@ -9,14 +9,13 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Result, SqlState};
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
 use pyql_expression::apply_cost::{self, COST_MAX};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::{collated, deparse, old_rules, server, visit, write_folding};
+use pyql_expression::{collated, deparse, server, visit, write_folding};
 use pyql_parser::command::Isolation;
 use pyql_plan::constraints::Rules;
 use pyql_plan::point::{self, Point};
@@ -319,10 +318,7 @@ impl PointContext<'_> {
                     if cost > COST_MAX {
                         return Ok(None);
                     }
-                    let node = &self.cluster.log.node;
-                    let format = node.with_catalog(|catalog| catalog.common_format());
-                    let Some(text) =
-                        text_for_replicas(&folded.expression, update, self.schema, format)
+                    let Some(text) = text_for_replicas(&folded.expression, update, self.schema)
                     else {
                         return Ok(None);
                     };
@@ -384,18 +380,8 @@ fn add_key_locks(rules: &Rules, row: &Row, locks: &mut Vec<(LockKey, Mode)>) -> 
 }
 
 /// The text of an assigned value, if all replicas would bind it to the same expression. Otherwise
-/// the leader computes the row. `format` is the format that all nodes know.
-fn text_for_replicas(
-    value: &Expression,
-    update: &Update,
-    schema: &Schema,
-    format: Format,
-) -> Option<String> {
-    // Version 0.5.0 binds logged expressions by older rules. The catalog does not have the versions
-    // of agents, so the calls that those rules change are never logged.
-    if format < Format::V0_6 || old_rules::changes_meaning(value) {
-        return None;
-    }
+/// the leader computes the row.
+fn text_for_replicas(value: &Expression, update: &Update, schema: &Schema) -> Option<String> {
     // The text has no COLLATE clauses, which may have overridden the collation of a column, a field
     // or a domain.
     let mut has_user_type = |part: &Expression| {
@@ -548,8 +534,8 @@ mod tests {
         plan.unwrap().statement
     }
 
-    /// Whether the log gets an assignment as an expression, if all nodes know this format.
-    fn is_logged(assignment: &str, format: Format) -> bool {
+    /// Whether the log gets an assignment as an expression.
+    fn is_logged(assignment: &str) -> bool {
         let empty = Arc::new(Schema::empty());
         let create = "CREATE TABLE t (id int PRIMARY KEY, n int, b bool, s text, j jsonb)";
         let Statement::Schema(create) = plan(create, &empty) else {
@@ -560,19 +546,13 @@ mod tests {
         let Statement::Update(update) = plan(&sql, &schema) else {
             panic!("not an update");
         };
-        text_for_replicas(&update.set[0].1, &update, &schema, format).is_some()
+        text_for_replicas(&update.set[0].1, &update, &schema).is_some()
     }
 
     #[test]
-    fn expressions_are_logged_once_all_nodes_are_upgraded() {
-        assert!(!is_logged("n = n + 1", Format(Format::V0_6.0 - 1)));
-        assert!(is_logged("n = n + 1", Format::V0_6));
-    }
-
-    #[test]
-    fn calls_that_an_old_agent_would_bind_differently_are_not_logged() {
-        assert!(is_logged("b = j @? '$.a'", Format::V0_6));
-        assert!(!is_logged("b = j @? '$.a.datetime()'", Format::V0_6));
-        assert!(!is_logged("s = lower(s COLLATE \"C\")", Format::V0_6));
+    fn expressions_are_logged_unless_a_collation_applies() {
+        assert!(is_logged("n = n + 1"));
+        assert!(is_logged("b = j @? '$.a.datetime()'"));
+        assert!(!is_logged("s = lower(s COLLATE \"C\")"));
     }
 }

@@ -8,7 +8,6 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_base::runtime::{Scaled, offload};
 use pyql_catalog::collation::Collation;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::server_objects::{DescribedExtension, ExtensionTrial};
 use pyql_catalog::{EngineKind, ReplicaState};
@@ -23,7 +22,6 @@ use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::server::{Server, ServerCalls};
 use pyql_expression::text_order::{TextOrder, TextSorter, cannot_order};
 use pyql_replication::cluster::DataCluster;
-use pyql_replication::upgrade::has_old_readers;
 use pyql_types::{Array, Row, Type, Value};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -114,12 +112,6 @@ impl Server for Servers {
         let Some(source) = replicas.source() else {
             return Ok(None);
         };
-        let format = source.endpoint.agent().map(|agent| agent.format());
-        if format.is_some_and(|format| format < Format::V0_6) || has_old_readers(&self.cluster) {
-            return Err(Error::unsupported(
-                "this extension, while a process of 0.5.0 remains,",
-            ));
-        }
         let request = SourceRequest::TryExtension(trial.clone());
         let (state, message) = match self.wait(context, source.endpoint.ask_source(request))? {
             Ok(SourceAnswer::Extensions(Ok(all))) => return Ok(Some(all)),

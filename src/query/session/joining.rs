@@ -173,8 +173,6 @@ async fn admit(
                 .replicas
                 .values()
                 .all(|replica| !replica.location.is_remote());
-        let node = &manager.cluster.log.node;
-        let format = node.with_catalog(|catalog| catalog.common_format());
         let attachment = Attachment {
             applicant: applicant.clone(),
             admin: applicant.by_admin.then_some(user.id),
@@ -183,7 +181,7 @@ async fn admit(
             chosen: joining.tables.clone().unwrap_or_default(),
             automatic: (!joining.follow).then_some(CutoverOptions {
                 copies_nothing,
-                ..CutoverOptions::new(&joining.consent, format)
+                ..CutoverOptions::new(&joining.consent)
             }),
             consent: joining.consent.clone(),
         };

@@ -1,5 +1,5 @@
-//! Recognises the calls that version 0.5.0 binds differently in text that has no
-//! [mark](pyql_catalog::stored_sql::StoredSql::marked), such as an expression in a log entry.
+//! Recognises the calls that had another meaning before 0.5.0, in stored SQL that has no
+//! [mark](pyql_catalog::stored_sql::StoredSql::marked).
 
 use pyql_types::packed::{Kind, jsonpath};
 

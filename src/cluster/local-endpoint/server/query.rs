@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::TryStreamExt;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::pool::connections_max;
 use pyql_db_server::query::{
@@ -191,10 +190,6 @@ impl Run<'_, '_> {
             context: &context,
         };
         match connection.translate(call).await {
-            // A node of 0.5.0 would not remove the estimates from the plan of a query under a policy.
-            Ok(query) if request.explains && request.format < Format::V0_6 => {
-                Ok(Err(QueryAnswer::Text(query.text)))
-            }
             Ok(query) if request.explains => {
                 self.cancellation = Some(connection.cancellation());
                 explain(connection, query).await.map(Err)

@@ -8,13 +8,12 @@ use std::time::Duration;
 use pyql_base::error::Error;
 use pyql_base::limits::TemporaryFile;
 use pyql_base::runtime::Instant;
-use pyql_catalog::group::Format;
 use pyql_endpoint::message::{
     CallResult, EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot, PinStep,
 };
 use pyql_endpoint::{Fault, Gate, ReadError, ReadLevel};
 use pyql_engine::apply::PendingChange;
-use pyql_types::fetch::{OutdatedRows, RowFilter, RowRequest};
+use pyql_types::fetch::{OutdatedRows, RowRequest};
 
 use super::cache::{RowCacheState, SharedRowCache, failed};
 use super::limited::GrowingScan;
@@ -111,14 +110,7 @@ impl Refresh<'_> {
     }
 
     /// Brings the rows up to date and adds those that are missing.
-    async fn add(&mut self, mut missing: Vec<RowRequest>) -> Result<Result<(), Error>, ReadError> {
-        if self.calls.transport.format() < Format::V0_6 {
-            for wanted in &mut missing {
-                if matches!(wanted.rows, RowFilter::Collated { .. }) {
-                    wanted.rows = RowFilter::All { after: None };
-                }
-            }
-        }
+    async fn add(&mut self, missing: Vec<RowRequest>) -> Result<Result<(), Error>, ReadError> {
         let state = &*self.state;
         let spec = self.spec;
         let asked = self.calls.runtime.now();

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use pyql_catalog::group::Format;
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState};
 use pyql_endpoint::{Fault, HashOrder, HashRequest, HashSubject, TableHash};
 use pyql_raft::command::Command;
@@ -154,10 +153,6 @@ impl ChunkComparer<'_> {
         }
 
         let peers = self.peers(copy);
-        let agents = peers.iter().filter_map(|peer| peer.handle.endpoint.agent());
-        let node = &self.replicas.log.node;
-        let of_nodes = node.with_catalog(|catalog| catalog.common_format());
-        let format = agents.fold(of_nodes, |oldest, agent| oldest.min(agent.format()));
         let engine = |peer: &ComparedReplica| peer.handle.endpoint.engine();
         let has_postgres = peers
             .iter()
@@ -165,7 +160,7 @@ impl ChunkComparer<'_> {
         // A MySQL mirror has its keys in the data cluster's order.
         let has_mysql =
             (peers.iter()).any(|peer| engine(peer) == EngineKind::Mysql && peer.reporter.is_source);
-        if format < Format::V0_6 || !has_postgres && !has_mysql {
+        if !has_postgres && !has_mysql {
             HashOrder::Key
         } else if has_mysql || has_citext {
             self.any_order()

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pyql_base::runtime::Instant;
-use pyql_catalog::group::Format;
 use pyql_engine::ownership::ReplicaKind;
 use pyql_engine::source::message::{LockProbe, SourceAnswer, SourceRequest, TableAccess};
 use pyql_types::encode::encode_key;
@@ -225,9 +224,7 @@ impl ForeignLocks<'_> {
         access: TableAccess,
     ) -> Option<Arc<Probe>> {
         let replicas = self.replicas;
-        if handle.endpoint.agent()?.format() < Format::V0_6 {
-            return None;
-        }
+        handle.endpoint.agent()?;
         let kind = if replicas.is_source(handle.id) {
             ReplicaKind::Source(handle.endpoint.engine())
         } else {

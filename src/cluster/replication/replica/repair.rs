@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
 use pyql_endpoint::{CopySource, CopyStream, Fault, ReplicaPosition};
@@ -603,10 +602,8 @@ impl Repair<'_> {
             SourceRequest::AllowRepair
         } else if status.lacks_unlogged() {
             SourceRequest::AllowRefill(self.refilled_tables(index, schema).await?)
-        } else if agent.format() >= Format::V0_6 {
-            SourceRequest::ForbidRepair
         } else {
-            return Ok(());
+            SourceRequest::ForbidRepair
         };
         let sent = agent.ask_source(request).await.map(drop);
         sent.map_err(|error| Fault::Failed(error.reason().to_owned()))

@@ -6,7 +6,6 @@ use pyql_base::error::Result;
 use pyql_base::limits::Reservation;
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_plan::constraints::{Rules, UniqueKey, same_values};
 use pyql_transaction::conversion::SchemaChangeEffects;
@@ -50,16 +49,10 @@ impl OpenTransaction {
             return Ok(());
         };
         self.write_set_mut().put(rules, key, None, Some(row))?;
-        if old.is_some() && self.has_stored_forms(rules.table.id) && self.may_link_keys() {
+        if old.is_some() && self.has_stored_forms(rules.table.id) {
             self.write_set_mut().link_keys();
         }
         Ok(())
-    }
-
-    /// Whether no node runs 0.5.0, which logs a new key as a deletion and an insertion.
-    fn may_link_keys(&self) -> bool {
-        let node = &self.cluster.log.node;
-        node.with_catalog(|catalog| catalog.common_format()) >= Format::V0_6
     }
 
     /// Whether a SQLite or MySQL source keeps a table in place, where a row has more than the log knows,

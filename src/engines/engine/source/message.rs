@@ -88,27 +88,24 @@ pub enum SourceRequest {
         /// The address that the write fence names when it refuses a write.
         write_to: String,
     },
-    /// Answered by [`SourceAnswer::Published`]. An agent of version 0.5.0 does not know it.
+    /// Answered by [`SourceAnswer::Published`].
     Published,
-    /// Asks a mirror for [`SourceAnswer::Losses`]. An agent of version 0.5.0 does not know it.
+    /// Asks a mirror for [`SourceAnswer::Losses`].
     RehearseRelease,
-    /// Answered by [`SourceAnswer::Originals`] for the tables of the schema. An agent of version 0.5.0
-    /// does not know it.
+    /// Answered by [`SourceAnswer::Originals`] for the tables of the schema.
     Originals(Arc<Schema>),
     /// Asks for the [`SourceAnswer::Findings`] of a restore in place that leads from the first schema to
-    /// the second. An agent of version 0.5.0 does not know it.
+    /// the second.
     RestoreLosses([Arc<Schema>; 2]),
     /// Lets the next copy overwrite these tables, if the source lacks the rows of its unlogged tables.
-    /// An agent of version 0.5.0 never reports that.
     AllowRefill(BTreeSet<TableId>),
-    /// Answered by [`SourceAnswer::IsLocked`], also for a mirror. An agent of version 0.5.0 does not
-    /// know it.
+    /// Answered by [`SourceAnswer::IsLocked`], also for a mirror.
     ProbeLock(LockProbe),
     /// Answered by [`SourceAnswer::Creation`] for the schema, which the source must have. Only the agent
     /// of one of several proxies is asked.
     Creation(Arc<Schema>),
     /// Answered by [`SourceAnswer::Logins`], or by [`SourceAnswer::Done`] if the agent has no
-    /// authentication query. An agent of version 0.5.0 knows neither this request nor the following.
+    /// authentication query.
     Logins,
     /// Answered by [`SourceAnswer::Statistics`], also for a mirror, or by [`SourceAnswer::Done`] if its
     /// engine has none.
@@ -117,9 +114,9 @@ pub enum SourceRequest {
     /// engine has no such statement.
     Maintain(Maintenance),
     /// Answered by [`SourceAnswer::Extensions`], or by [`SourceAnswer::Done`] if the engine has no
-    /// extensions. It changes nothing. An agent of 0.5.0 does not know it.
+    /// extensions. It changes nothing.
     TryExtension(ExtensionTrial),
-    /// Ends a permission that no copy has used. An agent of version 0.5.0 does not know it.
+    /// Ends a permission that no copy has used.
     ForbidRepair,
 }
 
@@ -389,24 +386,28 @@ pub struct Scope {
     /// Whether no changes will be followed, so that PostgreSQL is not asked for a replication connection.
     #[serde(default)]
     pub skips_stream: bool,
-    /// Whether all nodes can compare keys by MySQL's collations, and search a source by them.
-    #[serde(default)]
-    pub keeps_collations: bool,
     /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
     /// names are only unique in their tables, avoid them.
     pub taken: Vec<String>,
     /// Whether the import can add the tables for large objects, and have them filled by
     /// [`SwitchStep::StageLargeObjects`].
-    #[serde(default)]
     pub takes_large_objects: bool,
-    /// Whether a node or an agent of 0.5.0 remains, which knows neither [opaque types](pyql_types::opaque) nor
-    /// `COLUMNS` in the definition of a partition. A leader of that version does not send the field.
-    #[serde(default = "is_from_old_leader")]
-    pub has_old_nodes: bool,
+    /// Without this, an agent of 0.6.0 leaves the collations of keys out.
+    #[serde(skip_deserializing)]
+    pub keeps_collations: Always<true>,
+    /// Without this, an agent of 0.6.0 imports unknown types as text.
+    #[serde(skip_deserializing)]
+    pub has_old_nodes: Always<false>,
 }
 
-fn is_from_old_leader() -> bool {
-    true
+/// A field that is only sent, and has one value.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Always<const VALUE: bool>;
+
+impl<const VALUE: bool> Serialize for Always<VALUE> {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> std::result::Result<S::Ok, S::Error> {
+        to.serialize_bool(VALUE)
+    }
 }
 
 /// The state of a source that the leader checks periodically.

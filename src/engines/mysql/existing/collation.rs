@@ -7,7 +7,7 @@ use pyql_engine::source::message::Scope;
 use pyql_introspection::{Collation, Existing, Table};
 use pyql_types::collation::MysqlRules;
 
-use super::listed::{ListedColumn, ListedTable, ServerCatalog};
+use super::listed::ListedTable;
 
 /// The languages as the names of collations had them before MySQL 8, and still have them in MariaDB.
 #[rustfmt::skip]
@@ -20,19 +20,13 @@ const LANGUAGES: [(&str, &str); 22] = [
 ];
 
 /// Gives the columns of a table the collations of their fields.
-pub(super) fn carry(
-    catalog: &ServerCatalog,
-    listed: &ListedTable,
-    scope: &Scope,
-    table: &mut Table,
-) {
+pub(super) fn carry(listed: &ListedTable, scope: &Scope, table: &mut Table) {
     let known = scope.known.table_named(Namespace::Public, &listed.name);
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
-        let is_carried = match known.and_then(|known| known.column_named(&field.name)) {
-            // Another definition would make the leader copy the table again.
-            Some((_, known)) => known.collation.is_some(),
-            None => scope.keeps_collations || suits_old_nodes(catalog, listed, field, scope),
-        };
+        // Another definition would make the leader copy the table again.
+        let is_carried = known
+            .and_then(|known| known.column_named(&field.name))
+            .is_none_or(|(_, column)| column.collation.is_some());
         let is_text = field.base.ends_with("char") || field.base.ends_with("text");
         if is_text && is_carried {
             column.collation = locale(&field.collation).map(|locale| Collation {
@@ -62,34 +56,6 @@ pub(super) fn report_differences(found: &mut Existing) {
 
 fn has_single_weights(collation: &str) -> bool {
     collation.contains("_general_") || collation.starts_with("latin1_")
-}
-
-/// Whether nodes of 0.5.0 can have the collation of a column. They index it only in embedded replicas,
-/// know only Unicode's collations, and compare primary and foreign keys as their types do.
-fn suits_old_nodes(
-    catalog: &ServerCatalog,
-    table: &ListedTable,
-    field: &ListedColumn,
-    scope: &Scope,
-) -> bool {
-    let has_field = |names: &[String]| {
-        names
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(&field.name))
-    };
-    let mut references = catalog
-        .tables
-        .values()
-        .flat_map(|table| table.references.values());
-    let is_in_key = table.is_in_primary_key(field)
-        || table
-            .references
-            .values()
-            .any(|reference| has_field(&reference.columns))
-        || references.any(|reference| {
-            reference.parent.as_ref() == Some(&table.name) && has_field(&reference.parent_columns)
-        });
-    !scope.lacks_embedded && !is_in_key && !field.collation.starts_with("latin1_")
 }
 
 /// `None` for binary collations, and for those of other character sets than Unicode's, except for the

@@ -42,7 +42,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
         };
         let limits = add_columns(listed, findings, &mut table, &mut naming, &mut found);
         if let Some(scope) = &findings.scope {
-            collation::carry(catalog, listed, scope, &mut table);
+            collation::carry(listed, scope, &mut table);
         }
         report_texts(listed, &table, &mut found);
         add_generated(listed, &mut table, &mut found);

@@ -106,8 +106,7 @@ pub(super) async fn read(
 ) -> Result<Access> {
     let rows = connection.texts(&roles_query(false)).await?;
     // Behind a proxy, a later migration may name any group of the server.
-    let takes_groups =
-        scope.lacks_embedded && !scope.has_old_nodes && rows.len() <= SERVER_ROLES_MAX;
+    let takes_groups = scope.lacks_embedded && rows.len() <= SERVER_ROLES_MAX;
     let mut listed = roles(rows, takes_groups, report);
     listed.retain(|role| !role.is_unused || takes_groups && !role.can_login);
     let mut access = with_memberships(connection, listed, report).await?;

@@ -54,15 +54,10 @@ pub(super) async fn read(
     let foreign = closure::check(connection, chosen, draft.report()).await?;
     let mut first = objects(connection, queries::BEFORE_TABLES, chosen).await?;
     first.retain(|definition| !foreign.contains(&definition.object));
-    if !scope.has_old_nodes {
-        server_objects::define(connection, &mut first, &mut draft).await?;
-        first.extend(objects(connection, queries::OPERATORS_AND_CASTS, chosen).await?);
-    }
+    server_objects::define(connection, &mut first, &mut draft).await?;
+    first.extend(objects(connection, queries::OPERATORS_AND_CASTS, chosen).await?);
     draft.offer(first);
-    let mut types = opaque::NeededTypes::default();
-    if !scope.has_old_nodes {
-        types = opaque::NeededTypes::read(connection, chosen).await?;
-    }
+    let mut types = opaque::NeededTypes::read(connection, chosen).await?;
     let tables = connection
         .texts::<14>(&format!("{COMMON}{}", queries::TABLES))
         .await?;
@@ -93,19 +88,11 @@ pub(super) async fn read(
     large_objects::define(connection, scope, &mut draft).await?;
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
-    if !scope.has_old_nodes {
-        let mut names = objects(connection, queries::ATTACHED_INDEXES, chosen).await?;
-        names.retain(|name| draft.is_changed_by(&name.create));
-        draft.offer(names);
-    }
+    let mut names = objects(connection, queries::ATTACHED_INDEXES, chosen).await?;
+    names.retain(|name| draft.is_changed_by(&name.create));
+    draft.offer(names);
     draft.offer(storage_options(connection, chosen).await?);
     server_objects::report_unapproved(connection, &mut draft);
-    if scope.has_old_nodes {
-        for left in objects(connection, queries::OPERATORS_AND_CASTS, chosen).await? {
-            let reason = "a node of pyql 0.5.0 remains";
-            (draft.report()).leave_out(&left.object, left.importance, reason, "");
-        }
-    }
     add_materialized(connection, &mut draft).await?;
     draft.found.outlines = outlines::read(connection, chosen).await?;
     Ok(draft)
@@ -151,9 +138,6 @@ async fn inheritance(
         .await?;
     for [child, parent] in &links {
         match (chosen.has(child), chosen.has(parent)) {
-            (true, _) if scope.has_old_nodes => report.refusals.push(format!(
-                "table {child}: it inherits from another table. Upgrade all nodes of pyql 0.5.0 first."
-            )),
             (true, false) => report.refusals.push(format!(
                 "table {child}: it inherits from table {parent}, which is not imported. Import both."
             )),
@@ -514,7 +498,7 @@ fn partition_parts(
         let positions = names().filter_map(|name| Some(earlier.column_named(name)?.0));
         !positions.is_sorted()
     });
-    if has_other_order && (scope.has_old_nodes || !can_copy_again(scope)) {
+    if has_other_order && !can_copy_again(scope) {
         draft.report().leave_out(
             &format!("the order of the columns of table {}", table[2]),
             Importance::Usable,
@@ -523,7 +507,7 @@ fn partition_parts(
         );
         return Vec::new();
     }
-    if scope.has_old_nodes || names().eq(of_parent.iter().map(|column| &column[1])) {
+    if names().eq(of_parent.iter().map(|column| &column[1])) {
         return Vec::new();
     }
     names().map(|name| quote(name)).collect()
@@ -541,7 +525,7 @@ fn column_definitions(
     let typed: Vec<_> = columns
         .iter()
         .map(|column| {
-            let ty = unknown_type(draft, table, column, scope, was_text(known, column))
+            let ty = unknown_type(draft, table, column, was_text(known, column))
                 .unwrap_or_else(|| carried_type(draft, table, column));
             format!("{} {ty}", quote(&column[1]))
         })
@@ -596,7 +580,6 @@ fn unknown_type(
     draft: &mut Draft,
     table: &str,
     column: &ListedColumn,
-    scope: &Scope,
     was_text: bool,
 ) -> Option<String> {
     let [_, name, declared, ..] = column;
@@ -606,14 +589,12 @@ fn unknown_type(
     let ty = draft.column_type(declared);
     let is_opaque = ty.as_ref().is_some_and(|ty| ty.opaque_part().is_some());
     // Version 0.5.0 has imported such columns as text. They stay so, since their rows are there.
-    let stays_text = match &ty {
-        Some(ty) => {
+    let stays_text = was_text
+        && ty.as_ref().is_none_or(|ty| {
             let tables = draft.schema().tables.values();
             let mut rows = tables.filter_map(|table| table.row_type_oid());
-            was_text && (is_opaque || rows.any(|oid| ty.contains(oid)))
-        }
-        None => was_text || scope.has_old_nodes,
-    };
+            is_opaque || rows.any(|oid| ty.contains(oid))
+        });
     if stays_text {
         if column[9] == "p" {
             refuse_partitions(draft, table, name);
@@ -621,15 +602,7 @@ fn unknown_type(
         let text = format!(
             "column {name} of {table} is altered: as in pyql 0.5.0, it has the text of its type {declared}, so comparisons can miss rows, and invalid values are not refused"
         );
-        if was_text {
-            draft.report().notes.push(text);
-        } else {
-            let (element, _) = declared
-                .split_once(['(', '['])
-                .unwrap_or((declared.as_str(), ""));
-            let (_, own) = element.rsplit_once('.').unwrap_or(("", element));
-            draft.report().ask_consent(UNKNOWN_TYPE, own, text);
-        }
+        draft.report().notes.push(text);
         return Some("text".to_owned());
     }
     if let Some(opaque) = ty.as_ref().and_then(Type::opaque_part)

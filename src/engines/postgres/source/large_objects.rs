@@ -59,7 +59,7 @@ pub(super) async fn define(
         let reason = match holder {
             Some(holder) => format!("{holder} has them"),
             None if scope.takes_large_objects => "no imported table has an oid column".to_owned(),
-            None => "only the first import into a database of pyql 0.6 can bring them".to_owned(),
+            None => "only the first import into a database can bring them".to_owned(),
         };
         let report = draft.report();
         let list = if is_referred_to {

@@ -23,8 +23,8 @@ use pyql_catalog::server_objects::ServerObjects;
 use pyql_catalog::source::Source;
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
 use pyql_replication::cluster::DataCluster;
+use pyql_replication::originals;
 use pyql_replication::replica::ReplicaHandle;
-use pyql_replication::{originals, upgrade};
 use pyql_sqlite::violations::Violation;
 use pyql_types::id::TableId;
 
@@ -196,7 +196,7 @@ fn keep_extension_versions(old: &Schema, wanted: &mut Schema) -> Vec<String> {
 
 /// Fails unless the owner has accepted the findings.
 fn require(approval: &Approval, findings: Vec<Finding>) -> Result<()> {
-    let missing = Consent::new(approval.accepted.clone(), false).missing(findings);
+    let missing = Consent::new(approval.accepted.clone()).missing(findings);
     let Some(first) = missing.first() else {
         return Ok(());
     };
@@ -263,13 +263,12 @@ async fn prepare(
     (source, handle): (&Arc<Source>, &ReplicaHandle),
 ) -> Result<Vec<Finding>> {
     let Matching { old, engine, .. } = matching;
-    let is_upgraded = upgrade::is_upgraded(cluster);
     let redefines = steps.iter().any(|changes| !changes.is_empty());
     if redefines {
         check_may_define(cluster, matching, handle)?;
         mark(steps, source, *engine);
         ask_replicas(cluster, old, handle, steps.concat()).await?;
-    } else if *engine == EngineKind::Sqlite && is_upgraded && !old.is_shared() {
+    } else if *engine == EngineKind::Sqlite && !old.is_shared() {
         // The file may have to rebuild full-text indexes.
         mark(steps, source, *engine);
     } else {
@@ -290,7 +289,7 @@ async fn prepare(
         else {
             continue;
         };
-        if !is_upgraded || !is_in_sync(cluster, &handle) {
+        if !is_in_sync(cluster, &handle) {
             let text = format!(
                 "{} cannot be asked for its full-text indexes, which may return wrong rows after the restore. Rebuild them then",
                 source.location
@@ -357,9 +356,6 @@ fn check_may_define(
     } else if !is_in_sync(cluster, source) {
         let hint = "pyql doctor says why. Restore again when the source is back.";
         refuse(not_now, "the source is not in sync", hint)
-    } else if !upgrade::is_upgraded(cluster) {
-        let hint = "Finish the upgrade first.";
-        refuse(not_now, "a node or an agent may still run 0.5.0", hint)
     } else if has_other_locale && matching.engine == EngineKind::Postgres {
         let hint =
             "Create the source's database with the locale of the database that was backed up.";

@@ -110,9 +110,7 @@ impl Migration {
         let earlier = std::mem::take(&mut work.source_mut().imported);
         work = define::create(work, &found.before_rows, &mut attempt.report).await?;
         define::expect_tables(&work, found, &attempt.report)?;
-        if self.site.is_upgraded(&self.agent()?) {
-            crate::omitted::record(&mut work, found);
-        }
+        crate::omitted::record(&mut work, found);
         // SQLite's NOCASE knows only the letters of ASCII, so an ASCII-only citext does not alter it.
         if self.agent()?.0.engine() != EngineKind::Sqlite {
             let altered = define::altered_citext(&work.schema(), before.next_object, found);

@@ -35,7 +35,7 @@ pub(crate) async fn follow_logins(
     source: &Source,
 ) -> Result<()> {
     let importer = Importer::new(site, source.carried.admin)?;
-    if !importer.trusts_source || !site.is_upgraded(agent) {
+    if !importer.trusts_source {
         return Ok(());
     }
     let asked = site

@@ -68,9 +68,7 @@ pub(crate) async fn complete(
     let mut carried = work.source.carried.clone();
     note_old_versions(&carried, report);
     let importer = Importer::new(site, carried.admin)?;
-    if site.is_upgraded(agent) {
-        carried.server_version = definitions.server_version;
-    }
+    carried.server_version = definitions.server_version;
     let mut roles = roles::RoleIds::new();
     if let Some(access) = &definitions.access {
         let source = work.source.database;
@@ -85,9 +83,7 @@ pub(crate) async fn complete(
                 .carry_roles(access, source, &mut carried, report)
                 .await?
         };
-        if site.is_upgraded(agent) {
-            importer.note_names(access, &roles, &mut carried);
-        }
+        importer.note_names(access, &roles, &mut carried);
     }
     work.statements.roles = catalog_of_roles(roles.clone());
     let before = work.schema();

@@ -519,8 +519,7 @@ impl Driver {
                 Err(failure) => Err(failure),
             },
             Order::Cutover(consent) => {
-                let format = self.migration.site.group.catalog().common_format();
-                let options = CutoverOptions::new(&consent, format);
+                let options = CutoverOptions::new(&consent);
                 match self.migration.site.source().map(|source| source.phase) {
                     Ok(Phase::Standby) => match self.leave_standby(options, &consent).await {
                         Ok(()) => return self.awaiting.push(reply),

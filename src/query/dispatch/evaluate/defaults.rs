@@ -10,7 +10,6 @@ use pyql_catalog::change::SchemaChange;
 use pyql_expression::evaluate::{NoScope, evaluate, volatility};
 use pyql_expression::function::Volatility;
 use pyql_plan::statement::{CONVERTED_COLUMN, SchemaCheck, SchemaStatement};
-use pyql_replication::upgrade::is_upgraded;
 
 use super::executor::WriteExecutor;
 
@@ -20,10 +19,7 @@ impl WriteExecutor<'_> {
         &mut self,
         planned: &'a SchemaStatement,
     ) -> Result<Cow<'a, SchemaStatement>> {
-        // An agent of 0.5.0 would let MySQL or SQLite evaluate the default for the rows of a source.
-        if planned.column_fills.is_empty()
-            || self.schema.source.is_some() && !is_upgraded(&self.transaction.cluster)
-        {
+        if planned.column_fills.is_empty() {
             return Ok(Cow::Borrowed(planned));
         }
 

@@ -10,7 +10,6 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::actor::memberships;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_endpoint::QueryRows;
@@ -20,7 +19,6 @@ use pyql_plan::constraints::lookup::{lookup, lookup_any};
 use pyql_plan::constraints::{Reference, Rules};
 use pyql_plan::statement::SchemaStatement;
 use pyql_replication::replica::{ReplicaHandle, Replicas};
-use pyql_replication::upgrade::are_readers_upgraded;
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
 use pyql_types::{Array, Row, Type, Value};
@@ -93,7 +91,6 @@ impl WriteExecutor<'_> {
         // The statement may also change temporary objects, which no replica has.
         let mut changes = statement.changes.clone();
         changes.retain(|change| !change.is_temporary());
-        self.check_known_everywhere(&changes)?;
         let is_refresh = statement.emptied.is_some();
         let mut followed = Ok(());
         for source in self.sources_concerned(&changes) {
@@ -198,26 +195,6 @@ impl WriteExecutor<'_> {
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
             .hint(hint)
             .into())
-    }
-
-    /// Fails with 0A000 if a node or an agent of 0.5.0 would not understand a change.
-    fn check_known_everywhere(&self, changes: &[SchemaChange]) -> Result<()> {
-        let is_new = |change: &SchemaChange| match change {
-            SchemaChange::Objects(ObjectChange::Put(object)) => object.is_operator_or_cast(),
-            SchemaChange::PutPartitioning { partitioning, .. } => {
-                let own = &partitioning.inheritance;
-                !own.other_parents.is_empty()
-                    || !own.merged_checks.is_empty()
-                    || own.parent.is_some() && self.schema.source.is_some()
-            }
-            _ => false,
-        };
-        if changes.iter().any(is_new) && !are_readers_upgraded(&self.transaction.cluster) {
-            return Err(Error::unsupported(
-                "this operator, cast or inheritance, while a process of 0.5.0 remains,",
-            ));
-        }
-        Ok(())
     }
 
     /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with

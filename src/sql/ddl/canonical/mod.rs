@@ -18,7 +18,6 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_binder::Binder;
 use pyql_binder::names::notes::Notes;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Relation, Schema};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::binding::Binding;
@@ -120,9 +119,8 @@ impl Analysed {
         let mut plain = self
             .rewritten(names, binding, Style::Plain, false)
             .or_else(|_| self.rewritten(names, binding, Style::WithoutUsing, false))?;
-        // What is kept or added for display must not change the plan. 0.5.0 cannot print the alias of a join.
+        // What is kept or added for display must not change the plan.
         if !self.notes.joins.is_empty()
-            && context.catalog.require_format(Format::V0_6).is_ok()
             && let Ok(aliased) = self.rewritten(names, binding, Style::Plain, true)
             && aliased.meaning() == plain.meaning()
         {

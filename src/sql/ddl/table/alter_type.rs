@@ -13,7 +13,7 @@ use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::entry_table::EntryTable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Volatility;
-use pyql_expression::{coerce, evaluate, old_rules, visit};
+use pyql_expression::{coerce, evaluate, visit};
 use pyql_parser::syntax::AlterAction;
 use pyql_plan::statement::{CONVERTED_COLUMN, ColumnFill, SchemaCheck};
 use pyql_types::id::{ColumnId, TableId};
@@ -179,10 +179,6 @@ impl DdlPlanner<'_> {
     }
 
     fn is_same_everywhere(&self, value: &Expression) -> bool {
-        // A replica of version 0.5.0 would give its text another meaning.
-        if old_rules::changes_meaning(value) {
-            return false;
-        }
         let own = &*self.binding.context.settings;
         let usual = Settings {
             search_path: own.search_path.clone(),
@@ -213,7 +209,7 @@ impl DdlPlanner<'_> {
                 Ok(sql.clone())
             }
         };
-        // With the new type, version 0.5.0 may need the mark to find the same meaning.
+        // With the new type, an expression without the mark could be refused for an old meaning.
         let lacks_mark = |sql: &StoredSql| sql.uses_column(column) && !sql.is_marked();
         for old in &of.checks {
             let check = Check {

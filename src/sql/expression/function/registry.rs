@@ -9,8 +9,8 @@ use super::{Function, FunctionRef, Volatility, topics};
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::new);
 
-/// Follows the `sql_id` of a function that [applies a jsonpath](applies_jsonpath) in a plan that is
-/// sent to another process. Without it, version 0.5.0 does not read the zone `Z` in `.datetime()`.
+/// Follows the `sql_id` of a function that [applies a jsonpath](applies_jsonpath) in a plan that a
+/// node of 0.6.0 sends.
 const JSONPATH_SUFFIX: &str = "_v0_5";
 
 struct Registry {
@@ -55,11 +55,7 @@ pub(crate) fn applies_jsonpath(function: &Function) -> bool {
 
 impl Serialize for FunctionRef {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        if applies_jsonpath(self) {
-            format!("{}{JSONPATH_SUFFIX}", self.sql_id).serialize(to)
-        } else {
-            self.sql_id.serialize(to)
-        }
+        self.sql_id.serialize(to)
     }
 }
 

@@ -337,21 +337,14 @@ macro_rules! case_files {
 case_files!(math compare strings regex arrays json aggregates datetime formatting);
 
 #[test]
-fn jsonpath_functions_are_sent_with_the_suffix_of_version_0_5() {
+fn jsonpath_functions_are_read_with_the_suffix_that_0_6_sends() {
     use pyql_base::msgpack::{decode, encode};
-    for (name, has_suffix) in [
-        ("jsonb_path_match_opr", true),
-        ("jsonb_path_match_tz", false),
-    ] {
-        let function = super::registry::named(name).next().unwrap();
-        let sent = encode(&function).unwrap();
-        assert_eq!(
-            decode::<String>(&sent).unwrap().ends_with("_v0_5"),
-            has_suffix
-        );
-        assert_eq!(
-            decode::<super::FunctionRef>(&sent).unwrap().sql_id,
-            function.sql_id
-        );
+    let function = super::registry::named("jsonb_path_match_opr")
+        .next()
+        .unwrap();
+    let plain = decode::<String>(&encode(&function).unwrap()).unwrap();
+    for name in [format!("{plain}_v0_5"), plain] {
+        let read = decode::<super::FunctionRef>(&encode(&name).unwrap());
+        assert_eq!(read.unwrap().sql_id, function.sql_id);
     }
 }
