@@ -29,6 +29,7 @@ mod shards;
 pub(crate) mod signals;
 mod soak;
 mod statistics;
+mod stopped_upgrade;
 pub(crate) mod storage;
 mod tolerance;
 pub(crate) mod transactions;

@@ -9,12 +9,12 @@ use super::administration::{fails, pyql};
 use super::changes::under_load;
 use super::key_rotation::{accepts_api_key, create_api_key};
 use super::upgrades::{
-    THIS_RELEASE, assert_no_divergence, await_format, previous_release, restart_as,
+    THIS_RELEASE, assert_no_divergence, await_format, previous_program, release_of, restart_as,
 };
 use crate::backup::BANK;
-use crate::harness::group::{Group, PASSWORD, join_flags};
+use crate::harness::group::{Group, PASSWORD};
 use crate::harness::query::{answer, run};
-use crate::harness::sandbox::{Sandbox, has_logged, http};
+use crate::harness::sandbox::{Sandbox, has_logged};
 use crate::harness::wait::eventually;
 
 /// Several times as many entries as a log gets before it is compacted.
@@ -27,8 +27,7 @@ const WORDS: &str = r#"CREATE TABLE words (id int PRIMARY KEY, v text, is_lowere
     CREATE TABLE codes (id int PRIMARY KEY, v text COLLATE "C", is_lowered boolean);
     INSERT INTO words (id, padded) VALUES (1, '{a}'); INSERT INTO codes (id) VALUES (1)"#;
 
-/// Updates by key. If these expressions were logged, a replica of 0.5.0 would lower `Ö` under the
-/// collation "C", and drop the padding in an array.
+/// Updates by key, whose result depends on a collation or on the padding in an array.
 const POINT_WRITES: [&str; 8] = [
     "UPDATE words SET v = 'ÖA', is_lowered = NULL, bytes = NULL, n = 0 WHERE id = 1",
     r#"UPDATE words SET is_lowered = (lower(v COLLATE "C") = 'Öa') WHERE id = 1"#,
@@ -40,7 +39,7 @@ const POINT_WRITES: [&str; 8] = [
     "UPDATE codes SET v = lower(v) WHERE id = 1",
 ];
 
-/// Conversions whose expressions 0.5.0 binds by older rules in a log entry, and a plain conversion.
+/// Conversions whose expressions all replicas must bind alike.
 const CONVERSIONS: [&str; 7] = [
     "DROP TABLE IF EXISTS converted",
     "CREATE TABLE converted (id int PRIMARY KEY, v text, padded char(3)[], r real, n text)",
@@ -51,10 +50,21 @@ const CONVERSIONS: [&str; 7] = [
     "ALTER TABLE converted ALTER id TYPE numeric, ALTER n TYPE int USING n::int",
 ];
 
+/// Nodes that all stop at once can only find each other again at the same addresses.
+fn lasting_peer_flag() -> String {
+    format!("--peer=127.0.0.1:{}", pyql_fixtures::free_port())
+}
+
 /// Starts a cluster of one node, with an empty database that every new node will store.
-async fn start(release: &str) -> Group {
+pub(super) async fn start(release: &str) -> Group {
     let directory = crate::directory();
-    let founds = ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
+    let founds = [
+        lasting_peer_flag().as_str(),
+        "--init",
+        "--admin-password",
+        PASSWORD,
+    ]
+    .map(str::to_owned);
     let first = Sandbox::node_after(release, &directory.path().join("0"), &founds);
     let group = Group {
         nodes: vec![first],
@@ -72,9 +82,17 @@ async fn start(release: &str) -> Group {
     group
 }
 
-async fn join(group: &mut Group, release: &str) {
+pub(super) async fn join(group: &mut Group, release: &str) {
     let data = group.directory.path().join(group.nodes.len().to_string());
-    let flags = join_flags(&group.nodes[0].url());
+    let url = group.nodes[0].url();
+    let flags = [
+        lasting_peer_flag().as_str(),
+        "--join",
+        &url,
+        "--admin-password",
+        PASSWORD,
+    ]
+    .map(str::to_owned);
     group
         .nodes
         .push(Sandbox::node_after(release, &data, &flags));
@@ -175,7 +193,7 @@ async fn point_writes_on(group: &Group, leader: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test all"]
 async fn upgrade_under_load_keeps_writes_and_their_meaning_nightly() {
-    let previous = previous_release();
+    let previous = release_of(&previous_program());
     let mut group = start(&previous).await;
     join(&mut group, &previous).await;
     join(&mut group, &previous).await;
@@ -186,17 +204,13 @@ async fn upgrade_under_load_keeps_writes_and_their_meaning_nightly() {
             point_writes_on(&group, node).await;
             point_writes_on(&group, 2).await;
         }
+        // Until the last node is upgraded, the others can go back.
+        for release in [previous.as_str(), THIS_RELEASE] {
+            restart_as(&mut group, 1, release).await;
+            point_writes_on(&group, 1).await;
+        }
     })
     .await;
-
-    // The old node could not apply the entry of an API key.
-    make_system_leader(&mut group, 0).await;
-    let request = http().post(format!("{}/auth/api-keys", group.nodes[0].url()));
-    let request = request.basic_auth("admin", Some(PASSWORD));
-    let refused = request.body(r#"{"name": "early"}"#).send().await;
-    let refused = refused.expect("it answers").text().await;
-    let refused = refused.expect("it is text");
-    assert!(refused.contains("once all nodes are upgraded"), "{refused}");
 
     let client = group.nodes[0].client().await;
     run(&client, "ALTER TABLE numbers RENAME TO earlier").await;
@@ -217,7 +231,7 @@ async fn upgrade_under_load_keeps_writes_and_their_meaning_nightly() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test all"]
 async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
-    let previous = &*previous_release();
+    let previous = &*release_of(&previous_program());
     let mut group = start(previous).await;
     let admin = group.admin(0).await;
     let client = group.nodes[0].client().await;
@@ -254,8 +268,8 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test all"]
-async fn signed_api_key_works_until_a_rotation_lists_it_nightly() {
-    let previous = previous_release();
+async fn signed_api_key_works_after_an_upgrade_until_a_rotation_lists_it_nightly() {
+    let previous = release_of(&previous_program());
     let mut group = start(&previous).await;
     join(&mut group, &previous).await;
     let signed = create_api_key(&group.nodes[0], "signed").await;

@@ -21,7 +21,7 @@ const NEXT_RELEASE: &str = "export PYQL_TEST_NEXT_FORMAT=1";
 const NEW_FEATURE: &str = "CREATE DATABASE next_format";
 
 /// The command that starts a node on free ports.
-const NODE: &str = "node --pg 127.0.0.1:0 --http 127.0.0.1:0 --peer 127.0.0.1:0";
+pub(super) const NODE: &str = "node --pg 127.0.0.1:0 --http 127.0.0.1:0 --peer 127.0.0.1:0";
 
 /// The path of the binary of the previous release. Skips the test without it.
 pub(crate) fn previous_program() -> String {
@@ -29,9 +29,15 @@ pub(crate) fn previous_program() -> String {
         .unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"))
 }
 
-/// The shell command with which a node runs the previous release.
-pub(crate) fn previous_release() -> String {
-    format!("exec '{}' \"$@\"", previous_program())
+/// The path of the binary of 0.5.0, the oldest release whose data open. Skips the test without it.
+pub(crate) fn oldest_program() -> String {
+    std::env::var("PYQL_TEST_OLDEST")
+        .unwrap_or_else(|_| pyql_fixtures::skip("PYQL_TEST_OLDEST is not set"))
+}
+
+/// The shell command with which a node runs another binary.
+pub(crate) fn release_of(program: &str) -> String {
+    format!("exec '{program}' \"$@\"")
 }
 
 /// Asks a group to admit a node that never comes. Returns the status and the text of the answer.
@@ -96,7 +102,7 @@ fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Runs a command that must fail with a text, and leave the directory of a node as it is.
 #[track_caller]
-fn assert_refused(group: &Group, name: &str, command: &str, expected: &str) {
+pub(super) fn assert_refused(group: &Group, name: &str, command: &str, expected: &str) {
     let before = contents(&data(group, name));
     let (has_succeeded, said) = run(group, name, command);
     assert!(
@@ -151,7 +157,7 @@ pub(crate) async fn rolling_upgrade() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by ./test"]
-async fn nodes_and_directories_before_0_5_are_refused() {
+async fn nodes_before_0_6_and_directories_before_0_5_are_refused() {
     let mut group = Group::start(1).await;
     let (status, text) = register_absent(&group.nodes[0], Format::OLDEST.0 - 1).await;
     assert!(

@@ -1,4 +1,5 @@
-//! Upgrades from the release in `PYQL_PREVIOUS`: a node, a source and a mirror one by one, and a proxy.
+//! Upgrades of a node with a source and a mirror, and of a proxy. The processes of the previous release
+//! are upgraded one by one, and those of 0.5.0 all at once.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use tokio_util::sync::CancellationToken;
 use super::direct::Direct;
 use super::proxy::{Server, directly};
 use super::{FOLLOW, Kind, Move, PHASE, STATE, failure, output, refused};
-use crate::cluster::upgrades::{assert_no_divergence, previous_program, previous_release};
+use crate::cluster::upgrades::{
+    assert_no_divergence, oldest_program, previous_program, release_of,
+};
 use crate::harness::agent::Agent;
 use crate::harness::group::{PASSWORD, join_token};
 use crate::harness::proxied::Proxied;
@@ -39,6 +42,9 @@ const CHANGE_VIEW: &str =
 /// What this version says about a PostgreSQL mirror of 0.5.0.
 const OLD_MIRROR: &str = "was filled by pyql 0.5.0";
 
+/// The advice for a process of 0.5.0 that meets this version.
+const THE_WAY: &str = "or upgrade them to 0.6.0 first";
+
 /// The pause between two writes during the upgrade of a process.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -65,7 +71,7 @@ struct Upgrade {
 }
 
 async fn revocation_survives() {
-    let mut upgrade = Upgrade::start(Kind::Postgres, FOLLOW).await;
+    let mut upgrade = Upgrade::start(&oldest_program(), Kind::Postgres, FOLLOW).await;
     let grant = "GRANT SELECT ON items, notes TO PUBLIC";
     upgrade.moved.direct().await.run(grant).await;
     upgrade.moved.followed("").await;
@@ -77,9 +83,7 @@ async fn revocation_survives() {
     ] {
         run(&upgrade.in_sync().await, sql).await;
     }
-    for process in [Process::Node, Process::Source] {
-        upgrade.upgrade(process).await;
-    }
+    upgrade.upgrade_from_0_5().await;
     upgrade
         .moved
         .direct()
@@ -93,7 +97,7 @@ async fn revocation_survives() {
 /// A column that 0.5.0 has imported as text is not copied again. A partition that it has given the
 /// column order of its parent is.
 async fn old_forms_are_followed() {
-    let mut upgrade = Upgrade::start(Kind::Postgres, FOLLOW).await;
+    let mut upgrade = Upgrade::start(&oldest_program(), Kind::Postgres, FOLLOW).await;
     let mut source = upgrade.moved.direct().await;
     let tables =
         "CREATE TABLE shapes (id int PRIMARY KEY, b box); INSERT INTO shapes VALUES (1, '1,1,0,0');
@@ -102,9 +106,7 @@ async fn old_forms_are_followed() {
     source.run(tables).await;
     let oid = "SELECT 'shapes'::regclass::oid";
     let before = upgrade.moved.followed(oid).await;
-    for process in NODE_LAST {
-        upgrade.upgrade(process).await;
-    }
+    upgrade.upgrade_from_0_5().await;
     source
         .run("ALTER TABLE shapes ADD n int; INSERT INTO shapes VALUES (2, '2,2,0,0')")
         .await;
@@ -121,14 +123,14 @@ async fn old_forms_are_followed() {
 /// Both sources have managed tables in the old form, so both are removed, and come back as mirrors.
 async fn two_sources() {
     const OTHER: &str = "CREATE TABLE tags (id serial PRIMARY KEY, name text NOT NULL UNIQUE); INSERT INTO tags (name) VALUES ('a')";
-    let mut upgrade = Upgrade::start(Kind::Postgres, &["--action=init"]).await;
+    let oldest = oldest_program();
+    let mut upgrade = Upgrade::start(&oldest, Kind::Postgres, &["--action=init"]).await;
     remove_mirror(&upgrade.in_sync().await, &upgrade.mirror_url).await;
     upgrade.use_as_mirror("other", OTHER).await;
     upgrade.mirror_flags = upgrade.flags;
     upgrade.forget_agent(Process::Mirror);
-    let previous = previous_program();
     upgrade
-        .start_agent(Process::Mirror, &previous)
+        .start_agent(Process::Mirror, &oldest)
         .await
         .expect("it joins");
     let writes = "CREATE TABLE links (tag int REFERENCES tags, n int CHECK (n > 0)); INSERT INTO links VALUES (1, 1)";
@@ -144,7 +146,7 @@ async fn two_sources() {
         let refusal = upgrade.start_agent(process, crate::program()).await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MANAGED)));
         upgrade
-            .start_agent(process, &previous)
+            .start_agent(process, &oldest)
             .await
             .expect("the source is unchanged");
     }
@@ -178,15 +180,14 @@ async fn two_sources() {
 }
 
 impl Upgrade {
-    async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
-        let previous = previous_program();
+    async fn start(program: &str, kind: Kind, flags: &'static [&'static str]) -> Upgrade {
         let mut moved = Move::new(kind, "copy", "SELECT 1").await;
         let mirror_url = moved.url();
         moved.create("shop", TABLES).await;
         let founds =
             ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
         let data = moved.bed.directory.path().join("previous");
-        moved.bed.node = Sandbox::node_after(&previous_release(), &data, &founds);
+        moved.bed.node = Sandbox::node_after(&release_of(program), &data, &founds);
         moved.bed.token = join_token(&moved.bed.node).await;
         let mut upgrade = Upgrade {
             moved,
@@ -199,7 +200,7 @@ impl Upgrade {
         };
         for process in [Process::Source, Process::Mirror] {
             upgrade
-                .start_agent(process, &previous)
+                .start_agent(process, program)
                 .await
                 .expect("it joins");
         }
@@ -207,6 +208,10 @@ impl Upgrade {
     }
 
     async fn start_agent(&mut self, process: Process, program: &str) -> Result<(), String> {
+        self.spawn_agent(process, program).says("It joined").await
+    }
+
+    fn spawn_agent(&mut self, process: Process, program: &str) -> &mut Agent {
         let (url, flags, slot) = match process {
             Process::Source => (self.moved.url(), self.flags, &mut self.moved.agent),
             _ => (self.mirror_url.clone(), self.mirror_flags, &mut self.mirror),
@@ -215,13 +220,7 @@ impl Upgrade {
         let bed = &self.moved.bed;
         let log = ServerLog::create();
         let child = Command::new(program)
-            .args([
-                "agent",
-                "--http=127.0.0.1:0",
-                "--cluster=shop",
-                "--db",
-                &url,
-            ])
+            .args(["agent", "--http=127.0.0.1:0", "--db", &url])
             .args([
                 "--cluster-svc",
                 &bed.node.url(),
@@ -231,11 +230,12 @@ impl Upgrade {
             ])
             .arg(bed.directory.path().join(format!("{process:?}")))
             .args(flags)
+            .env("PYQL_CLUSTER_NAME", "shop")
             .stdout(log.writer())
             .stderr(log.writer())
             .spawn()
             .expect("pyql starts");
-        slot.insert(Agent { child, log }).says("It joined").await
+        slot.insert(Agent { child, log })
     }
 
     /// Creates the database that the second agent gets at its next start.
@@ -260,8 +260,6 @@ impl Upgrade {
         if process == Process::Node {
             assert!(self.moved.bed.node.terminate(), "it stops cleanly");
             self.moved.bed.node.restart_after(":");
-        } else if process == Process::Mirror && self.moved.kind == Kind::Postgres {
-            self.replace_mirror().await;
         } else {
             self.start_agent(process, crate::program())
                 .await
@@ -269,8 +267,19 @@ impl Upgrade {
         }
     }
 
-    /// This version refuses a PostgreSQL mirror of 0.5.0, so the mirror is removed and an empty one added.
-    async fn replace_mirror(&mut self) {
+    /// Stops all processes of 0.5.0, and starts them with this version.
+    async fn upgrade_from_0_5(&mut self) {
+        if self.moved.kind == Kind::Postgres {
+            self.remove_old_mirror().await;
+        }
+        (self.moved.agent, self.mirror) = (None, None);
+        for process in NODE_FIRST {
+            self.upgrade(process).await;
+        }
+    }
+
+    /// This version refuses a PostgreSQL mirror of 0.5.0, so an empty database takes its place.
+    async fn remove_old_mirror(&mut self) {
         let check = ["doctor", "--db", &self.mirror_url];
         refused(
             output(Command::new(crate::program()).args(check)),
@@ -278,13 +287,11 @@ impl Upgrade {
         );
         let refusal = self.start_agent(Process::Mirror, crate::program()).await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
-        let previous = self.start_agent(Process::Mirror, &previous_program()).await;
-        previous.expect("the mirror is unchanged");
+        let oldest = self.start_agent(Process::Mirror, &oldest_program()).await;
+        oldest.expect("the mirror is unchanged");
         remove_mirror(&self.in_sync().await, &self.mirror_url).await;
         self.forget_agent(Process::Mirror);
         self.use_as_mirror("second_copy", "SELECT 1").await;
-        let joined = self.start_agent(Process::Mirror, crate::program()).await;
-        joined.expect("an empty database joins");
     }
 
     /// Upgrades a process while the application writes, through pyql or to the followed source.
@@ -421,7 +428,7 @@ async fn assert_undisturbed(client: &Client, oids: &str) {
 
 /// Starts the previous release, upgrades its processes in an order, and works after each of them.
 async fn upgraded(kind: Kind, flags: &'static [&'static str], order: [Process; 3]) -> Upgrade {
-    let mut upgrade = Upgrade::start(kind, flags).await;
+    let mut upgrade = Upgrade::start(&previous_program(), kind, flags).await;
     upgrade.work().await;
     let oids = answer(&upgrade.in_sync().await, OIDS).await;
     for process in order {
@@ -449,6 +456,52 @@ async fn serving(kind: Kind, order: [Process; 3]) {
     upgrade.give_back().await;
 }
 
+/// A cluster of 0.5.0 has its rows only in a source and a mirror.
+async fn stopped(kind: Kind) {
+    let flags = &["--action=init", "--no-embedded"];
+    let mut upgrade = Upgrade::start(&oldest_program(), kind, flags).await;
+    upgrade.work().await;
+    let oids = answer(&upgrade.in_sync().await, OIDS).await;
+    upgrade.upgrade_from_0_5().await;
+    upgrade.work().await;
+    assert_undisturbed(&upgrade.in_sync().await, &oids).await;
+    upgrade.give_back().await;
+}
+
+/// An agent and a node refuse each other if one runs 0.5.0, and the source needs no repair afterwards.
+async fn beside_0_5(kind: Kind) {
+    let oldest = oldest_program();
+    let mut upgrade = Upgrade::start(&oldest, kind, &["--action=init"]).await;
+    upgrade.work().await;
+    let oids = answer(&upgrade.in_sync().await, OIDS).await;
+    let refusal = upgrade.start_agent(Process::Source, crate::program()).await;
+    assert!(refusal.is_err_and(|said| said.contains(THE_WAY)));
+    let back = upgrade.start_agent(Process::Source, &oldest).await;
+    back.expect("the source is unchanged");
+    upgrade.work().await;
+
+    upgrade.upgrade(Process::Node).await;
+    let client = upgrade.moved.client().await;
+    becomes(&client, "INSERT INTO written VALUES (-1)", "").await;
+    // The mirror's reason is public, and only the owner sees that of the source.
+    for reasons in ["reason FROM pyql.replicas", "error FROM pyql.source"] {
+        let absent = format!(
+            "SELECT count(*) FROM (SELECT {reasons}) r (text) WHERE text LIKE '%{THE_WAY}%'"
+        );
+        becomes(&client, &absent, "1").await;
+    }
+    let late = "SELECT count(*) FROM written WHERE id = -1";
+    assert_eq!(upgrade.moved.direct().await.run(late).await, "0");
+    let old_agent = upgrade.spawn_agent(Process::Source, &oldest);
+    old_agent.says(THE_WAY).await.expect("it is refused");
+
+    upgrade.upgrade(Process::Source).await;
+    upgrade.upgrade(Process::Mirror).await;
+    upgrade.work().await;
+    assert_eq!(upgrade.moved.direct().await.run(late).await, "1");
+    assert_undisturbed(&upgrade.in_sync().await, &oids).await;
+}
+
 async fn following(kind: Kind, order: [Process; 3]) {
     let mut upgrade = upgraded(kind, FOLLOW, order).await;
     let client = upgrade.in_sync().await;
@@ -464,9 +517,16 @@ async fn following(kind: Kind, order: [Process; 3]) {
     upgrade.give_back().await;
 }
 
-/// The directory of a proxy is used by this version, which still notices direct changes.
 async fn proxy(engine: Engine, of_mirror: Option<Engine>) {
-    let previous = previous_program();
+    proxy_of(&previous_program(), engine, of_mirror).await;
+}
+
+async fn proxy_of_0_5(engine: Engine, of_mirror: Option<Engine>) {
+    proxy_of(&oldest_program(), engine, of_mirror).await;
+}
+
+/// The directory of a proxy is used by this version, which still notices direct changes.
+async fn proxy_of(program: &str, engine: Engine, of_mirror: Option<Engine>) {
     let server = Server::start_engine(engine).await;
     let other = match of_mirror {
         Some(of_mirror) if of_mirror != engine => Some(Server::start_engine(of_mirror).await),
@@ -478,18 +538,18 @@ async fn proxy(engine: Engine, of_mirror: Option<Engine>) {
     directly(&source, TABLES).await;
     let mut mirror = mirror_server.create("copy").await;
     let mirrors: &[&str] = if has_mirror { &[&mirror] } else { &[] };
-    let started = Proxied::try_start_program(&previous, &source, mirrors, &[]).await;
-    let mut proxy = started.expect("the previous release starts");
+    let started = Proxied::try_start_program(program, &source, mirrors, &[]).await;
+    let mut proxy = started.expect("the earlier release starts");
     let client = proxy.client().await;
     run(&client, "INSERT INTO items VALUES (1, 'a', 1)").await;
     let oids = answer(&client, OIDS).await;
 
-    if of_mirror == Some(Engine::Postgres) {
+    if of_mirror == Some(Engine::Postgres) && program == oldest_program() {
         // The operator has skipped a step, and follows the advice.
         let refusal = proxy.try_restart().await;
         assert!(refusal.is_err_and(|said| said.contains(OLD_MIRROR)));
-        let restarted = proxy.try_restart_as(&previous).await;
-        restarted.expect("the previous release still opens the directory");
+        let restarted = proxy.try_restart_as(program).await;
+        restarted.expect("the earlier release still opens the directory");
         proxy.await_sync().await;
         remove_mirror(&proxy.client().await, &mirror).await;
         mirror = mirror_server.create("second_copy").await;
@@ -543,4 +603,12 @@ tests! {
     proxy_of_mysql_is_upgraded_nightly: proxy(Engine::MariaDb, None).await,
     proxy_of_mysql_8_is_upgraded_nightly: proxy(Engine::Mysql, None).await,
     proxy_of_sqlite_is_upgraded_nightly: proxy(Engine::Sqlite, None).await,
+    proxy_of_0_5_opens_with_postgresql_nightly: proxy_of_0_5(Engine::Postgres, Some(Engine::Postgres)).await,
+    proxy_of_0_5_opens_with_mysql_nightly: proxy_of_0_5(Engine::MariaDb, None).await,
+    proxy_of_0_5_opens_with_sqlite_nightly: proxy_of_0_5(Engine::Sqlite, None).await,
+    stopped_agents_of_0_5_keep_postgresql_nightly: stopped(Kind::Postgres).await,
+    stopped_agents_of_0_5_keep_mysql_nightly: stopped(Kind::Mysql).await,
+    stopped_agents_of_0_5_keep_sqlite_nightly: stopped(Kind::File).await,
+    agents_and_nodes_refuse_0_5_beside_mysql_nightly: beside_0_5(Kind::Mysql).await,
+    agents_and_nodes_refuse_0_5_beside_sqlite_nightly: beside_0_5(Kind::File).await,
 }

@@ -1,12 +1,29 @@
-//! Backups that earlier releases have made. `old/make` adds one.
+//! Backups, archives and directories of earlier releases. `old/make` adds a backup.
 
 use std::process::Command;
 
 use pyql_fixtures::require;
 
+use super::archive::{ARCHIVE, as_admin, directory, flags, founder, is_archived, tool};
 use super::{Tool, admin};
-use crate::harness::query::run;
+use crate::cluster::upgrades::{oldest_program, previous_program, release_of};
+use crate::harness::group::PASSWORD;
+use crate::harness::query::{answer, run};
 use crate::harness::sandbox::Sandbox;
+use crate::harness::tests;
+
+/// A table with rows of many types.
+pub(crate) const ITEMS: &str = "
+    CREATE TABLE items (id serial PRIMARY KEY, name text UNIQUE, price numeric(9, 2) CHECK (price > 0),
+        added timestamptz, tags text[], details jsonb, photo bytea);
+    CREATE INDEX ON items (lower(name));
+    INSERT INTO items (name, price, added, tags, details, photo)
+    SELECT 'Ö' || n, n / 7.0, timestamptz '2020-01-01' + n * interval '1 hour', ARRAY[n::text, NULL],
+        jsonb_build_object('n', n), decode(md5(n::text), 'hex') FROM generate_series(1, 500) AS n";
+
+/// Returns a value that depends on all rows of [`ITEMS`].
+pub(crate) const ITEMS_DIGEST: &str =
+    "SELECT count(*), md5(string_agg(items::text, ',' ORDER BY id)) FROM items";
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sql-tests/backup/old");
 
@@ -33,7 +50,7 @@ fn run_checks(sandbox: &Sandbox, database: &str) -> String {
 async fn backup_from_before_0_5_is_refused() {
     let sandbox = Sandbox::start();
     let printed = Tool::new(&sandbox, "demo", "demo1234").fails(
-        &format!("restore --from - --cluster old <'{DIRECTORY}/0.4.refused'"),
+        &format!("restore --from - --database old <'{DIRECTORY}/0.4.refused'"),
         "made by a pyql older than 0.5.0",
     );
     assert!(printed.contains("pg_dump"), "{printed}");
@@ -55,7 +72,7 @@ async fn backups_of_earlier_releases_behave_as_their_originals() {
         let shown = backup.display();
         let database = format!("old{number}");
         tool.says(
-            &format!("restore --from - --cluster {database} <'{shown}'"),
+            &format!("restore --from - --database {database} <'{shown}'"),
             "has the state",
         );
         let expected = std::fs::read_to_string(backup.with_extension("out")).expect("it exists");
@@ -73,4 +90,59 @@ async fn backups_of_earlier_releases_behave_as_their_originals() {
             }
         }
     }
+}
+
+/// Lets a node of a release write a directory, a backup and an archive, and opens each of them.
+async fn stored_by(program: String) {
+    let directory = directory();
+    let mut flags = flags(directory.path(), &["--peer=127.0.0.1:0", "--init"]);
+    flags.push(format!("--admin-password={PASSWORD}"));
+    let data = directory.path().join("old");
+    let mut nodes = [Sandbox::node_after(&release_of(&program), &data, &flags)];
+    run(&as_admin(&nodes[0], "pyql").await, "CREATE DATABASE shop").await;
+    let client = as_admin(&nodes[0], "shop").await;
+    run(&client, ITEMS).await;
+    let changes = "ALTER TABLE items ALTER price TYPE float8; DELETE FROM items WHERE id % 5 = 0";
+    run(&client, changes).await;
+    run(&client, "UPDATE items SET price = price * 2 WHERE id = 1").await;
+    let digest = answer(&client, ITEMS_DIGEST).await;
+    assert!(digest.starts_with("400 "), "{digest}");
+
+    // Both releases know `--cluster`.
+    let mut old_tool = tool(&directory, &nodes[0]);
+    old_tool.variables.push(("PYQL", program));
+    old_tool.says("backup --cluster shop --to - >shop.backup", "");
+    is_archived(&nodes).await;
+    nodes[0].kill();
+
+    let new = founder(&directory.path().join("new"), &[]);
+    let tool = tool(&directory, &new);
+    tool.says(&format!("archive verify {ARCHIVE}"), "intact");
+    tool.says(&format!("archive restore {ARCHIVE}"), "shop");
+    tool.says(
+        "restore --from - --database copy <shop.backup",
+        "has the state",
+    );
+    nodes[0].restart_after(":");
+    for (node, database) in [(&new, "shop"), (&new, "copy"), (&nodes[0], "shop")] {
+        let client = as_admin(node, database).await;
+        assert_eq!(answer(&client, ITEMS_DIGEST).await, digest, "{database}");
+        let next = "INSERT INTO items (name) VALUES ('new') RETURNING id > 500";
+        assert_eq!(answer(&client, next).await, "t", "{database}");
+    }
+
+    // The upgraded node continues the archive.
+    is_archived(&nodes).await;
+    tool.says(
+        &format!("archive restore {ARCHIVE} --database shop --as later"),
+        "later",
+    );
+    let count = "SELECT count(*) FROM items";
+    assert_eq!(answer(&as_admin(&new, "later").await, count).await, "401");
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    upgrade_opens_the_directory_backup_and_archive_of_0_5_nightly: stored_by(oldest_program()).await,
+    upgrade_opens_the_directory_backup_and_archive_of_0_6_nightly: stored_by(previous_program()).await,
 }

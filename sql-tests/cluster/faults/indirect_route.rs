@@ -87,7 +87,9 @@ async fn write_and_lose_the_agent() -> Result<(), String> {
     cut(&[from(1) + &to(ENDPOINT)]);
     move_leader(1).await?;
     until("the leader reaches the agent", async || {
-        ask(1, DATABASE, "CREATE TABLE later (id int)").await.map(drop)
+        ask(1, DATABASE, "CREATE TABLE later (id int)")
+            .await
+            .map(drop)
     })
     .await?;
 
