@@ -129,6 +129,9 @@ async fn pgbouncer_works_only_in_session_mode() {
         }
     }
 
+    // pyql's settings must get through, although the pooler refuses them in a startup message.
+    let restrict = "ALTER DATABASE shop SET default_transaction_read_only = on";
+    run(&testbed.database("postgres").await, restrict).await;
     let pooler = PgBouncer::start(testbed.port(), "pool_mode = session").await;
     let url = pooler.url();
     let (is_fine, said) = doctor(&url).await;
@@ -141,7 +144,9 @@ async fn pgbouncer_works_only_in_session_mode() {
         let joined = testbed.join_at(&url, "shop", "shop", &["--action=init"]);
         let _agent = joined.await.expect("it joins");
         testbed.is_in_sync("shop").await.expect("it is filled");
-        run(&testbed.client("shop").await, change).await;
+        let client = testbed.client("shop").await;
+        run(&client, "SET default_transaction_read_only = off").await;
+        run(&client, change).await;
         assert_eq!(testbed.differences("shop", &["t"]).await, [""; 0]);
     }
 }

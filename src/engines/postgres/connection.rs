@@ -23,18 +23,6 @@ use crate::protocol::{
     CancelKey, ClientError, Connection, Parameter, Request, ServerError, Severity,
 };
 
-/// The keep-alive settings for the server's end of a connection, whose locks would block a new
-/// connection.
-pub(super) const KEEP_ALIVE: &str = "
-SET tcp_keepalives_idle = 5;
-SET tcp_keepalives_interval = 2;
-SET tcp_keepalives_count = 3;";
-
-/// Makes the server end a running statement when its connection is closed. Otherwise a cancelled query
-/// would go on, and the locks of a killed process would block its successor. It fails on PostgreSQL 13,
-/// and on Windows.
-pub(super) const WATCH_CLIENT: &str = "SET client_connection_check_interval = '200ms'";
-
 /// The transit time allowed for a short message, and the interval at which the server is asked
 /// about a late answer.
 const TRANSIT_MAX: Duration = Duration::from_secs(4);

@@ -29,11 +29,12 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, mpsc};
 use uuid::Uuid;
 
 use super::config::Config;
-use super::connection::WATCH_CLIENT;
 use super::protocol::{
     Answer, ClientError, Column, Connection, Parameter, Reply, Request, Statement,
 };
+use super::search_path::{self, Until};
 use super::session::Session;
+use super::settings::{self, WATCH_CLIENT};
 use super::values::receive;
 use super::{existing, pooler};
 use crate::errors::storage_error;
@@ -45,16 +46,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The timeout for an answer of the server, which is longer than the one that the
 /// server itself applies to a statement.
 const ANSWER_MAX: Duration = Duration::from_secs(STATEMENT_LIMIT.as_secs() + 5);
-
-/// Settings of every connection, so that the form of values does not depend on the
-/// server's. The time zone and `search_path` stay as other programs have them, since
-/// defaults and triggers may use them.
-const SETTINGS: &str = "
-SET datestyle = 'ISO, MDY';
-SET intervalstyle = 'postgres';
-SET extra_float_digits = 1;
-SET standard_conforming_strings = on;
-SET idle_in_transaction_session_timeout = 0;";
 
 const NO_ANSWER: &str = "the database does not answer";
 
@@ -148,7 +139,11 @@ impl PostgresDatabase {
         let connected = Connection::open(&self.config.address, &self.runtime).await;
         let connection = connected.map_err(not_connected)?;
         let limit = STATEMENT_LIMIT.as_millis();
-        let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
+        let settings = format!(
+            "{}; {}; SET statement_timeout = {limit}",
+            settings::of_requests(),
+            search_path::usual(Until::SessionEnds)
+        );
         connection.run(&settings).await.map_err(reported)?;
         let _ = connection.run(WATCH_CLIENT).await;
         Ok(connection)

@@ -59,7 +59,7 @@ impl ServerDatabases {
             runtime: runtime.clone(),
         };
         let sql = format!(
-            "SET default_transaction_read_only = off; SET lock_timeout = {}; SELECT pg_advisory_lock({lock})",
+            "SET lock_timeout = {}; SELECT pg_advisory_lock({lock})",
             QUERY_MAX.as_millis()
         );
         server.run(&sql, QUERY_MAX).await?;

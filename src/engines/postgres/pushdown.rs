@@ -17,20 +17,18 @@ use pyql_types::{Row, Type, Value};
 
 use crate::layout::{self, Layouts};
 use crate::server_calls::{self, Versions};
-use crate::session::{FORMATS, Session};
+use crate::session::Session;
 use crate::statements::Statements;
 use crate::values::Parameter;
-use crate::{look_up, running, translate};
+use crate::{look_up, running, settings, translate};
 
 /// The maximum number of prepared statements of a reader.
 const STATEMENTS_MAX: usize = 100;
 
-/// A reader cannot write, fails where a policy would hide rows, and has the server's own planner
-/// settings.
+/// A reader cannot write, waits for locks, and has the server's own planner settings.
 const SETTINGS: &str = "SET application_name = 'pyql reader'; \
-    SET default_transaction_read_only = on; SET default_transaction_isolation = 'read committed'; \
-    SET row_security = off; RESET lock_timeout; RESET plan_cache_mode; RESET enable_seqscan; \
-    RESET enable_hashjoin; RESET enable_mergejoin; RESET jit";
+    SET default_transaction_read_only = on; SET lock_timeout = 0; RESET plan_cache_mode; \
+    RESET enable_seqscan; RESET enable_hashjoin; RESET enable_mergejoin; RESET jit";
 
 /// Ends the readers for whose lock on a table another session of pyql waits. Later readers queue
 /// behind that session. A cancel request would neither end a snapshot nor reach a blocked cursor.
@@ -145,7 +143,7 @@ impl Session {
             return None;
         }
         reader.settings.clone_from(&reader.scope.settings);
-        let mut sql = FORMATS.to_owned();
+        let mut sql = settings::usual_formats();
         if self.limits_files {
             sql += "RESET temp_file_limit;";
         }

@@ -17,8 +17,9 @@ use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
 
 use super::config::Config;
-use super::connection::{KEEP_ALIVE, WATCH_CLIENT, WatchedConnection};
+use super::connection::WatchedConnection;
 use super::pushdown::ReaderState;
+use super::settings::{self, LOOK_UP_PLANS, WATCH_CLIENT};
 use super::statements::Statements;
 use super::values::Parameter;
 use crate::address::Mode;
@@ -41,38 +42,6 @@ const STATEMENTS_MAX: usize = 500;
 /// of times that it ends those that have opened a snapshot in the meantime.
 const EXCLUSION_WAIT: &str = "100ms";
 const EXCLUSION_ATTEMPTS: u32 = 20;
-
-/// The formats of every session. Translated queries rely on them.
-pub(super) const FORMATS: &str = "
-SET timezone = 'UTC';
-SET datestyle = 'ISO, MDY';
-SET intervalstyle = 'postgres';
-SET bytea_output = 'hex';
-SET extra_float_digits = 1;";
-
-/// More settings of every session.
-const SETTINGS: &str = "
-SET standard_conforming_strings = on;
-SET array_nulls = on;
-SET transform_null_equals = off;
-SET quote_all_identifiers = off;
-SET xmloption = content;
-SET lc_monetary = 'C';
-SET lc_numeric = 'C';
-SET lc_time = 'C';
-SET search_path = pg_catalog;
-SET client_min_messages = warning;
-SET statement_timeout = 0;
-SET idle_in_transaction_session_timeout = 0;";
-
-/// Settings of the optimizer for all but readers. Rows are always looked up by index,
-/// and plans must not depend on statistics, which new tables lack.
-const LOOK_UP_PLANS: &str = "
-SET plan_cache_mode = force_generic_plan;
-SET enable_seqscan = off;
-SET enable_hashjoin = off;
-SET enable_mergejoin = off;
-SET jit = off;";
 
 /// Statements with one of these words use tables or cursors that a schema change may replace. The
 /// server adapts all others by itself.
@@ -125,8 +94,11 @@ impl Session {
                 reader: ReaderState::default(),
                 queue: Vec::new(),
             };
+            let settings = settings::of_session();
             session
-                .run(&format!("{FORMATS}{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
+                .run(&format!(
+                    "{settings}; SET search_path = pg_catalog; {LOOK_UP_PLANS}"
+                ))
                 .await?;
             if session.connection.config.address.mode == Mode::Replication {
                 return Ok(session);

@@ -21,18 +21,12 @@ use crate::Config;
 use crate::errors::storage_error;
 use crate::mirror::Account;
 use crate::protocol::Answer;
+use crate::search_path::{self, Until};
 use crate::session::Session;
 
-/// The settings on which the text of values depends.
-pub(super) const FORMATS: &str = "SET timezone = 'UTC'; SET datestyle = 'ISO, MDY'; \
-    SET intervalstyle = 'postgres'; SET extra_float_digits = 1; SET bytea_output = hex; SET lc_monetary = 'C'";
-
-/// More settings. Functions in checks and indexes may rely on the usual `search_path`. A table
-/// that would hide rows causes an error instead.
-const SETTINGS: &str = "RESET search_path; RESET enable_seqscan; RESET enable_hashjoin; \
-    RESET enable_mergejoin; RESET plan_cache_mode; SET row_security = off; SET lock_timeout = '2s'; \
-    SET default_transaction_isolation = 'read committed'; SET default_transaction_read_only = off; \
-    SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'";
+/// How a source's session differs from [any other](crate::settings), besides its search path.
+const SETTINGS: &str = "RESET enable_seqscan; RESET enable_hashjoin; RESET enable_mergejoin; \
+    RESET plan_cache_mode; SET lock_timeout = '2s'";
 
 /// The time for which writers may queue behind a statement that waits for a table's lock.
 const BRIEF_WAIT: &str = "100ms";

@@ -17,11 +17,7 @@ use crate::session::Session;
 use crate::stored::EQUALS;
 use crate::values::{Parameter, receive};
 
-/// Settings of the optimizer for the writer, which looks all rows up by index.
-pub(super) const FOR_ROWS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
-    SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off";
-
-/// Undoes [`FOR_ROWS`] until the end of the transaction.
+/// Undoes [`LOOK_UP_PLANS`](crate::settings::LOOK_UP_PLANS) until the end of the transaction.
 pub(super) const FOR_SCANS: &str = "SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL enable_seqscan TO DEFAULT; \
     SET LOCAL enable_hashjoin TO DEFAULT; SET LOCAL enable_mergejoin TO DEFAULT";
 

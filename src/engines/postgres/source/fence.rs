@@ -20,11 +20,12 @@ use pyql_source::{shard_tables, state};
 
 use super::capture::IDENTITIES;
 use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
-use super::exchange::FOR_ROWS;
 use super::large_objects;
 use super::publications;
-use super::requirements::may_silence_triggers;
+use super::requirements::{SILENCE_TRIGGERS, may_silence_triggers};
 use crate::ownership::{self, FUNCTION, is_fence_of};
+use crate::search_path;
+use crate::settings::LOOK_UP_PLANS;
 
 /// Any role can set `pyql.writer`, so that only counts for those who control pyql's own objects.
 pub(crate) const IS_OUTSIDER: &str =
@@ -234,7 +235,7 @@ impl WriteFence for SourceConnection {
         let lock = lock_keys(self.config.shard, WRITER_LOCK);
         let pass = self.config.shard.name("on");
         self.run(&format!(
-            "SET pyql.writer = {pass}; {FOR_ROWS}; SELECT pg_advisory_lock_shared({lock})"
+            "SET pyql.writer = {pass}; {LOOK_UP_PLANS}; SELECT pg_advisory_lock_shared({lock})"
         ))
         .await?;
         // This also keeps the owner's event triggers from writing past the fence for the DDL below.

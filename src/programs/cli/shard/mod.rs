@@ -164,7 +164,12 @@ impl Shard {
 }
 
 async fn connect(url: &str, runtime: &Runtime) -> Result<Client> {
-    Client::connect(&Config::parse(url)?, runtime).await
+    let client = Client::connect(&Config::parse(url)?, runtime).await?;
+    // The session waits while the shards are migrated.
+    client
+        .run(&pyql_postgres::settings::without_timeouts())
+        .await?;
+    Ok(client)
 }
 
 /// Reports progress on standard error, because standard output may have the SQL.

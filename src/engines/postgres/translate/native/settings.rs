@@ -17,7 +17,7 @@ const THRESHOLDS: [(&str, &str); 3] = [
     ("pg_trgm.strict_word_similarity_threshold", "0.5"),
 ];
 
-/// The formats of a client that differ from [`FORMATS`](crate::session::FORMATS).
+/// The formats of a client that differ from the [usual formats](crate::settings::usual_formats).
 pub(in crate::translate) fn formats(settings: &Settings) -> Vec<String> {
     let mut all = Vec::new();
     if settings.time_zone != "UTC" {
