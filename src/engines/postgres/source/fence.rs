@@ -241,7 +241,7 @@ impl WriteFence for SourceConnection {
         // This also keeps the owner's event triggers from writing past the fence for the DDL below.
         let is_silent = may_silence_triggers(self).await?;
         if is_silent {
-            self.run("SET session_replication_role = replica").await?;
+            self.run(SILENCE_TRIGGERS).await?;
         }
         // The first writer creates the functions that all shards share.
         if self

@@ -107,14 +107,21 @@ pub(super) async fn name_trusted_roles(
     Ok(())
 }
 
-/// Whether the user may set `session_replication_role`.
-pub(super) async fn may_silence_triggers(connection: &mut SourceConnection) -> Result<bool> {
-    let sql = "DO $$ DECLARE usual text := current_setting('session_replication_role'); BEGIN \
-        PERFORM set_config('session_replication_role', usual, true); END $$";
-    if connection.list("SHOW session_replication_role").await? == ["replica"] {
+/// Keeps foreign keys and ordinary triggers from firing for the session's writes.
+pub(super) const SILENCE_TRIGGERS: &str = "SET session_replication_role = replica";
+
+/// Whether the user may run [`SILENCE_TRIGGERS`]. Only that statement can tell: Supabase allows it,
+/// although the user has no privilege on the parameter, and may not call `set_config` for it.
+pub(crate) async fn may_silence_triggers(connection: &mut SourceConnection) -> Result<bool> {
+    let usual = connection.list("SHOW session_replication_role").await?;
+    if usual == ["replica"] {
         return Ok(true);
     }
-    match connection.run(sql).await {
+    let sql = format!(
+        "{SILENCE_TRIGGERS}; SET session_replication_role = {}",
+        text(&usual.concat())
+    );
+    match connection.run(&sql).await {
         Err(_) if !connection.is_closed() => Ok(false),
         done => done.map(|_| true),
     }
