@@ -52,13 +52,10 @@ const NO_ANSWER: &str = "the database does not answer";
 const FIND_IDENTITY: &str = "SELECT uuid FROM pyql.identity WHERE id = 0";
 
 const CREATE_IDENTITY: &str = "
-SET client_min_messages = warning;
-CREATE SCHEMA IF NOT EXISTS pyql;
 CREATE TABLE IF NOT EXISTS pyql.identity (
     id int PRIMARY KEY CHECK (id = 0),
     uuid text NOT NULL
-);
-RESET client_min_messages";
+)";
 
 /// A PostgreSQL database with a limited number of connections.
 pub struct PostgresDatabase {
@@ -203,10 +200,13 @@ impl Database for PostgresDatabase {
             if self.was_identified.initialized() && !client.query(&published).await?.is_empty() {
                 return Ok(new.to_string());
             }
-            client.run(CREATE_IDENTITY).await?;
-            let insert =
-                format!("INSERT INTO pyql.identity VALUES (0, '{new}') ON CONFLICT DO NOTHING");
-            client.run(&insert).await?;
+            // The requests of this session may be read-only by default.
+            let create = format!(
+                "SET TRANSACTION READ WRITE; {}; {CREATE_IDENTITY}; \
+                 INSERT INTO pyql.identity VALUES (0, '{new}') ON CONFLICT DO NOTHING",
+                search_path::create_schema()
+            );
+            client.run(&create).await?;
             client
                 .value(FIND_IDENTITY)
                 .await

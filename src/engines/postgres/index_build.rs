@@ -23,6 +23,7 @@ use super::errors::RowFields;
 use super::session::Session;
 use super::values::Parameter;
 use super::{Config, ownership, stored};
+use crate::search_path::{self, Until};
 
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
 const WAIT_MAX: &str = "10s";
@@ -133,8 +134,8 @@ impl ConcurrentBuilder {
         // Names in expressions must mean what they mean to the writer.
         let name = self.config.shard.name("index build");
         let settings = format!(
-            "SET application_name = 'pyql {name}'; SET lock_timeout = '{WAIT_MAX}'; \
-             SET default_transaction_read_only = off; RESET search_path"
+            "SET application_name = 'pyql {name}'; SET lock_timeout = '{WAIT_MAX}'; {}",
+            search_path::usual(Until::SessionEnds)
         );
         session.run(&settings).await?;
         Ok(session)

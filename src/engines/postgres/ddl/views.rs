@@ -9,6 +9,7 @@ use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
 
 use super::{assignments, change_options, moved};
+use crate::search_path::{self, Until};
 
 /// Drops a view, which may be materialized.
 pub(super) fn drop_view(id: TableId, before: &Schema) -> Vec<String> {
@@ -141,7 +142,8 @@ fn refresh(name: &str) -> String {
     );
     // The functions in the query may rely on the usual search path.
     format!(
-        "SET LOCAL search_path TO DEFAULT; DO {}",
+        "{}; DO {}",
+        search_path::usual(Until::TransactionEnds),
         quote_literal(&block)
     )
 }

@@ -49,7 +49,7 @@ pub(crate) use self::account::Account;
 pub(crate) use self::own_tables::{LABEL_TRIGGER, hide_mirrored, refuse_old_form, remove_triggers};
 use crate::ddl::objects;
 use crate::ddl::parts::Part;
-use crate::errors::RowFields;
+use crate::search_path::Until;
 use crate::source::connection::SourceConnection;
 use crate::values::Parameter;
 use crate::{locks, ownership, statistics};
@@ -99,8 +99,8 @@ impl<'a> Editor<'a> {
         // A syntax error would keep a savepoint in the same text from being set.
         self.run("SAVEPOINT attempt").await?;
         let settings = objects::settings(schema);
-        let path = self.connection.search_path();
-        let sql = format!("{settings}; {sql}; SET LOCAL search_path = {path}; RELEASE attempt");
+        let path = self.connection.search_path(Until::TransactionEnds);
+        let sql = format!("{settings}; {sql}; {path}; RELEASE attempt");
         match self.run(&sql).await {
             Err(error) if is_refusal(&error) => {
                 self.run("ROLLBACK TO attempt; RELEASE attempt").await?;

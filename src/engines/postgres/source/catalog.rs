@@ -32,6 +32,7 @@ use super::{
     intervals, layouts, other_users, padded_keys, publications, remainder, requirements, settings,
 };
 use crate::ddl::roles::ServerRoles;
+use crate::search_path::{self, Until};
 use crate::{ddl, ownership};
 
 /// The number of sequences that one query reads.
@@ -126,8 +127,8 @@ impl Catalog for SourceConnection {
                 search_path,
             });
         }
-        self.run("RESET search_path; SET pyql.mirrored = ''")
-            .await?;
+        let path = search_path::usual(Until::SessionEnds);
+        self.run(&format!("{path}; SET pyql.mirrored = ''")).await?;
         draft.found.fingerprint = fingerprint;
         Ok(Examination {
             names,
@@ -153,7 +154,7 @@ impl Catalog for SourceConnection {
         // Otherwise the server would prefer users' functions and operators that fit better.
         self.run("SET search_path = ''").await?;
         let parts = self.list(&sql).await;
-        let restored = self.run("RESET search_path").await;
+        let restored = self.run(&search_path::usual(Until::SessionEnds)).await;
         let hash = xxh3_64(parts?.concat().as_bytes());
         restored.map(|_| hash)
     }

@@ -146,7 +146,8 @@ struct OpenQuery {
 impl SourceConnection {
     pub(crate) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut session = Session::connect(config, runtime).await?;
-        session.run(&format!("{FORMATS}; {SETTINGS}")).await?;
+        let path = search_path::usual(Until::SessionEnds);
+        session.run(&format!("{path}; {SETTINGS}")).await?;
         Ok(SourceConnection {
             session,
             config: config.clone(),
@@ -164,18 +165,19 @@ impl SourceConnection {
     pub(crate) async fn of_mirror(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
         let mut connection = SourceConnection::open(config, runtime).await?;
         connection.is_mirror = true;
-        let path = connection.search_path();
-        connection.run(&format!("SET search_path = {path}")).await?;
+        let path = connection.search_path(Until::SessionEnds);
+        connection.run(&path).await?;
         Ok(connection)
     }
 
-    /// The `search_path` outside DDL. The functions of a source or of a trusting mirror may rely on it. Otherwise
-    /// there is none, as in a restore, so that no function can take the place of a built-in one.
-    pub(crate) fn search_path(&self) -> &'static str {
-        if self.config.trusts_functions || !self.is_mirror {
-            "DEFAULT"
-        } else {
-            "pg_catalog"
+    /// The statements that set the `search_path` outside DDL. The functions of a source or of a trusting mirror
+    /// may rely on it. Otherwise there is none, as in a restore, so that no function can take the place of a
+    /// built-in one.
+    pub(crate) fn search_path(&self, until: Until) -> String {
+        match until {
+            _ if self.config.trusts_functions || !self.is_mirror => search_path::usual(until),
+            Until::SessionEnds => "SET search_path = pg_catalog".to_owned(),
+            Until::TransactionEnds => "SET LOCAL search_path = pg_catalog".to_owned(),
         }
     }
 

@@ -38,9 +38,10 @@ const SET_ASIDE: &str = "triggers";
 fn create_function(shard: Shard) -> String {
     let [function, guard, edits] = [FUNCTION, "guard", "edits"].map(|name| shard.name(name));
     let lock = lock_keys(shard, FENCE_LOCK);
+    let create_schema = search_path::create_schema();
     format!(
         r#"
-    CREATE SCHEMA IF NOT EXISTS pyql;
+    {create_schema};
     CREATE OR REPLACE FUNCTION pyql.{function}() RETURNS trigger LANGUAGE plpgsql
     SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     DECLARE state record;
@@ -159,7 +160,8 @@ impl WriteFence for SourceConnection {
         // The schema stays if the user has objects in it, or could not create it again.
         let sql = "DO $$ BEGIN IF has_database_privilege(current_database(), 'CREATE') THEN DROP SCHEMA IF EXISTS pyql; END IF; \
             EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";
-        self.run(sql).await.map(drop)
+        let restore = search_path::restore();
+        self.run(&format!("{sql}; {restore}")).await.map(drop)
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {

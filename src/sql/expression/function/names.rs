@@ -95,12 +95,10 @@ pub fn searched_in(schema: &Schema, context: &Context) -> Vec<Namespace> {
 pub fn search_path(context: &Context) -> Vec<Namespace> {
     let names = context.settings.search_path.iter();
     let mut found = Vec::new();
-    let names = names.map(|name| {
-        if name == "$user" {
-            &*context.actor.name
-        } else {
-            name
-        }
+    let names = names.filter_map(|name| match name.as_str() {
+        // The system's schema is nobody's own, and would hide the tables of a user with its name.
+        "$user" => Some(&*context.actor.name).filter(|user| *user != Namespace::Pyql.name()),
+        name => Some(name),
     });
     for namespace in names.filter_map(|name| context.schema.namespace_named(name)) {
         if !found.contains(&namespace) && context.actor.may_use(&context.schema, namespace) {
