@@ -301,7 +301,8 @@ pub trait WriteConnection: Send {
     /// The last entry whose outcomes are stored.
     async fn last_outcomes(&mut self) -> Result<Option<Index>>;
 
-    /// Returns the written and the flushed position of the server's own log.
+    /// Returns the written and the flushed position of the server's own log, or flushes the log and returns
+    /// two equal numbers. No transaction may be open.
     async fn log_ends(&mut self) -> Result<(i64, i64)>;
 
     /// Begins a transaction, which fails as [`WriteConnection::check`] would.

@@ -274,8 +274,15 @@ impl Writer {
     /// reaches the applied index within a few calls.
     pub async fn durable(&mut self) -> Result<Index, StorageError> {
         self.discard_speculation().await;
-        let (written, flushed) = self.session.log_ends().await?;
         let applied = self.log_position().applied;
+        if applied == self.durable || self.state != State::Ready {
+            return Ok(self.durable);
+        }
+        let (written, flushed) = match self.session.log_ends().await {
+            // The next delivery or check meets the same obstacle, and reports it.
+            Err(StorageError::Tampered(_) | StorageError::Locked { .. }) => return Ok(self.durable),
+            ends => ends?,
+        };
         let (index, end) = *self.unflushed.get_or_insert((applied, written));
         if flushed >= end {
             self.durable = index;

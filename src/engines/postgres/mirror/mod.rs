@@ -283,27 +283,30 @@ impl Mirror for SourceConnection {
         self.run(end).await.map(|_| losses)
     }
 
-    async fn log_ends(&mut self) -> Result<(i64, i64)> {
-        let sql = "SELECT pg_catalog.pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::int8, \
-                   pg_catalog.pg_wal_lsn_diff(pg_current_wal_flush_lsn(), '0/0')::int8";
-        let rows = self.idle_session().fetch(sql, Vec::new()).await?;
-        let row = rows.first();
-        let row = row.ok_or_else(|| StorageError::failed("the server's log has no end"))?;
-        Ok((end_of_records(row.field(0)?), row.field(1)?))
+    /// Aurora refuses the functions that show positions in the log. So this commits a row lock durably,
+    /// which flushes all earlier commits too.
+    async fn flush_log(&mut self) -> Result<()> {
+        let sql = "SELECT pg_catalog.set_config('synchronous_commit', 'local', true) \
+                   FROM pyql.source LIMIT 1 FOR KEY SHARE SKIP LOCKED";
+        let locked = self.idle_session().fetch(sql, Vec::new()).await?;
+        if locked.is_empty() {
+            return Err(StorageError::tampered("pyql.source has no rows"));
+        }
+        Ok(())
+    }
+
+    async fn withheld_triggers(&mut self) -> Result<WithheldTriggers> {
+        withheld::read(self).await
+    }
+
+    async fn resume_withheld(&mut self, schema: &Arc<Schema>) -> Result<()> {
+        let mut editor = Editor::open(self).await?;
+        editor.resume_withheld(schema);
+        editor.suspend();
+        Ok(())
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {
         locks::holders(self.idle_session()).await
-    }
-}
-
-/// The end of the last record before a position in the server's log. A position
-/// in the header of a page is reported when the record before it fills its page.
-fn end_of_records(position: i64) -> i64 {
-    const PAGE_BYTES: i64 = 8192;
-    const HEADER_BYTES_MAX: i64 = 40;
-    match position % PAGE_BYTES {
-        header @ 0..=HEADER_BYTES_MAX => position - header,
-        _ => position,
     }
 }

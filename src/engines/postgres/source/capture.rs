@@ -199,22 +199,25 @@ impl Capture for SourceConnection {
     }
 
     async fn backlog_bytes(&mut self) -> Result<u64> {
-        let slot = self.slot();
-        let sql = format!(
-            "SELECT (pg_current_wal_lsn() - coalesce(confirmed_flush_lsn, restart_lsn))::int8 \
-             FROM pg_replication_slots WHERE slot_name = {slot}"
-        );
-        let bytes = state::number(self, &sql).await?;
-        Ok(bytes.map_or(0, |bytes| bytes.max(0).unsigned_abs()))
+        let bytes = bytes_after(self, "coalesce(confirmed_flush_lsn, restart_lsn)").await?;
+        Ok(bytes.unwrap_or(0))
     }
 
     async fn retained_bytes(&mut self) -> Result<Option<u64>> {
-        let slot = self.slot();
-        let sql = format!(
-            "SELECT (pg_current_wal_lsn() - restart_lsn)::int8 FROM pg_replication_slots WHERE slot_name = {slot}"
-        );
-        Ok(state::number(self, &sql)
-            .await?
-            .map(|bytes| bytes.max(0).unsigned_abs()))
+        bytes_after(self, "restart_lsn").await
     }
+}
+
+/// The size of the server's log after a position of the slot. Without a slot, as under a proxy, no
+/// function for the log is used: the server may refuse them, as Aurora does.
+async fn bytes_after(connection: &mut SourceConnection, position: &str) -> Result<Option<u64>> {
+    let slot = connection.slot();
+    let sql = format!(
+        "SELECT ({position} - '0/0')::int8 FROM pg_replication_slots WHERE slot_name = {slot}"
+    );
+    let Some(start) = state::number(connection, &sql).await? else {
+        return Ok(None);
+    };
+    let end = state::number(connection, "SELECT (pg_current_wal_lsn() - '0/0')::int8").await?;
+    Ok(end.map(|end| (end - start).max(0).unsigned_abs()))
 }

@@ -103,7 +103,7 @@ impl WriteConnection for MirrorWriter {
     }
 
     async fn log_ends(&mut self) -> Result<(i64, i64)> {
-        self.mirror()?.log_ends().await
+        self.mirror()?.flush_log().await.map(|()| (0, 0))
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
