@@ -111,15 +111,25 @@ impl Repair<'_> {
             }
             status.failed_copies
         });
-        let state = replicas.replica(handle.id).map(|replica| replica.state);
-        if matches!(
-            state,
-            Some(ReplicaState::Copying | ReplicaState::CatchingUp)
-        ) {
-            let reason = Some(fault.to_string());
-            replicas
-                .in_sync_set()
-                .log_state(handle.id, ReplicaState::OutOfSync, None, false, reason)
+        let in_sync_set = replicas.in_sync_set();
+        let reason = Replica::short_reason(fault.to_string());
+        let state = replicas
+            .replica(handle.id)
+            .and_then(|replica| match replica.state {
+                ReplicaState::Copying | ReplicaState::CatchingUp => Some(ReplicaState::OutOfSync),
+                // Only the operator can help a mirror that cannot even be opened.
+                ReplicaState::New
+                    if replica.location.is_remote()
+                        && !replicas.is_source(handle.id)
+                        && replica.reason.as_ref() != Some(&reason) =>
+                {
+                    Some(ReplicaState::New)
+                }
+                _ => None,
+            });
+        if let Some(state) = state {
+            in_sync_set
+                .log_state(handle.id, state, None, false, Some(fault.to_string()))
                 .await;
         }
         let doublings = failed_copies.min(DOUBLINGS_MAX);
