@@ -16,6 +16,7 @@ use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::index_build::{BuildRequest, BuildState};
+use pyql_engine::source::WithheldTriggers;
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
 use pyql_macros::Msgpack;
 use pyql_raft::command::{Batch, SchemaEntry};
@@ -486,6 +487,9 @@ pub struct DatabaseDescription {
     /// Whether the database has got another endpoint id since the agent started.
     #[serde(default)]
     pub is_overwritten: bool,
+    /// What a PostgreSQL mirror lacks for a missing privilege.
+    #[serde(default)]
+    pub withheld: WithheldTriggers,
 }
 
 /// The disk space that a node needs for tables of these sizes: in its log and in its replica.

@@ -15,6 +15,7 @@ use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::position::LogPosition;
 use pyql_engine::release::{Losses, ReleaseMode};
+use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Value;
@@ -104,8 +105,15 @@ pub trait Mirror: Send {
         mode: ReleaseMode,
     ) -> Result<Losses>;
 
-    /// See [`WriteConnection::log_ends`].
-    async fn log_ends(&mut self) -> Result<(i64, i64)>;
+    /// Waits until all commits are on the server's disk. No transaction may be open.
+    async fn flush_log(&mut self) -> Result<()>;
+
+    /// Tells which foreign keys and triggers the database lacks, and whether it could have them now.
+    /// No transaction may be open.
+    async fn withheld_triggers(&mut self) -> Result<WithheldTriggers>;
+
+    /// Lets [`Mirror::finish`] create the [withheld](Mirror::withheld_triggers) objects.
+    async fn resume_withheld(&mut self, schema: &Arc<Schema>) -> Result<()>;
 
     /// See [`WriteConnection::lock_holders`].
     async fn lock_holders(&mut self) -> Result<Vec<String>>;
@@ -157,7 +165,24 @@ pub async fn writing(
     add_missing_entries(&mut *connection, born).await?;
     mirror_of(&mut *connection)?.complete_own_tables().await?;
     connection.run("COMMIT").await?;
-    Ok(Box::new(MirrorWriter::new(connection, runtime)))
+
+    let withheld = withheld_triggers(&mut *connection).await?;
+    let mut writer = MirrorWriter::new(connection, runtime);
+    if withheld.count > 0 && withheld.lacking_user.is_some() {
+        tracing::warn!("a mirror {}. {}", withheld.lack(), withheld.remedy());
+    } else if withheld.count > 0 {
+        // The server checks all rows for a foreign key. If the caller gives up meanwhile, this goes on,
+        // and keeps other writers out. The mirror catches up afterwards.
+        let creating = runtime.spawn_long("create foreign keys and triggers", async move {
+            if let Err(error) = writer.create_withheld().await {
+                tracing::warn!(%error, "a mirror still lacks its foreign keys and triggers");
+            }
+            writer
+        });
+        let ended = creating.await;
+        writer = ended.map_err(|error| StorageError::failed(error.to_string()))?;
+    }
+    Ok(Box::new(writer))
 }
 
 async fn add_missing_entries(connection: &mut dyn Queries, born: Index) -> Result<()> {
@@ -238,6 +263,14 @@ pub async fn set_write_to(connection: &mut dyn Connection, location: &str) -> Re
     let location = syntax.constant(&Value::text(location));
     let update = format!("UPDATE {} SET write_to = {location}", syntax.own("guard"));
     connection.run(&update).await.map(drop)
+}
+
+/// See [`Mirror::withheld_triggers`]. Other engines than PostgreSQL withhold nothing.
+pub async fn withheld_triggers(connection: &mut dyn Connection) -> Result<WithheldTriggers> {
+    match connection.mirror() {
+        Some(mirror) => mirror.withheld_triggers().await,
+        None => Ok(WithheldTriggers::default()),
+    }
 }
 
 /// Whether pyql's own tables are those of a mirror.

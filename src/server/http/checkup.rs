@@ -87,6 +87,9 @@ pub struct ExaminedAgent {
     pub(crate) replica: (String, u64),
     /// Why the agent has not described its database.
     pub failure: Option<String>,
+    /// What a mirror lacks for a missing privilege, and the remedy.
+    #[serde(skip)]
+    pub(crate) lack: Option<(String, String)>,
     /// The agent's machine; `None` without a description, and under a proxy.
     pub machine: Option<AgentInfo>,
     /// See [`ExaminedNode::clock`].
@@ -262,7 +265,14 @@ async fn examine_agent(
     };
 
     let asked = pyql_manager::ask_agent(group, cluster.id, agent.clone(), Some(replica.endpoint));
-    let (machine, failure) = match runtime.timeout(ANSWER_MAX.get(), asked).await {
+    let answer = runtime.timeout(ANSWER_MAX.get(), asked).await;
+    let lack = match &answer {
+        Ok(Ok(found)) if found.withheld.count > 0 => {
+            Some((found.withheld.lack(), found.withheld.remedy()))
+        }
+        _ => None,
+    };
+    let (machine, failure) = match answer {
         Ok(Ok(found)) if found.is_overwritten => {
             let failure = "its database was overwritten with a copy of another replica";
             (Some(found.machine), Some(failure.to_owned()))
@@ -289,6 +299,7 @@ async fn examine_agent(
     let own = [runtime.unix_micros(), sent];
     ExaminedAgent {
         failure,
+        lack,
         proxied,
         replica: (name, replica.id.0),
         endpoint: replica.endpoint.to_string(),

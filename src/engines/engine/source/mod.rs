@@ -3,3 +3,6 @@
 
 pub mod maintenance;
 pub mod message;
+mod withheld;
+
+pub use withheld::WithheldTriggers;

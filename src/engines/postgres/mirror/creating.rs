@@ -15,6 +15,7 @@ use pyql_source::engine::Translation;
 use pyql_types::id::ObjectId;
 
 use super::account::Retry;
+use super::withheld::WITHHELD;
 use super::{Editor, exceeds_limit, keys, reason_of};
 use crate::ddl::configure_extension;
 use crate::ddl::creation::{Generator, describe};
@@ -293,9 +294,7 @@ impl Editor<'_> {
             Part::Trigger(table, id) if fires_always(table, id) => {
                 "it would fire for pyql's writes"
             }
-            Part::Trigger(..) | Part::ForeignKey(..) if !account.server.is_silent => {
-                "the agent's user may not set session_replication_role"
-            }
+            Part::Trigger(..) | Part::ForeignKey(..) if !account.server.is_silent => WITHHELD,
             Part::Attachment(id) if schema.is_inheritor(id) => {
                 "pyql reads and writes each table by itself"
             }

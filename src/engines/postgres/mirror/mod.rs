@@ -29,6 +29,7 @@ mod renaming;
 mod repair;
 mod sequences;
 pub(crate) mod staging;
+mod withheld;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::release::{Losses, ReleaseMode};
+use pyql_engine::source::WithheldTriggers;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{Queries, SchemaStep};

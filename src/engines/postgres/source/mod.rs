@@ -26,7 +26,7 @@ mod queries;
 mod reading;
 mod remainder;
 mod replication;
-mod requirements;
+pub(crate) mod requirements;
 mod restore;
 mod server_objects;
 mod settings;

@@ -52,6 +52,22 @@ impl MirrorWriter {
         self.writer.connection().run(sql).await.map(drop)
     }
 
+    /// Creates the foreign keys and triggers that the mirror's user has been allowed to silence since.
+    /// After an error, [`WriteConnection::recover`] rolls the transaction back.
+    pub(crate) async fn create_withheld(&mut self) -> Result<()> {
+        let Some((_, schema)) = self.recover().await? else {
+            return Ok(());
+        };
+        let begin = self.writer.connection().syntax().begin_write;
+        self.run(begin).await?;
+        self.writer.connection().plan_for_scans().await?;
+        self.writer.lost_shapes = lost_shapes(&mut self.writer.tables).await?;
+        self.mirror()?.resume_withheld(&schema).await?;
+        self.mirror()?.finish(&schema).await?;
+        let storing = self.writer.storing(&schema).await?;
+        self.run(&format!("{storing}; COMMIT")).await
+    }
+
     /// The schema of which an earlier copy has left some objects.
     async fn interrupted_schema(&mut self) -> Result<Option<Arc<Schema>>> {
         let connection = self.writer.connection();

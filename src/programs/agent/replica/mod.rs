@@ -467,8 +467,10 @@ impl AgentReplica {
         let is_read_only = lineage::is_read_only(&mut *connection).await;
         let run = lineage::run(&mut *connection).await;
         let lineage = lineage::lineage(&mut *connection).await;
+        let withheld = pyql_source::mirror::withheld_triggers(&mut *connection).await;
         drop(connection);
         let description = DatabaseDescription {
+            withheld: withheld.map_err(failed)?,
             lineage,
             run,
             is_local: lineage::is_local(&*engine),

@@ -10,9 +10,11 @@ use pyql_catalog::generated::is_generated;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::StorageError;
+use pyql_engine::source::WithheldTriggers;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::Report;
 use pyql_source::import::Examination;
+use pyql_source::mirror::withheld_triggers;
 use pyql_source::sizes::report_large_rows;
 use pyql_source::standing::Standing;
 
@@ -48,6 +50,15 @@ pub(super) async fn examine(
                 + "The database is a replica that pyql fills.\n"
                 + IF_COPY),
         );
+        let withheld = withheld(&*database, runtime).await.map_err(unread)?;
+        if withheld.count > 0 {
+            print(&printable(&format!(
+                "It {}. {}",
+                withheld.lack(),
+                withheld.remedy()
+            )));
+            print("\n");
+        }
         return Ok(());
     }
     let scope = Scope {
@@ -88,6 +99,13 @@ pub(super) async fn examine(
             format!("the database cannot be moved as it is: {count} refused"),
         )),
     }
+}
+
+async fn withheld(
+    database: &dyn UserDatabase,
+    runtime: &Runtime,
+) -> std::result::Result<WithheldTriggers, StorageError> {
+    withheld_triggers(&mut *database.source().connect(runtime).await?).await
 }
 
 /// Examines a database without changing it, and reports what an import would do.

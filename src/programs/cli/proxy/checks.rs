@@ -15,6 +15,7 @@ use pyql_introspection::access::WITHOUT_AUTH_QUERY;
 use pyql_introspection::definitions::Report;
 use pyql_node::recover::stopped_state;
 use pyql_source::import::Examination;
+use pyql_source::mirror::withheld_triggers;
 
 use super::database::{Database, Role};
 use super::progress::Progress;
@@ -293,6 +294,24 @@ async fn mirror_findings(setup: &Setup<'_>) -> Result<Vec<Finding>> {
     Ok(all)
 }
 
+/// Names the mirrors whose user may not silence triggers, and says how to allow that.
+async fn mirrors_without_triggers(setup: &Setup<'_>) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for mirror in setup.mirrors.iter().filter(|mirror| !mirror.is_missing()) {
+        let mut connection = mirror.connect(setup.runtime).await?;
+        let withheld = withheld_triggers(&mut *connection).await;
+        let withheld = withheld.map_err(|error| mirror.unread(&error))?;
+        if withheld.lacking_user.is_some() {
+            notes.push(format!(
+                "WARNING: the mirror {} will lack your foreign keys and triggers. {}",
+                mirror.name,
+                withheld.remedy()
+            ));
+        }
+    }
+    Ok(notes)
+}
+
 /// Examines the source as the doctor does, and reports what the proxy's start would do.
 pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> {
     let source = &setup.source;
@@ -306,6 +325,7 @@ pub(super) async fn examine(setup: &Setup<'_>) -> Result<(Examination, Report)> 
     let found = forecast(&*source.engine, &scope, setup.runtime).await;
     let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
     report.needs_consent.extend(of_mirrors);
+    report.notes.extend(mirrors_without_triggers(setup).await?);
     // The proxy copies no rows, so it needs no change stream.
     report.stream_obstacles.clear();
     if setup.auth_query.is_some() {

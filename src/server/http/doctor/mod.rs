@@ -110,6 +110,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
         ("nodes", nodes::nodes(checkup)),
         ("agents", replicas::agents(checkup)),
         ("servers", servers::servers(checkup)),
+        ("mirrors", servers::incomplete_mirrors(checkup)),
         ("copies", damage::refused_copies(checkup)),
         ("tolerance", tolerance::tolerance(checkup)),
         ("cluster", damage::second_cluster(checkup)),

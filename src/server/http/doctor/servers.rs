@@ -1,4 +1,4 @@
-//! The checks of the servers behind a proxy, and of mirrors that slow writes down.
+//! The checks of the servers behind a proxy, and of mirrors that are incomplete or slow writes down.
 
 use pyql_catalog::defaults::MAX_MIRROR_DELAY;
 
@@ -60,6 +60,21 @@ fn missing_link(node: &ExaminedNode, location: &str) -> Finding {
         "Restart the proxy with the same --db and --mirror as the others, including the passwords. \
          If it has them, check its network, and which hosts the server admits.",
     )
+}
+
+/// Finds the mirrors that have no foreign keys and triggers for lack of a privilege.
+pub(super) fn incomplete_mirrors(checkup: &Checkup) -> Vec<Finding> {
+    let findings = checkup.agents.iter().filter_map(|agent| {
+        let (lack, remedy) = agent.lack.as_ref()?;
+        let database = &agent.replica.0;
+        let place = (agent.proxied.as_ref()).map_or(&agent.address, |server| &server.location);
+        Some(Finding::warning(
+            format!("the mirror of database {database}, {place}, {lack}"),
+            "pyql still enforces them, and a release creates them. A dump of the mirror lacks them.",
+            remedy,
+        ))
+    });
+    findings.collect()
 }
 
 /// The finding for a mirror that is in sync, and keeps taking much longer than the other replicas.

@@ -112,6 +112,7 @@ fn agents_beside_databases_are_checked() {
         address: address.to_owned(),
         endpoint: "e".to_owned(),
         proxied: None,
+        lack: None,
         replica: ("shop".to_owned(), 7),
         failure: address.starts_with('c').then(|| "no answer".to_owned()),
         machine,
