@@ -38,6 +38,7 @@ mod release;
 mod requirements;
 mod rows;
 pub mod session;
+mod settings;
 mod source;
 mod stage;
 mod switch;

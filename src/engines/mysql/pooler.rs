@@ -9,8 +9,9 @@ use pyql_engine::StorageError;
 use super::config::Config;
 use super::errors::storage_error;
 
-/// Names the session. ProxySQL would answer a bare `SELECT connection_id()` itself.
-const SESSION: &str = "SELECT concat('session ', connection_id())";
+/// Names the session. ProxySQL would answer a bare `SELECT connection_id()` itself. Without a LIMIT,
+/// the server's `sql_select_limit` would apply.
+const SESSION: &str = "SELECT concat('session ', connection_id()) LIMIT 1";
 
 /// Fails if connections share the sessions of the server.
 pub async fn refuse_pooler(config: &Config, runtime: &Runtime) -> Result<()> {

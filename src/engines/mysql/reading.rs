@@ -28,15 +28,15 @@ use super::fetch::{ALL, Matching};
 use super::layout::{Layout, Layouts};
 use super::position::{self, PositionRow, STATE};
 use super::query::{self, Reception, SessionKiller};
-use super::session::{LONG_IDLE, SHORT_IDLE, Session};
+use super::session::Session;
+use super::settings::{LONG_IDLE, SHORT_IDLE};
 
 /// The maximum number of rows of a small table, checked because the server's statistics may be
 /// stale.
 pub(super) const SMALL_ROWS: u64 = 8192;
 
 /// The timeout in seconds is for the next rows of a query to be asked for.
-pub(super) const SETTINGS: &str = "SET net_write_timeout = 600, group_concat_max_len = 1048576; \
-    SET SESSION TRANSACTION READ ONLY";
+pub(super) const SETTINGS: &str = "SET net_write_timeout = 600; SET SESSION TRANSACTION READ ONLY";
 
 pub(super) const BEGIN_SNAPSHOT: &str = "START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT";
 

@@ -97,10 +97,6 @@ pub(super) async fn release(
         &stored.without_imports(),
     )));
     let tables = choose_types(session, &stored, &schema).await?;
-    // Otherwise the server may give a TIMESTAMP a default and ON UPDATE.
-    session
-        .run("SET explicit_defaults_for_timestamp = 1")
-        .await?;
     let mut builder = Builder {
         names: ConstraintNames::load(session).await?,
         session,

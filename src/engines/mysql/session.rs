@@ -25,6 +25,7 @@ use tokio::sync::mpsc;
 use super::config::{Config, SessionName};
 use crate::errors::{error_number, is_broken_trigger, storage_error};
 use crate::names::backquoted;
+use crate::settings::{self, USUAL};
 
 /// The oldest supported versions, which change tables atomically and tell what is on disk.
 const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
@@ -55,22 +56,6 @@ const PACKET_HEADER_BYTES: usize = 64;
 /// The maximum number of rows, and about the number of bytes, in a page of a long result.
 const PAGE_ROWS: usize = 4096;
 const PAGE_BYTES: usize = 4 << 20;
-
-/// Settings of every session. Locks are waited for two seconds.
-pub(super) const SETTINGS: &str = "SET NAMES utf8mb4; SET \
-    sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
-    time_zone = '+00:00', autocommit = 1, completion_type = 'NO_CHAIN', sql_auto_is_null = 0, \
-    sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
-    max_sort_length = 8192, sort_buffer_size = 2097152, \
-    lock_wait_timeout = 2, innodb_lock_wait_timeout = 2; \
-    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
-
-/// The server ends a session that is idle for so many seconds, and so releases the locks of an
-/// agent that has disappeared.
-pub(super) const SHORT_IDLE: &str = "SET wait_timeout = 120";
-
-/// The idle timeout in seconds while pyql may work on many rows between two statements.
-pub(super) const LONG_IDLE: &str = "SET wait_timeout = 28800";
 
 /// The server's error for a session that has ended.
 pub(super) const NO_SUCH_SESSION: u16 = 1094;
@@ -333,12 +318,11 @@ impl Session {
 
     /// The result of SHOW CREATE for a kind of object, with names in backquotes.
     pub(super) async fn shown(&mut self, kind: &str, name: &str) -> Result<Vec<Record>> {
-        self.queue("SET sql_mode = '', sql_quote_show_create = 1")
-            .await?;
+        self.queue("SET sql_mode = ''").await?;
         let shown = self
             .fetch(&format!("SHOW CREATE {kind} {}", backquoted(name)))
             .await;
-        self.run(SETTINGS).await?;
+        self.run(USUAL).await?;
         shown
     }
 
@@ -431,6 +415,9 @@ impl Session {
                 self.runtime.sleep(travel).await;
                 let asked = Box::pin(async {
                     let mut other = self.config.connect().await?;
+                    other
+                        .query_drop(settings::of_session(self.is_mariadb))
+                        .await?;
                     end(&mut other, self.name, Some(travel)).await
                 });
                 unanswered = match self.runtime.timeout(TRANSIT_MAX, asked).await {
@@ -477,8 +464,9 @@ impl Record {
 /// Opens a connection. Also returns whether the server is MariaDB, and its `max_allowed_packet`.
 async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool, usize)> {
     let mut connection = config.connect().await.map_err(storage_error)?;
+    // Without a LIMIT, the server's `sql_select_limit` would apply.
     let found = connection
-        .query_first("SELECT version(), @@max_allowed_packet")
+        .query_first("SELECT version(), @@max_allowed_packet LIMIT 1")
         .await
         .map_err(storage_error)?
         .map(Record);
@@ -487,18 +475,15 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool, usize)>
         .and_then(|row| row.text(0))
         .unwrap_or_default();
     let is_mariadb = version.contains("MariaDB");
-    let (oldest, time_limit) = if is_mariadb {
-        (MARIADB_MIN, "max_statement_time")
-    } else {
-        (MYSQL_MIN, "max_execution_time")
-    };
+    let oldest = if is_mariadb { MARIADB_MIN } else { MYSQL_MIN };
     if connection.server_version() < oldest {
         return Err(StorageError::failed(format!(
             "MariaDB 10.11 or MySQL 8.0.30 or later is needed, this is {version}"
         )));
     }
     let settings = format!(
-        "{SETTINGS}; {SHORT_IDLE}; SET {time_limit} = 0; DO get_lock({}, 0)",
+        "{}; DO get_lock({}, 0)",
+        settings::of_session(is_mariadb),
         name.lock()
     );
     query(

@@ -24,7 +24,8 @@ use super::column_types::Literal;
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::table_name;
-use super::session::{LONG_IDLE, Session};
+use super::session::Session;
+use super::settings::LONG_IDLE;
 use super::switch::{self, Move, Switch};
 use super::{entries, write_fence};
 

@@ -30,15 +30,16 @@ use super::fetch::{Matching, VALUES_MAX};
 use super::layout::{Layout, Layouts};
 use super::ownership;
 use super::position::{self, PositionRow, STATE, SchemaRow};
-use super::session::{LONG_IDLE, SHORT_IDLE, Session};
+use super::session::Session;
+use super::settings::{LONG_IDLE, SHORT_IDLE};
 use super::stage::StagedTables;
 use super::switch::{SPARE, Switch};
 use super::{copy, entries, release, table_cache, write_fence};
 
 /// A transaction must see the tables that are created while it runs. Foreign keys that users
-/// have added must not change other rows. A broken trigger is recognized by its English message.
+/// have added must not change other rows.
 const SETTINGS: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-    SET foreign_key_checks = 0, lc_messages = 'en_US'";
+    SET foreign_key_checks = 0";
 
 /// The open transactions of other sessions, the oldest first. It needs the privilege PROCESS.
 const HOLDERS: &str = "

@@ -23,7 +23,8 @@ use crate::Config;
 use crate::errors::is_among;
 use crate::names::unquoted;
 use crate::ownership::proof;
-use crate::session::{Record, SETTINGS, Session};
+use crate::session::{Record, Session};
+use crate::settings::USUAL;
 
 /// The time for which writers may queue behind a statement that waits for a table's lock. The
 /// server's own limit is in whole seconds.
@@ -82,17 +83,7 @@ struct OpenQuery {
 
 impl SourceConnection {
     pub(super) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
-        let mut session = Session::connect(config, runtime).await?;
-        // Otherwise a migration may give a TIMESTAMP a default and ON UPDATE.
-        session
-            .run("SET explicit_defaults_for_timestamp = 1")
-            .await?;
-        if !session.is_mariadb {
-            // Otherwise the positions of AUTO_INCREMENT may be a day old.
-            session
-                .run("SET information_schema_stats_expiry = 0")
-                .await?;
-        }
+        let session = Session::connect(config, runtime).await?;
         Ok(SourceConnection {
             reader: ReaderState::of(&session),
             session: Some(session),
@@ -236,7 +227,7 @@ impl Queries for SourceConnection {
         };
         self.run(settings).await?;
         let done = self.run_or_interrupt(sql).await;
-        self.run(SETTINGS).await.and(done)
+        self.run(USUAL).await.and(done)
     }
 
     async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
