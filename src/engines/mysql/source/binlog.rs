@@ -19,10 +19,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::capture::{FILE_BITS, HEARTBEAT, log_end, offset_of, read_log};
 use super::clauses::AlterTable;
 use super::connection::SourceConnection;
+use super::elsewhere::Names;
 use super::row_events::RowDecoder;
 use super::statement::{Statement, classify};
 use crate::Config;
 use crate::errors::{is_among, storage_error};
+use crate::session::Session;
 use crate::xa::WAITING_BYTES_MAX;
 
 /// The numbers of the kinds of events.
@@ -54,6 +56,10 @@ const IS_PREPARED_XA: u8 = 64;
 /// The server's error for a position that its log does not have.
 const NO_SUCH_POSITION: u16 = 1236;
 
+/// Why a write that is logged as a statement ends the stream.
+const LACKS_ROWS: &str = "the binary log has a statement in place of its rows: a session does not have binlog_format = ROW. \
+    If it writes only to other databases, pyql needs SELECT and TRIGGER on *.* to see that";
+
 /// The number of heartbeats that may be missed.
 const SILENT_HEARTBEATS_MAX: u32 = 15;
 
@@ -76,6 +82,7 @@ pub(super) async fn run(
     let mut events = read_log(config, &end, following.start(), runtime).await?;
     let mut reader = LogReader {
         config,
+        runtime,
         following,
         link,
         rows,
@@ -109,6 +116,7 @@ pub(super) async fn run(
 
 struct LogReader<'a> {
     config: &'a Config,
+    runtime: &'a Runtime,
     following: &'a Following,
     link: StreamLink,
     rows: RowDecoder,
@@ -349,7 +357,10 @@ impl LogReader<'_> {
                 ends |= sql.trim().eq_ignore_ascii_case("rollback");
             }
             Statement::Write => {
-                return Err(SourceError::Refused("the binary log has a statement in place of its rows: a session does not have binlog_format = ROW".to_owned()));
+                let mut session = Session::connect(self.config, self.runtime).await?;
+                if !Names::of(sql, current).are_elsewhere(&mut session).await? {
+                    return Err(SourceError::Refused(LACKS_ROWS.to_owned()));
+                }
             }
             Statement::Rewrite(names) => {
                 self.check_rewrite(sql, current, &names)?;

@@ -9,6 +9,7 @@ mod capture;
 mod catalog;
 mod clauses;
 mod connection;
+mod elsewhere;
 mod fence;
 mod fingerprint;
 mod json;

@@ -3,6 +3,8 @@
 use pyql_introspection::tokens::{is_letter, split};
 use pyql_introspection::translate::Dialect;
 
+use super::elsewhere::Names;
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement<'a> {
     Begin,
@@ -14,7 +16,7 @@ pub(super) enum Statement<'a> {
     XaEnd(&'a str),
     XaCommit(&'a str),
     XaRollback(&'a str),
-    /// It writes rows that the log does not have.
+    /// It writes rows that the log does not have, perhaps in [other databases](super::elsewhere).
     Write,
     /// It may replace the rows of the tables with these names, in lower case.
     Rewrite(Vec<String>),
@@ -73,8 +75,10 @@ pub(super) fn classify<'a>(sql: &'a str, current: &str, database: &str) -> State
         ["xa", "commit", ..] => Statement::XaCommit(id()),
         ["xa", "rollback", ..] => Statement::XaRollback(id()),
         _ => match of_tables(words, database) {
-            // A view or a trigger of any database may write to the tables.
-            Statement::Write if is_ours || current != "mysql" => Statement::Write,
+            Statement::Write if Names::of(sql, current).are_of_server(database) => {
+                Statement::Harmless
+            }
+            Statement::Write => Statement::Write,
             found if is_ours => found,
             _ => Statement::Harmless,
         },
