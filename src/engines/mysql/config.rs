@@ -1,10 +1,12 @@
 //! The address of a database, and the state that an agent's connections to it share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
@@ -143,7 +145,7 @@ impl Config {
     /// Opens a connection. With `allow` and `prefer`, a second attempt uses the opposite TLS mode
     /// if the server has refused the first.
     pub(super) async fn connect(&self) -> mysql_async::Result<Conn> {
-        let plain = || Conn::new(self.options_with_password());
+        let plain = || log_in(self.options_with_password());
         let lacks_tls = self.shared.lacks_tls.load(Ordering::Relaxed);
         match self.tls.encryption {
             Encryption::Disabled => plain().await,
@@ -191,7 +193,7 @@ impl Config {
         let options = self
             .options_with_password()
             .ssl_opts(tls.with_client_identity(identity));
-        let connected = Conn::new(options).await;
+        let connected = log_in(options).await;
         let lacks_tls = connected.as_ref().is_err_and(is_without_tls);
         self.shared.lacks_tls.store(lacks_tls, Ordering::Relaxed);
         connected
@@ -228,6 +230,17 @@ impl Config {
     }
 }
 
+/// Connects and logs in. The driver panics if PARSEC has no password, or if a password is too long for
+/// the server's RSA key. Only the server's answer tells whether either is needed.
+async fn log_in(options: OptsBuilder) -> mysql_async::Result<Conn> {
+    let connected = AssertUnwindSafe(Conn::new(options)).catch_unwind().await;
+    connected.unwrap_or_else(|_| {
+        let message =
+            "the account's authentication plugin needs a password, or TLS for one so long";
+        Err(mysql_async::Error::Other(message.into()))
+    })
+}
+
 /// The host, port, database and user by which a password file is searched.
 fn login_of(options: &Opts) -> [String; 4] {
     let port = options.tcp_port().to_string();
@@ -255,5 +268,100 @@ impl SessionName {
     /// The name of the session's lock as a literal.
     pub(super) fn lock(self) -> String {
         format!("'pyql session {:016x}'", self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::errors::storage_error;
+
+    /// Sends a packet, and returns the client's answer.
+    async fn exchange(
+        stream: &mut TcpStream,
+        number: u8,
+        packet: &[u8],
+    ) -> std::io::Result<Vec<u8>> {
+        let header = packet.len() as u32 | u32::from(number) << 24;
+        stream
+            .write_all(&[&header.to_le_bytes(), packet].concat())
+            .await?;
+        let mut answer = vec![0; stream.read_u32_le().await? as usize & 0xff_ffff];
+        stream.read_exact(&mut answer).await.map(|_| answer)
+    }
+
+    /// Asks a client to log in with a plugin, and then denies it, with the length of its proof.
+    async fn deny(mut stream: TcpStream, plugin: &str) -> std::io::Result<Vec<u8>> {
+        let greeting = [
+            b"\x0a11.8.2-MariaDB\0\x01\0\0\x0012345678\0\xfe\xf7\x2d\x02\0\xff\x01\x15".as_slice(),
+            &[0; 10],
+            b"123456789012\0mysql_native_password\0",
+        ];
+        exchange(&mut stream, 0, &greeting.concat()).await?;
+        let switch = [b"\xfe", plugin.as_bytes(), b"\0", &[7; 32]].concat();
+        let mut proof = exchange(&mut stream, 2, &switch).await?;
+        let mut number = 4;
+        if plugin == "parsec" {
+            proof = exchange(
+                &mut stream,
+                number,
+                &[b"\x01P\0".as_slice(), &[9; 18]].concat(),
+            )
+            .await?;
+            number += 2;
+        }
+        let denial = format!("#28000denied {} bytes", proof.len());
+        exchange(
+            &mut stream,
+            number,
+            &[b"\xff\x15\x04", denial.as_bytes()].concat(),
+        )
+        .await
+    }
+
+    #[tokio::test]
+    async fn each_authentication_plugin_answers_or_is_refused() {
+        let cases = [
+            ("client_ed25519", ":secret", "", "denied 64 bytes"),
+            ("client_ed25519", "", "", "denied 0 bytes"),
+            ("parsec", ":secret", "", "denied 96 bytes"),
+            ("parsec", "", "", "needs a password"),
+            ("caching_sha2_password", ":secret", "", "denied 32 bytes"),
+            (
+                "mysql_clear_password",
+                ":secret",
+                "",
+                "enable_cleartext_plugin=true",
+            ),
+            (
+                "mysql_clear_password",
+                ":secret",
+                "&enable_cleartext_plugin=true",
+                "denied 7 bytes",
+            ),
+            ("mysql_old_password", ":secret", "", "mysql_old_password"),
+            (
+                "dialog",
+                ":secret",
+                "",
+                "plugin \"dialog\", which pyql lacks",
+            ),
+            ("sha256_password", ":secret", "", "which pyql lacks"),
+            ("unheard_of", "", "", "which pyql lacks"),
+        ];
+        for (plugin, password, parameters, expected) in cases {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let url = format!("mysql://app{password}@{address}/shop?sslmode=disable{parameters}");
+            let config = Config::parse(&url).unwrap();
+            let _server = pyql_base::runtime::Runtime::real().spawn("test", async move {
+                deny(listener.accept().await?.0, plugin).await
+            });
+            let message = storage_error(config.connect().await.unwrap_err()).to_string();
+            assert!(message.contains(expected), "{plugin}: {message}");
+        }
     }
 }

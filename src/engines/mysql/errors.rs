@@ -1,5 +1,6 @@
 //! The server's errors, by their numbers.
 
+use mysql_async::DriverError;
 use pyql_base::error::{Error, SqlState};
 use pyql_db_server::index_builder::PROVISIONAL_PREFIX;
 use pyql_engine::{ErrorCode, Reason, StorageError};
@@ -68,6 +69,18 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
     let found = match error {
         mysql_async::Error::Server(found) => found,
         mysql_async::Error::Io(error) => return StorageError::failed(error.to_string()),
+        mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { name }) => {
+            return StorageError::failed(format!(
+                "the account needs the authentication plugin {name:?}, which pyql lacks. \
+                 Use caching_sha2_password, mysql_native_password, ed25519 or parsec"
+            ));
+        }
+        mysql_async::Error::Driver(DriverError::CleartextPluginDisabled) => {
+            return StorageError::failed(
+                "the server asks for the password in clear text. To send it, \
+                 add enable_cleartext_plugin=true and sslmode=verify-full to the URL",
+            );
+        }
         other => return StorageError::failed(other.to_string()),
     };
     if let Some(conflict) = crate::ownership::failed_proof(&found) {
