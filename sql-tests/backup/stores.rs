@@ -15,8 +15,11 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use pyql_fixtures::send_signal;
+use sha2::{Digest, Sha256};
 
 use super::archive::{KEY, as_admin, directory, files, founder, is_archived};
 use super::{Tool, databases, dumped};
@@ -27,7 +30,7 @@ use crate::harness::wait::eventually;
 
 const SECRET: &str = "not-to-be-shown";
 
-/// A bucket in memory. It checks no signatures, and lists two names at a time.
+/// A bucket in memory with Object Lock. It checks no signatures, and lists two names at a time.
 #[derive(Default)]
 pub(super) struct Bucket {
     files: BTreeMap<String, Bytes>,
@@ -35,8 +38,8 @@ pub(super) struct Bucket {
     refused: Option<&'static str>,
     refuses_deletions: bool,
     refusals: usize,
-    /// The number of requests that it will still answer with 503.
-    outages: usize,
+    /// The errors with which it will answer the next requests, the last one first.
+    outages: Vec<(StatusCode, &'static str)>,
     writes: usize,
 }
 
@@ -64,11 +67,14 @@ async fn serve(
             format!("<Error><Code>{code}</Code>{signature}</Error>").into(),
         )
     };
+    if let Some((status, code)) = bucket.outages.pop() {
+        return error(status, code);
+    }
+    let checksum = headers.get("x-amz-checksum-sha256");
+    let has_checksum =
+        checksum.is_some_and(|given| *given == STANDARD.encode(Sha256::digest(&body)));
     match method {
-        _ if bucket.outages > 0 => {
-            bucket.outages -= 1;
-            return error(StatusCode::SERVICE_UNAVAILABLE, "SlowDown");
-        }
+        Method::PUT if !has_checksum => return error(StatusCode::BAD_REQUEST, "InvalidRequest"),
         Method::PUT if bucket.refused.is_some_and(|suffix| key.ends_with(suffix)) => {
             bucket.refusals += 1;
             return error(StatusCode::FORBIDDEN, "AccessDenied");
@@ -327,7 +333,7 @@ async fn interrupted_s3_backup_resumes() {
     );
     run(&sandbox.client().await, "DELETE FROM stocks").await;
     bucket.lock().refused = None;
-    bucket.lock().outages = 1;
+    bucket.lock().outages = vec![(StatusCode::SERVICE_UNAVAILABLE, "SlowDown")];
     tool.says(backup, "at part 4");
     let count = bucket.lock().files.len();
     assert_eq!(bucket.lock().writes, count);
@@ -340,6 +346,30 @@ async fn interrupted_s3_backup_resumes() {
     // The table `stocks` has no part any more.
     assert_eq!(bucket.lock().files.len(), count - 1);
     tool.says("backup verify --from s3://bucket/a/b", "intact");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn only_transient_refusals_of_s3_are_retried() {
+    let (bucket, endpoint) = start_bucket().await;
+    let sandbox = Sandbox::start();
+    let mut tool = Tool::new(&sandbox, "demo", "demo1234");
+    tool.variables.extend([
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
+    ]);
+    let backup = "backup --database company --to s3://bucket/a";
+    for outage in [
+        (StatusCode::BAD_REQUEST, "RequestTimeout"),
+        (StatusCode::REQUEST_TIMEOUT, ""),
+        (StatusCode::CONFLICT, "OperationAborted"),
+    ] {
+        bucket.lock().outages = vec![outage];
+        tool.says(backup, "backed up company");
+    }
+    bucket.lock().outages = vec![(StatusCode::BAD_REQUEST, "InvalidBucketName")];
+    tool.fails(backup, "InvalidBucketName");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

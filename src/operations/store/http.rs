@@ -18,6 +18,31 @@ use crate::transport::{read_body, request_failed};
 /// The maximum length of the code in an error response.
 const CODE_BYTES_MAX: usize = 64;
 
+/// The statuses besides 5xx after which the same request may succeed.
+const TRANSIENT_STATUSES: [StatusCode; 2] =
+    [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
+
+/// The codes that say the same with another status, mostly 400 or 409.
+const TRANSIENT_CODES: [&str; 14] = [
+    // The request was too slow, or was damaged on its way.
+    "RequestTimeout",
+    "RequestTimeoutException",
+    "ClientDisconnected",
+    "IncompleteBody",
+    "BadDigest",
+    "XAmzContentSHA256Mismatch",
+    // Another request was at work on the same key.
+    "OperationAborted",
+    "ConditionalRequestConflict",
+    "PriorRequestNotComplete",
+    // The server, or the service with its encryption keys, wants fewer requests.
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+    "KMS.ThrottlingException",
+    "RequestLimitExceeded",
+];
+
 /// The bounds of one request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -105,7 +130,10 @@ impl Http {
             return Ok(());
         }
         let message = format!("{}: the server answers {status} ({code})", self.server);
-        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+        if status.is_server_error()
+            || TRANSIENT_STATUSES.contains(&status)
+            || TRANSIENT_CODES.contains(&code)
+        {
             return Err(Error::unavailable(message));
         }
         Err(Error::new(SqlState::IO_ERROR, message))

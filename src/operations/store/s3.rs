@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStoreExt, RetryConfig};
@@ -21,8 +21,8 @@ use crate::{Listed, credentials};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How a request is retried after a network error, a 5xx or a 429. The pauses are random, and add
-/// up to about ten seconds. Retries reuse the signature, which S3 accepts for 15 minutes.
+/// How a request is retried after a network error or a transient refusal. The pauses are random, and
+/// add up to about ten seconds. Retries reuse the signature, which S3 accepts for 15 minutes.
 const RETRY: RetryConfig = RetryConfig {
     max_retries: 6,
     retry_timeout: Duration::from_secs(840),
@@ -87,6 +87,8 @@ impl S3 {
             .with_bucket_name(bucket)
             .with_region(&server.region)
             .with_retry(RETRY)
+            // A bucket with Object Lock refuses an upload without a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
             // Not every compatible server has `DeleteObjects`.
             .with_disable_bulk_delete(true)
             .with_http_connector(Http::new(format!("s3://{bucket}"), limits)?);
