@@ -10,7 +10,7 @@ use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_manager::GroupServices;
 use serde_json::Value as Json;
 
-use super::kubernetes::{pod_count, split_pod_address, stateful_set};
+use super::kubernetes::{split_pod_address, stateful_set, wanted_in};
 
 /// The annotation of a StatefulSet whose pods leave their data cluster if they are scaled away.
 /// Its value must be `true`.
@@ -94,10 +94,9 @@ impl EndpointPod<'_> {
     }
 
     fn is_surplus_in(&self, set: &Json) -> Result<bool> {
-        let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
         Ok(
             set["metadata"]["annotations"][REMOVE_ON_SCALE_DOWN] == "true"
-                && self.ordinal >= first.saturating_add(pod_count(set)?),
+                && !wanted_in(set)?.contains(&self.ordinal),
         )
     }
 }
@@ -147,8 +146,10 @@ mod tests {
             assert_eq!(is_surplus(json!("false"), spec.clone()), Some(false));
             assert_eq!(is_surplus(Json::Null, spec), Some(false));
         }
-        let shifted = json!({"replicas": 2, "ordinals": {"start": 1}});
-        assert_eq!(is_surplus(json!("true"), shifted), Some(false));
+        for (start, expected) in [(1, false), (2, false), (3, true)] {
+            let shifted = json!({"replicas": 2, "ordinals": {"start": start}});
+            assert_eq!(is_surplus(json!("true"), shifted), Some(expected));
+        }
         assert_eq!(is_surplus(json!("true"), json!({})), None);
     }
 }

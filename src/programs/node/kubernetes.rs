@@ -1,6 +1,7 @@
 //! Reads from the Kubernetes API, with the service account of the pod.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -38,18 +39,19 @@ pub(super) async fn stateful_set(
     get(runtime, "apis/apps/v1", namespace, &resource).await
 }
 
-/// The number of pods that a StatefulSet is to have.
-pub(super) fn pod_count(set: &Json) -> Result<u64> {
-    set["spec"]["replicas"]
-        .as_u64()
-        .ok_or_else(|| unavailable("its answer has no number of replicas"))
+/// The ordinals of the pods that a StatefulSet is to have.
+pub(super) fn wanted_in(set: &Json) -> Result<Range<u64>> {
+    let count = set["spec"]["replicas"].as_u64();
+    let count = count.ok_or_else(|| unavailable("its answer has no number of replicas"))?;
+    let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
+    Ok(first..first.saturating_add(count))
 }
 
-/// The number of pods that a StatefulSet in the pod's namespace is to have.
-pub(super) async fn wanted_pods(runtime: &Runtime, set: &str) -> Result<u64> {
+/// The ordinals of the pods that a StatefulSet in the pod's namespace is to have.
+pub(super) async fn wanted_pods(runtime: &Runtime, set: &str) -> Result<Range<u64>> {
     let found = stateful_set(runtime, None, set).await?;
     let hidden = || unavailable(&format!("StatefulSet {set} is missing, or may not be read"));
-    pod_count(&found.ok_or_else(hidden)?)
+    wanted_in(&found.ok_or_else(hidden)?)
 }
 
 /// The ordinals of the pods of a StatefulSet that have a volume, whether or not they are wanted.

@@ -2,9 +2,10 @@
 //!
 //! A pod without data asks the others to admit it. The first pod founds the group, but only if
 //! each other pod that is wanted or has a volume says that it never was a member: silence proves
-//! nothing. A pod whose ordinal is beyond the wanted number is removed, unless that is zero.
+//! nothing. A pod whose ordinal is not among the wanted ones is removed, unless none is wanted.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -119,10 +120,12 @@ impl Pod {
         is_blank: bool,
         ask: &impl Fn(String) -> F,
     ) -> Result<Option<Admission>> {
-        let mut others: BTreeSet<u64> = (0..wanted_pods(&self.runtime, &self.set).await?).collect();
-        if !others.contains(&self.ordinal) {
+        let wanted = wanted_pods(&self.runtime, &self.set).await?;
+        if !wanted.contains(&self.ordinal) {
             return Err(Error::unavailable("its StatefulSet does not want it"));
         }
+        let is_first = self.ordinal == wanted.start;
+        let mut others: BTreeSet<u64> = wanted.collect();
         others.extend(claiming_pods(&self.runtime, &self.set).await?);
         others.remove(&self.ordinal);
         let mut obstacles = Vec::new();
@@ -139,7 +142,7 @@ impl Pod {
             }
         }
         match obstacles.is_empty() {
-            true if is_blank && self.ordinal == 0 => Ok(None),
+            true if is_blank && is_first => Ok(None),
             true => Err(Error::unavailable("no other pod belongs to a cluster")),
             false => Err(Error::unavailable(obstacles.join("; "))),
         }
@@ -190,7 +193,7 @@ impl Pod {
             && self.runtime.now() < deadline
             && wanted_pods(&self.runtime, &self.set)
                 .await
-                .is_ok_and(|count| count > self.ordinal)
+                .is_ok_and(|wanted| wanted.contains(&self.ordinal))
         {
             tracing::warn!("this pod does not stop yet: the others would be no majority");
             self.runtime.sleep(PAUSE).await;
@@ -201,7 +204,7 @@ impl Pod {
     pub(super) async fn is_surplus(&self) -> bool {
         for _ in 0..ATTEMPTS_MAX {
             match wanted_pods(&self.runtime, &self.set).await {
-                Ok(wanted) => return (1..=self.ordinal).contains(&wanted),
+                Ok(wanted) => return is_surplus(self.ordinal, &wanted),
                 Err(error) => tracing::warn!(%error, "it is not known whether this pod returns"),
             }
             self.runtime.sleep(PAUSE).await;
@@ -267,11 +270,37 @@ impl Pod {
                 && set == self.set
                 && domain == self.domain
                 && missing.contains_key(&node.id)
-                && (1..=ordinal).contains(&wanted)
+                && is_surplus(ordinal, &wanted)
             {
                 services.system_manager()?.nodes.dismiss(node.id).await?;
             }
         }
         Ok(())
+    }
+}
+
+/// A StatefulSet without pods is only paused, and its nodes stay members.
+fn is_surplus(ordinal: u64, wanted: &Range<u64>) -> bool {
+    !wanted.is_empty() && !wanted.contains(&ordinal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kubernetes::wanted_in;
+
+    #[test]
+    fn surplus_pods_are_counted_from_the_first_ordinal() {
+        let surplus = |spec: Json| {
+            let wanted = wanted_in(&json!({"spec": spec})).unwrap();
+            let ordinals = (0..7).filter(|ordinal| is_surplus(*ordinal, &wanted));
+            ordinals.collect::<Vec<_>>()
+        };
+        assert_eq!(surplus(json!({"replicas": 3})), [3, 4, 5, 6]);
+        assert_eq!(
+            surplus(json!({"replicas": 3, "ordinals": {"start": 2}})),
+            [0, 1, 5, 6]
+        );
+        assert!(surplus(json!({"replicas": 0, "ordinals": {"start": 2}})).is_empty());
     }
 }
