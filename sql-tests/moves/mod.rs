@@ -56,6 +56,7 @@ pub(crate) mod shards;
 mod sizes;
 pub(crate) mod sources;
 mod standbys;
+mod surroundings;
 mod survivors;
 mod terms;
 mod trial;
