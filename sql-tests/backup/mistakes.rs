@@ -128,7 +128,8 @@ async fn cluster_remembers_its_archive_until_an_admin_ends_it() {
     let node = founder(&data, &[]);
     let tool = tool(&second, &node);
     let admin = as_admin(&node, "pyql").await;
-    tool.fails("doctor", "node 1 runs without --archive");
+    let told = tool.fails("doctor", ") runs without --archive");
+    assert!(told.contains("but node 1 ("), "{told}");
     flag_becomes(&node, "mismatch", 1).await;
     tool.fails(
         &format!("archive restore {ARCHIVE} --replace"),

@@ -99,6 +99,7 @@ async fn commands_manage_users_and_databases() {
 
     fails(node, "databases drop shop", "--yes");
     assert_eq!(as_json(node, "databases list")[1]["name"], "shop");
+    assert!(as_json(node, "databases list")[0]["leader_address"].is_string());
     succeeds(node, "databases drop A\"nn/shop --yes");
     succeeds(node, "users drop A\"nn --yes");
     fails(node, "users drop A\"nn --yes", "does not exist");

@@ -126,7 +126,8 @@ async fn members_that_are_damaged_at_the_start_are_rebuilt() {
     let others = format!("and {} more", names.len() - 4);
     let kept = [
         "3 of 3 ready",
-        "node 3 keeps damaged files of database",
+        "WARNING damage node 3 (",
+        ") keeps damaged files of database",
         &others,
     ];
     reports(&nodes.all[0].url(), &kept);

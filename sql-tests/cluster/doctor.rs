@@ -98,10 +98,11 @@ async fn doctor_finds_cluster_faults() {
 
     let directory = crate::directory();
     let third = join_neglected(&group, directory.path());
+    let node = format!("node 3 ({})", third.url().trim_start_matches("http://"));
     let neglected = [
         "ok nodes 3 of 3 ready; the cluster survives the loss of 1",
-        "WARNING clocks the clock of node 3 is 3",
-        "PROBLEM certificates the certificate of node 3 has expired Impact:",
+        &format!("WARNING clocks the clock of {node} is 3"),
+        &format!("PROBLEM certificates the certificate of {node} has expired Impact:"),
         "Next step: Renew",
     ];
     reports(&url, &neglected);

@@ -62,7 +62,10 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     others.iter().for_each(|node| node.signal("-CONT"));
     reports(
         &second.url(),
-        &["PROBLEM cluster node 1 may have created a second cluster"],
+        &[
+            "PROBLEM cluster node 1 (",
+            ") may have created a second cluster",
+        ],
     );
     metric_becomes(&second, "pyql_ready", |value| value == 0).await;
     assert!(has_logged("may have created a second cluster"));

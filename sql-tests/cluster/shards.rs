@@ -340,7 +340,9 @@ async fn database_is_recovered_while_the_others_go_on() {
         .await;
     let told = recover("");
     assert!(
-        told.contains("node 3 is given up") && told.contains("served again"),
+        told.contains("The replica on node 3 (")
+            && told.contains(") is given up")
+            && told.contains("served again"),
         "{told}"
     );
     shows(&nodes.all[0], in_sync, "2").await;
@@ -463,7 +465,10 @@ async fn system_group_is_recovered_without_harm_to_databases() {
     nodes.admin("CREATE USER late").await;
     nodes.all[2..].iter_mut().for_each(|node| node.kill());
     let told = nodes.recover(1, &format!("--data={}", nodes.data(2).display()));
-    assert!(told.contains("node 1 has a later log"), "{told}");
+    assert!(
+        told.contains("node 1 (") && told.contains(") has a later log"),
+        "{told}"
+    );
     let roster = nodes.data(1).join("group.json");
     let before = std::fs::read(&roster).ok();
     nodes.all[1].restart();
@@ -473,7 +478,13 @@ async fn system_group_is_recovered_without_harm_to_databases() {
     .await;
     nodes.all[0].kill();
     let told = nodes.recover(1, &format!("--data={}", nodes.data(1).display()));
-    for expected in ["Node 2 answers", "a goes on", "b goes on", "c has lost"] {
+    for expected in [
+        "Node 2 at ",
+        " answers, and stays",
+        "a goes on",
+        "b goes on",
+        "c has lost",
+    ] {
         assert!(told.contains(expected), "{told}");
     }
     nodes.all[0].restart();

@@ -363,7 +363,8 @@ class InAGroup(Pages):
         self.assertEqual(page.text().count("The quorum is lost"), 1)
         self.assertEqual(page.text(".nodes .list").count("Unreachable"), 2)
         self.node.kill()
-        page.sees("Node 2 does not answer")
+        page.sees(") does not answer")
+        self.assertRegex(page.text(), r"Node 2 \(\S+:\d+\) does not answer")
 
 
 class OnOneNode(Pages):

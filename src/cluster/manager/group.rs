@@ -119,9 +119,9 @@ impl NodeParts {
             return None;
         };
         let address = &expected.address;
-        let node = self.logs.node.id();
+        let node = catalog.node_label(self.logs.node.id());
         Some(format!(
-            "the cluster is archived to {address}, but node {node} {fault}"
+            "the cluster is archived to {address}, but {node} {fault}"
         ))
     }
 

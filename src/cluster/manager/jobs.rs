@@ -66,7 +66,8 @@ impl ClusterManager {
                 kind: "move".into(),
                 state: "queued".into(),
                 note: Some(format!(
-                    "node {node} is to lead, once it can and that disturbs no client"
+                    "{} is to lead, once it can and that disturbs no client",
+                    self.group.catalog().node_label(node)
                 )),
                 ..JobView::default()
             }));

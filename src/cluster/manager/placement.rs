@@ -101,8 +101,9 @@ impl CatalogAdmin {
         .await?;
         let delay = to.and_then(|node| {
             let weakness = self.group.log.node.weakness_of(node)?;
+            let node = self.group.catalog().node_label(node);
             Some(format!(
-                "the transfer may wait until node {node} has recovered: {weakness}"
+                "the transfer may wait until {node} has recovered: {weakness}"
             ))
         });
         Ok(delay.or_else(|| self.balancer_note()))
@@ -118,12 +119,13 @@ impl CatalogAdmin {
     ) -> Result<Option<String>> {
         self.check_node(from)?;
         self.check_node(to)?;
+        let [origin, target] = [from, to].map(|id| self.group.catalog().node_label(id));
         let assignment = &cluster.group.assignment;
         let mut roles = assignment.roles();
         let role = roles.remove(&from);
-        let role = role.ok_or_else(|| refused(format!("the database is not on node {from}")))?;
+        let role = role.ok_or_else(|| refused(format!("the database is not on {origin}")))?;
         if assignment.on(to).is_some() {
-            return Err(refused(format!("the database is on node {to} already")));
+            return Err(refused(format!("the database is on {target} already")));
         }
         if !self
             .group
@@ -133,7 +135,7 @@ impl CatalogAdmin {
             .is_some_and(|node| cluster.placement.admits(node))
         {
             return Err(refused(format!(
-                "node {to} is leaving, or lacks a label of the database"
+                "{target} is leaving, or lacks a label of the database"
             )));
         }
         roles.insert(to, role);
@@ -141,7 +143,7 @@ impl CatalogAdmin {
             cluster: cluster.id,
             replaces: assignment.version,
             roles,
-            reason: format!("an admin has moved it from node {from} to node {to}"),
+            reason: format!("an admin has moved it from {origin} to {target}"),
         };
         self.change(command).await.map(|()| self.balancer_note())
     }

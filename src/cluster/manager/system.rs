@@ -118,7 +118,10 @@ impl SystemManager {
                     .get(addition.key())
                     .map(|node| node.name.clone()),
                 state: "running".into(),
-                note: Some(format!("node {} receives the log", addition.key())),
+                note: Some(format!(
+                    "{} receives the log",
+                    catalog.node_label(*addition.key())
+                )),
                 ..addition.view("add_node", "entries", now)
             }
         }));

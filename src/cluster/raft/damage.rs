@@ -98,7 +98,7 @@ impl LocalNode {
         };
         let nodes: Vec<_> = damaged
             .iter()
-            .map(|member| format!("node {}", member.node))
+            .map(|member| catalog.node_label(member.node))
             .collect();
         Some(DamageSummary {
             text: format!(

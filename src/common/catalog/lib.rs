@@ -446,6 +446,15 @@ impl Catalog {
         }
     }
 
+    /// Names a node for an operator, as in `node 2 (node3:8080)`. Ids follow the order in which the nodes
+    /// have joined, so an id alone does not tell the machine.
+    pub fn node_label(&self, id: NodeId) -> String {
+        match self.nodes.get(&id) {
+            Some(node) => format!("node {id} ({})", node.address),
+            None => format!("node {id}"),
+        }
+    }
+
     /// The newest format that all nodes know, and that the data may therefore use. A node that
     /// has published less than [`Format::OLDEST`] takes no part until it is upgraded.
     pub fn common_format(&self) -> Format {
@@ -466,8 +475,9 @@ impl Catalog {
         };
         let message = "this feature can be used once all nodes are upgraded";
         let detail = format!(
-            "It needs format {format}, but node {} knows only format {}.",
-            older.id, older.version.format
+            "It needs format {format}, but {} knows only format {}.",
+            self.node_label(older.id),
+            older.version.format
         );
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).detail(detail))
     }

@@ -259,7 +259,10 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         }
     };
     let leader = match role {
-        NodeRole::Follows(leader) => format!("The last known leader is node {leader}."),
+        NodeRole::Follows(leader) => {
+            let leader = node.groups.system.log.node.catalog().node_label(leader);
+            format!("The last known leader is {leader}.")
+        }
         _ => "It leads.".to_owned(),
     };
     let generated = first_admin(node, runtime, ADMIN, password).await?;

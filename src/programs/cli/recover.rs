@@ -8,6 +8,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_manager::recovery::{ClusterRecovery, RecoverySource};
 use pyql_node::recover::{Recovery, recover};
+use pyql_types::id::NodeId;
 
 use super::ask::{Nodes, URL};
 use super::run::print;
@@ -126,10 +127,16 @@ impl Recover {
 fn describe_cluster(name: &str, answer: &str) -> Result<String> {
     let recovery: ClusterRecovery = serde_json::from_str(answer)
         .map_err(|error| Error::internal(format!("another answer than expected: {error}")))?;
-    let removed = recovery.removed.iter().map(|id| {
-        format!("The replica on node {id} is given up; if that node runs, it may get a new one.\n")
+    let with_address = |id: &NodeId| match recovery.addresses.get(id) {
+        Some(address) => format!("{id} ({address})"),
+        None => id.to_string(),
+    };
+    let removed = recovery.removed.iter().map(with_address).map(|node| {
+        format!(
+            "The replica on node {node} is given up; if that node runs, it may get a new one.\n"
+        )
     });
-    let survivor = recovery.survivor;
+    let survivor = with_address(&recovery.survivor);
     let source = explained(recovery.source);
     let continued = format!("On node {survivor}, database {name} {source}.\n");
     Ok(removed.chain([continued]).collect())
@@ -147,8 +154,8 @@ fn show_group(recovery: &Recovery) {
     print(&format!(
         "The log of node {survivor} ends at entry {end}, after election {term}.\n"
     ));
-    for id in kept {
-        print(&format!("Node {id} answers, and stays.\n"));
+    for (id, address) in kept {
+        print(&format!("Node {id} at {address} answers, and stays.\n"));
     }
     for (id, address) in removed {
         print(&format!(

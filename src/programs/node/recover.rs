@@ -4,7 +4,7 @@
 //! system log than the survivor. So they continue as its followers, and have no member that its
 //! directory does not know.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ pub struct Recovery {
     pub epoch: u64,
     /// The last entry of the survivor's log. The term decides first which log is newer.
     pub end: (Term, Index),
-    /// The other nodes that remain.
-    pub kept: BTreeSet<NodeId>,
+    /// The other nodes that remain, with their REST addresses.
+    pub kept: BTreeMap<NodeId, String>,
     /// The nodes that are removed, with their REST addresses.
     pub removed: Vec<(NodeId, String)>,
     /// The data clusters by name.
@@ -191,19 +191,22 @@ impl Survivor<'_> {
             next_replica += 1;
             groups.push((remains.command(recovery, self.runtime), log));
         }
+        let staying = kept.iter().filter_map(|id| catalog.nodes.get(id));
         let recovery = Recovery {
             survivor,
             epoch,
             end: (state.term, state.applied),
             removed: removed_nodes(&catalog, survivor, &kept),
-            kept,
+            kept: staying
+                .map(|node| (node.id, node.address.clone()))
+                .collect(),
             clusters,
         };
         show(&recovery);
         if !is_dry_run {
             let command = CatalogCommand::Recover {
                 survivor,
-                kept: recovery.kept.clone(),
+                kept,
                 next_replica,
             };
             // The system group is last, so that an interrupted recovery can be repeated.
@@ -264,10 +267,10 @@ impl Survivor<'_> {
         }
         for node in &kept {
             let end = ask_system_end(self.runtime, &peers, *node).await;
-            let end =
-                end.ok_or_else(|| refused(format!("node {node} runs, but does not answer")))?;
+            let node = catalog.node_label(*node);
+            let end = end.ok_or_else(|| refused(format!("{node} runs, but does not answer")))?;
             if end > (state.term, state.applied) {
-                let error = refused(format!("node {node} has a later log than this one"));
+                let error = refused(format!("{node} has a later log than this one"));
                 return Err(error.hint("Start this node, stop that one, and recover there."));
             }
         }

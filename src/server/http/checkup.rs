@@ -3,6 +3,8 @@
 //! The node that is asked asks the others over the connections between nodes. So the admin's
 //! password is not sent to other addresses, and one reachable node is enough.
 
+use std::fmt;
+
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -124,6 +126,13 @@ pub struct ExaminedNode {
     /// The lower and upper bound, in microseconds, on how far the node's clock is ahead of that of
     /// the node that was asked.
     pub clock: Option<[i64; 2]>,
+}
+
+/// Writes `node 2 (node3:8080)`, since the id alone does not tell the machine.
+impl fmt::Display for ExaminedNode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "node {} ({})", self.id, self.address)
+    }
 }
 
 pub(super) fn routes() -> Router {

@@ -183,7 +183,7 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
             _ if loads.health(*id) == Health::Lost => "is lost",
             _ => continue,
         };
-        reasons.push(format!("node {id} {reason}"));
+        reasons.push(format!("{} {reason}", loads.catalog.node_label(*id)));
         roles.remove(id);
         unfit.insert(*id, *role);
     }
@@ -233,7 +233,7 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
     let barred = members
         .filter(|member| !loads.catalog.is_usable(**member) && roles.contains_key(&member.node));
     let barred: Vec<_> = barred
-        .map(|member| format!("node {} has lost state", member.node))
+        .map(|member| format!("{} has lost state", loads.catalog.node_label(member.node)))
         .collect();
     if current.is_empty() || roles == current && barred.is_empty() {
         return None;
@@ -262,11 +262,11 @@ fn improve(loads: &mut Loads, clusters: &[&Cluster]) -> Option<(usize, CatalogCo
         let mut roles = clusters[at].group.assignment.roles();
         let role = roles.remove(&swap.from)?;
         roles.insert(swap.to, role);
-        let Swap { from, to, .. } = swap;
+        let [from, to] = [swap.from, swap.to].map(|id| loads.catalog.node_label(id));
         let reason = if swap.gain.0 {
-            format!("node {from} shares its zone with more voters than node {to}")
+            format!("{from} shares its zone with more voters than {to}")
         } else {
-            format!("node {from} has more data than node {to}")
+            format!("{from} has more data than {to}")
         };
         return Some((at, assign(loads, clusters[at], (roles, reason))));
     }

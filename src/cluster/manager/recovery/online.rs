@@ -4,6 +4,8 @@
 //! makes the best one the only member in the directory. That member then appends the same to its
 //! own log, without a majority. The lost members have tombstones, so they never serve again.
 
+use std::collections::BTreeMap;
+
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::{MemberId, PendingRecovery, has_majority};
@@ -30,6 +32,9 @@ pub struct ClusterRecovery {
     pub source: RecoverySource,
     /// The nodes whose members are given up.
     pub removed: Vec<NodeId>,
+    /// The REST addresses of all these nodes.
+    #[serde(default)]
+    pub addresses: BTreeMap<NodeId, String>,
 }
 
 impl GroupServices {
@@ -77,7 +82,13 @@ impl GroupServices {
             .group
             .members()
             .filter(|member| *member != best.member);
+        let catalog = self.catalog();
+        let nodes = cluster
+            .group
+            .members()
+            .filter_map(|member| catalog.nodes.get(&member.node));
         Ok(ClusterRecovery {
+            addresses: nodes.map(|node| (node.id, node.address.clone())).collect(),
             survivor: best.member.node,
             source: best.source,
             removed: others.map(|member| member.node).collect(),
@@ -101,8 +112,8 @@ impl GroupServices {
                 .find(|report| report.member == member)
                 .cloned();
             found.ok_or_else(|| {
-                let node = member.node;
-                Error::unavailable(format!("node {node} does not answer, but is not lost yet"))
+                let node = self.catalog().node_label(member.node);
+                Error::unavailable(format!("{node} does not answer, but is not lost yet"))
             })
         };
         let left = cluster.group.members().filter(|member| !is_lost(member));

@@ -114,6 +114,16 @@ impl Client {
         self.sql_in(SYSTEM_CLUSTER, sql, parameters).await
     }
 
+    /// Names a node with its address, as in `node 2 (node3:8080)`.
+    pub(super) async fn node_label(&self, id: u64) -> Result<String> {
+        let sql = "SELECT address FROM pyql.nodes WHERE id = $1";
+        let found = self.sql(sql, json!([id])).await?;
+        Ok(match found["data"][0]["address"].as_str() {
+            Some(address) => format!("node {id} ({})", printable(address)),
+            None => format!("node {id}"),
+        })
+    }
+
     /// Prints the rows of `SELECT columns FROM from`. The REST API sorts columns by name, so their
     /// order is taken from `columns`, in which each item ends with its name.
     pub(super) async fn list(&self, columns: &str, from: &str, parameters: Json) -> Result<()> {

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::client::{Client, Confirmation, identifier, route, table};
 use super::examples;
 
-const COLUMNS: &str =
-    "name, owner, leader, nodes, replicas, in_sync, voters, read_replicas, labels, access";
+const COLUMNS: &str = "name, owner, leader, (SELECT address FROM pyql.nodes AS n WHERE n.id = leader) AS leader_address, \
+    nodes, replicas, in_sync, voters, read_replicas, labels, access";
 const FROM: &str = "pyql.clusters WHERE name <> 'pyql' ORDER BY name, owner";
 
 #[derive(Subcommand)]
@@ -159,7 +159,8 @@ impl Action {
             }
             Action::MoveLeader { database, to } => {
                 let path = route(&database, "placement/leader");
-                let message = format!("The leadership of {database} is moving to node {to}.");
+                let node = client.node_label(to).await?;
+                let message = format!("The leadership of {database} is moving to {node}.");
                 client.report(&message, client.post(&path, json!({"node": to})).await)
             }
         }

@@ -112,8 +112,9 @@ impl Action {
             Action::List { database } => list(client, database).await,
             Action::Move { database, from, to } => {
                 let path = route(&database, "placement/replica");
+                let node = client.node_label(to).await?;
                 let moved = client.post(&path, json!({"from_node": from, "to_node": to}));
-                let message = format!("The replica of {database} is moving to node {to}.");
+                let message = format!("The replica of {database} is moving to {node}.");
                 client.report(&message, moved.await)
             }
             Action::Remove {

@@ -93,14 +93,15 @@ pub(super) fn tables(answer: &str, selection: &Selection) -> serde_json::Result<
             ["id", "address", "state", "behind"].map(|column| cell(row, column));
         [id, address, state, behind, place(row)]
     });
-    let warning = answer.get("node").and_then(Json::as_u64).map(|node| {
+    let warning = answer.get("node").filter(|id| id.is_u64()).map(|id| {
+        let node = with_address(id, &answer["nodes"]);
         format!("No leader answers. This is the view of node {node}, which may be out of date:\n")
     });
     let mut tables = vec![
         warning.unwrap_or_default(),
         table(
             ["LEADER", "VOTERS REACHED", "LOG"],
-            rows("quorum").map(quorum),
+            rows("quorum").map(|row| quorum(row, &answer["nodes"])),
         ),
         table(["NODE", "ADDRESS", "STATE", "BEHIND", places], nodes),
     ];
@@ -248,9 +249,19 @@ fn source(row: &Json) -> [String; 6] {
     ]
 }
 
-fn quorum(row: &Json) -> [String; 3] {
-    let [leader, reached, voters, needed, applied] =
-        ["leader", "reached", "voters", "needed", "applied"].map(|column| cell(row, column));
+/// The id of a node with its address, since the id alone does not tell the machine.
+fn with_address(id: &Json, nodes: &Json) -> String {
+    let mut nodes = nodes.as_array().into_iter().flatten();
+    match nodes.find(|node| node["id"] == *id) {
+        Some(node) => format!("{id} ({})", cell(node, "address")),
+        None => text(id),
+    }
+}
+
+fn quorum(row: &Json, nodes: &Json) -> [String; 3] {
+    let [reached, voters, needed, applied] =
+        ["reached", "voters", "needed", "applied"].map(|column| cell(row, column));
+    let leader = with_address(&row["leader"], nodes);
     let leader = if leader.is_empty() {
         "none".to_owned()
     } else {
@@ -390,6 +401,19 @@ company   1        sqlite    node1:8080  in_sync  0
 company   2        postgres  db:8080     copying  12      copying, 5 of 20 rows, 2 rows/s, 6 s left, it is new
 ";
         assert_eq!(tables(answer, &Selection::default()).unwrap(), expected);
+    }
+
+    #[test]
+    fn nodes_are_named_with_their_addresses() {
+        let answer = json!({
+            "node": 2,
+            "quorum": [{"leader": 3, "reached": 2, "voters": 3, "needed": 2, "applied": 9}],
+            "nodes": [{"id": 2, "address": "node3:8080"}, {"id": 3, "address": "node2:8080"}],
+        });
+        let shown = tables(&answer.to_string(), &Selection::default()).unwrap();
+        for text in ["the view of node 2 (node3:8080),", "LOG\n3 (node2:8080)"] {
+            assert!(shown.contains(text), "{shown}");
+        }
     }
 
     #[test]

@@ -222,7 +222,8 @@ impl Administration<'_> {
             } else {
                 ("with", "without")
             };
-            let message = format!("node {} runs {has} --archive", services.node());
+            let node = services.catalog().node_label(services.node());
+            let message = format!("{node} runs {has} --archive");
             return Err(
                 Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .hint(format!("Restart all nodes {needs} --archive first.")),

@@ -40,12 +40,12 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
     const SLOW: &str = "Check the network to the store. pyql.jobs shows the progress.";
     let archiving = || reporting_nodes(checkup).filter_map(|(_, vitals)| vitals.archive.as_ref());
     let is_archived = archiving().next().is_some();
-    let findings = reporting_nodes(checkup).filter_map(|(id, vitals)| {
+    let findings = reporting_nodes(checkup).filter_map(|(node, vitals)| {
         if let Some(mismatch) = &vitals.archive_mismatch {
             return Some(Finding::problem(mismatch.clone(), IMPACT, MISMATCH_ADVICE));
         }
         let Some(archive) = &vitals.archive else {
-            let text = format!("node {id} archives nothing, unlike the other nodes");
+            let text = format!("{node} archives nothing, unlike the other nodes");
             return is_archived
                 .then(|| Finding::problem(text, IMPACT, "Give all nodes the same --archive."));
         };
@@ -58,19 +58,19 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
                 STORE_ADVICE
             };
             Some(Finding::problem(
-                format!("node {id} cannot archive: {failure}"),
+                format!("{node} cannot archive: {failure}"),
                 IMPACT,
                 advice,
             ))
         } else if lag > LAG_SECONDS_MAX {
             Some(Finding::warning(
-                format!("the archive of node {id} is {lag:.0} s behind"),
+                format!("the archive of {node} is {lag:.0} s behind"),
                 IMPACT,
                 SLOW,
             ))
         } else {
             let text = format!(
-                "a backup on node {id} has been due for {:.0} h",
+                "a backup on {node} has been due for {:.0} h",
                 overdue / 3600.0
             );
             (overdue > OVERDUE_SECONDS_MAX).then(|| Finding::warning(text, IMPACT, SLOW))

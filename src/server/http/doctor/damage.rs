@@ -11,7 +11,7 @@ pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
     const REBUILT: &str = "Wait: the database's leader rebuilds the copy. If the database has no leader, \
         see docs/guides/disaster-recovery.md.";
     let mut findings: Vec<Finding> = Vec::new();
-    for (id, vitals) in reporting_nodes(checkup) {
+    for (node, vitals) in reporting_nodes(checkup) {
         for damage in &vitals.damaged {
             let text = damage.text.clone();
             let way_out = &damage.way_out;
@@ -28,7 +28,7 @@ pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
         }
         for (database, directory) in &vitals.kept_files {
             findings.push(Finding::warning(
-                format!("node {id} keeps damaged files of database {database} in {directory}"),
+                format!("{node} keeps damaged files of database {database} in {directory}"),
                 "The files take disk space, and the disk may be failing.",
                 "Check the node's disk. Delete the directory once the database is in sync again. See docs/guides/disaster-recovery.md.",
             ));
@@ -39,9 +39,9 @@ pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
 
 pub(super) fn invariants(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Keep the node's log and report the bug. See docs/guides/disaster-recovery.md. A restart clears this finding.";
-    let findings = reporting_nodes(checkup).filter_map(|(id, vitals)| {
+    let findings = reporting_nodes(checkup).filter_map(|(node, vitals)| {
         let first = &vitals.violations.as_ref()?.first;
-        let text = format!("node {id} has detected a bug in pyql: {first}");
+        let text = format!("{node} has detected a bug in pyql: {first}");
         Some(Finding::problem(
             text,
             "An operation may have failed.",
@@ -52,9 +52,9 @@ pub(super) fn invariants(checkup: &Checkup) -> Vec<Finding> {
 }
 
 pub(super) fn second_cluster(checkup: &Checkup) -> Vec<Finding> {
-    let findings = reporting_nodes(checkup).filter_map(|(id, vitals)| {
+    let findings = reporting_nodes(checkup).filter_map(|(node, vitals)| {
         let caller = vitals.foreign_caller?;
-        let text = format!("node {id} may have created a second cluster: a node at {caller} expects a node of another cluster at its address");
+        let text = format!("{node} may have created a second cluster: a node at {caller} expects a node of another cluster at its address");
         Some(Finding::problem(text, "Clients may write to two separate clusters.", SECOND_CLUSTER_ADVICE))
     });
     findings.collect()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::checkup::{Checkup, ExaminedAgent};
+use crate::checkup::{Checkup, ExaminedAgent, ExaminedNode};
 use crate::vitals::Vitals;
 use pyql_catalog::group::Version;
 
@@ -28,9 +28,9 @@ const MEMORY_PERCENT_MAX: u64 = 90;
 const RENEWAL_DAYS: i64 = 30;
 
 /// The nodes that have reported their vitals.
-pub(super) fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
+pub(super) fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (&ExaminedNode, &Vitals)> {
     let nodes = checkup.nodes.iter();
-    nodes.filter_map(|node| Some((node.id, node.vitals.as_ref()?)))
+    nodes.filter_map(|node| Some((node, node.vitals.as_ref()?)))
 }
 
 fn name_of(agent: &ExaminedAgent) -> String {
@@ -56,7 +56,7 @@ fn skew(name: &str, other: &str, ahead: i64) -> Finding {
 /// The clocks that differ from the most other clocks are taken to be wrong.
 pub(super) fn clocks(checkup: &Checkup) -> Vec<Finding> {
     let nodes = checkup.nodes.iter();
-    let nodes = nodes.filter_map(|node| Some((format!("node {}", node.id), node.clock?)));
+    let nodes = nodes.filter_map(|node| Some((node.to_string(), node.clock?)));
     let agents = checkup
         .agents
         .iter()
@@ -92,7 +92,7 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
     let nodes = checkup.nodes.iter().filter_map(|node| {
         let vitals = node.vitals.as_ref()?;
         let full_at = vitals.refuses_writes.then_some(&node.address);
-        Some((format!("node {}", node.id), vitals.disk, full_at))
+        Some((node.to_string(), vitals.disk, full_at))
     });
     let agents = checkup.agents.iter();
     let agents =
@@ -126,11 +126,11 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
 }
 
 pub(super) fn memory(checkup: &Checkup) -> Vec<Finding> {
-    let all = || reporting_nodes(checkup).filter_map(|(id, vitals)| Some((id, vitals.memory?)));
+    let all = || reporting_nodes(checkup).filter_map(|(node, vitals)| Some((node, vitals.memory?)));
     let short = all().filter(|(_, [used, limit])| *used > limit / 100 * MEMORY_PERCENT_MAX);
-    let findings = short.map(|(id, [used, limit])| {
+    let findings = short.map(|(node, [used, limit])| {
         let text = format!(
-            "node {id} uses {} of its {} of memory",
+            "{node} uses {} of its {} of memory",
             bytes(used),
             bytes(limit)
         );
@@ -159,7 +159,7 @@ pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     for node in &checkup.nodes {
         let version = (node.version.format, &*node.version.release);
         let nodes = nodes_by_version.entry(version).or_default();
-        nodes.push(node.id.to_string());
+        nodes.push(format!("{} ({})", node.id, node.address));
     }
     let versions = nodes_by_version.iter().map(|((format, release), nodes)| {
         let word = if nodes.len() == 1 { "node" } else { "nodes" };
@@ -190,12 +190,12 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and send the node SIGHUP.";
     const IMPACT: &str = "Clients that verify certificates cannot connect after the expiry.";
     let left = || {
-        reporting_nodes(checkup).filter_map(|(id, vitals)| {
-            Some((id, vitals.certificate_ends?.saturating_sub(checkup.time)))
+        reporting_nodes(checkup).filter_map(|(node, vitals)| {
+            Some((node, vitals.certificate_ends?.saturating_sub(checkup.time)))
         })
     };
-    let findings = left().filter_map(|(id, left)| {
-        let name = format!("the certificate of node {id}");
+    let findings = left().filter_map(|(node, left)| {
+        let name = format!("the certificate of {node}");
         let days = left / DAY;
         Some(match days {
             _ if left < 0 => Finding::problem(format!("{name} has expired"), IMPACT, ADVICE),

@@ -110,7 +110,7 @@ fn impact(checkup: &Checkup) -> String {
 }
 
 fn node(node: &ExaminedNode, has_leader: bool) -> Option<Finding> {
-    let says = |what| format!("node {} ({}) {what}", node.id, node.address);
+    let says = |what| format!("{node} {what}");
     Some(match &node.vitals {
         None => Finding::warning(
             says("does not report its state"),

@@ -160,9 +160,7 @@ pub(super) fn replicas(
         .into_iter()
         .map(|((trouble, address), replicas)| {
             let node = checkup.nodes.iter().find(|node| node.address == *address);
-            let place = node.map_or(format!("at {address}"), |node| {
-                format!("on node {}", node.id)
-            });
+            let place = node.map_or(format!("at {address}"), |node| format!("on {node}"));
             let finding = replica_group(trouble, &place, &replicas);
             if trouble != Trouble::Quarantined {
                 return finding;

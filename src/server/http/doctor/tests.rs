@@ -73,23 +73,23 @@ fn each_fault_has_one_finding() {
     );
     check(
         |node, _| node.clock = Some([-9 * SECOND, -5 * SECOND]),
-        "Warning: the clock of node 3 is 5.0 s behind node 1",
+        "Warning: the clock of node 3 (n3:8080) is 5.0 s behind node 1 (n1:8080)",
     );
     check(
         |_, vitals| vitals.disk = Some([5 << 30, 100 << 30]),
-        "Warning: the disk of node 3 has 5.0 GiB of 100.0 GiB free",
+        "Warning: the disk of node 3 (n3:8080) has 5.0 GiB of 100.0 GiB free",
     );
     check(
         |_, vitals| vitals.disk = Some([500 << 20, 1 << 30]),
-        "Warning: the disk of node 3 has 500 MiB",
+        "Warning: the disk of node 3 (n3:8080) has 500 MiB",
     );
     check(
         |_, vitals| vitals.memory = Some([1000 << 20, 1 << 30]),
-        "Warning: node 3 uses 1000 MiB of its 1.0 GiB",
+        "Warning: node 3 (n3:8080) uses 1000 MiB of its 1.0 GiB",
     );
     check(
         |_, vitals| vitals.refuses_writes = true,
-        "Problem: the disk of node 3",
+        "Problem: the disk of node 3 (n3:8080)",
     );
     check(
         |node, _| node.version.release = "0.0.1".to_owned(),
@@ -97,11 +97,11 @@ fn each_fault_has_one_finding() {
     );
     check(
         |_, vitals| vitals.certificate_ends = Some(-1),
-        "Problem: the certificate of node 3 has expired",
+        "Problem: the certificate of node 3 (n3:8080) has expired",
     );
     check(
         |_, vitals| vitals.certificate_ends = Some(29 * DAY),
-        "Warning: the certificate of node 3 expires in 29 days",
+        "Warning: the certificate of node 3 (n3:8080) expires in 29 days",
     );
 }
 
@@ -133,7 +133,7 @@ fn agents_beside_databases_are_checked() {
     ];
     let expected = "\
 Warning: the agent of database shop at c:1 is unavailable (no answer)
-Warning: the clock of the agent at a:1 is 9.0 s ahead of node 1
+Warning: the clock of the agent at a:1 is 9.0 s ahead of node 1 (n1:8080)
 Warning: the disk of the agent at a:1 has 5 MiB of 1.0 GiB free
 Warning: the agent at b:1 has version 0.0.1, unlike the nodes";
     assert_eq!(found(&checkup, "in_sync"), expected);
@@ -195,7 +195,7 @@ fn dead_node_explains_its_replicas() {
 
 #[test]
 fn replicas_of_a_node_share_a_finding() {
-    let subject = "the replicas of 100 databases (d00, d01, d02 and 97 more) on node 3";
+    let subject = "the replicas of 100 databases (d00, d01, d02 and 97 more) on node 3 (n3:8080)";
     let healthy = group(|_, _| {});
     assert_eq!(
         found(&healthy, "copying"),
@@ -208,7 +208,7 @@ fn replicas_of_a_node_share_a_finding() {
     let full = group(|_, vitals| vitals.refuses_writes = true);
     assert_eq!(
         found(&full, "out_of_sync"),
-        "Problem: the disk of node 3 is too full for writes"
+        "Problem: the disk of node 3 (n3:8080) is too full for writes"
     );
 }
 

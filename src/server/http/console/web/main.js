@@ -6,7 +6,7 @@
 import { hasSession, sessionEnds, signOut } from "./lib/api.js";
 import { h, patch } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
-import { health, live, startPolling, watch } from "./lib/live.js";
+import { health, live, startPolling, watch, withAddress } from "./lib/live.js";
 import { badge, button, callout } from "./lib/widgets.js";
 import { chartsPage } from "./pages/charts.js";
 import { clusterPage } from "./pages/cluster.js";
@@ -111,7 +111,7 @@ function account() {
   const leave = () => signOut().then(() => location.replace(location.pathname));
   return h(
     "div.account",
-    h("div.who", h("strong", user), h("span.muted", `${is_admin ? "Admin" : "User"} at node ${node}`)),
+    h("div.who", h("strong", user), h("span.muted", `${is_admin ? "Admin" : "User"} at node ${withAddress(node)}`)),
     button("Light or dark", switchTheme, { icon: "theme", kind: "bare" }),
     button("Sign out", leave, { icon: "leave", kind: "bare" }),
   );
@@ -120,7 +120,7 @@ function account() {
 /** Says why the pages cannot show the present state. */
 function trouble() {
   if (live.failure) {
-    return callout("bad", `Node ${live.session.node} does not answer`, [
+    return callout("bad", `Node ${withAddress(live.session.node)} does not answer`, [
       `${live.failure.message} You see the last known state. The console keeps trying, and you can also open it on any other node.`,
     ]);
   }
@@ -128,7 +128,7 @@ function trouble() {
   const isExplained = currentPage() === PAGES[0] && live.health?.findings?.length > 0;
   if (!live.leaderFailure || isExplained) return null;
   const [{ reached, voters, needed }] = live.status.quorum;
-  const own = `You see the view of node ${live.session.node}, which may be out of date.`;
+  const own = `You see the view of node ${withAddress(live.session.node)}, which may be out of date.`;
   if (reached >= needed) return callout("warn", "No leader answers", [own, live.leaderFailure.message]);
   return callout("bad", "The quorum is lost", [
     `Reads and writes fail. Voters reachable: ${reached} of ${voters}, ${needed} needed.`,

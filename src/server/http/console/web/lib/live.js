@@ -94,6 +94,12 @@ export function databases() {
     .map((it) => it.name);
 }
 
+/** The id of a node with its address, since the id alone does not tell the machine. */
+export function withAddress(id) {
+  const address = live.status?.nodes.find((node) => node.id === id)?.address;
+  return address ? `${id} (${address})` : `${id}`;
+}
+
 /** The node that keeps a replica, unless that is an external replica. */
 export function nodeOf(replica) {
   return live.status.nodes.find((it) => it.address === replica.address);

@@ -4,7 +4,7 @@ import { call } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import { Filter } from "../lib/filter.js";
 import { duration, short } from "../lib/format.js";
-import { clusters, live, watch } from "../lib/live.js";
+import { clusters, live, watch, withAddress } from "../lib/live.js";
 import { DatabaseLoad, HISTORY_SECONDS } from "../lib/rates.js";
 import { card, heading } from "../lib/widgets.js";
 
@@ -53,7 +53,7 @@ function nodeCharts(signal) {
   const lines = (value) => () =>
     live.status.nodes.map(({ id }, at) => ({
       key: id,
-      label: `Node ${id}`,
+      label: `Node ${withAddress(id)}`,
       color: COLORS[at % COLORS.length],
       value: (point) => point.nodes?.[id] && value(point.nodes[id]),
     }));

@@ -63,7 +63,7 @@ function figures() {
     "dl.figures",
     ofLeader("Databases available", available, `${degraded || "None"} degraded`, down > 0 && "bad"),
     figure("Voters reachable", `${reached} of ${voters}`, margin, spare < 0 ? "bad" : reached < voters && "warn"),
-    figure("Leader", leader === null ? "None" : `Node ${leader}`, leader === null ? "An election needs a majority" : "Elected by the voters", leader === null && "bad"),
+    figure("Leader", leader === null ? "None" : `Node ${leader}`, leader === null ? "An election needs a majority" : live.status.nodes.find((node) => node.id === leader)?.address, leader === null && "bad"),
     ofLeader("Replicas in sync", `${inSync} of ${replicas.length}`, lagging, inSync < replicas.length && "warn"),
   );
 }

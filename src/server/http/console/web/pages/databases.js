@@ -5,7 +5,7 @@ import { ask } from "../lib/dialog.js";
 import { h, patch } from "../lib/dom.js";
 import { Filter } from "../lib/filter.js";
 import { engine } from "../lib/format.js";
-import { clusters, isLed, live, nodeOf, watch } from "../lib/live.js";
+import { clusters, isLed, live, nodeOf, watch, withAddress } from "../lib/live.js";
 import { badge, button, card, copyable, stateName, table, toneOf } from "../lib/widgets.js";
 import { addEndpoint, createCluster, removeEndpoint, setWeight } from "./members.js";
 import { replicaTile } from "./picture.js";
@@ -62,7 +62,7 @@ function replicaSummary({ replicas }) {
   if (!isLed() || replicas.every((it) => it.state === "unknown")) return "–";
   const chip = (it) => {
     const node = nodeOf(it);
-    const title = `${node ? `Node ${node.id}` : it.address}: ${stateName(it.state)}`;
+    const title = `${node ? `Node ${withAddress(node.id)}` : it.address}: ${stateName(it.state)}`;
     return h(`span.chip.${toneOf(it.state)}`, { title }, node?.id ?? engine(it.engine));
   };
   const chips = byNode(replicas).map(chip);
@@ -71,7 +71,7 @@ function replicaSummary({ replicas }) {
 }
 
 function leaderOf({ id, leader }) {
-  if (leader) return `Node ${leader}`;
+  if (leader) return `Node ${withAddress(leader)}`;
   const hibernates = live.status.members?.some((it) => it.cluster_id === id && it.state === "closed");
   return h("span.muted", hibernates ? "Hibernating" : "–");
 }

@@ -68,7 +68,7 @@ export function removeNode({ id, address }) {
     action: "Remove node",
     isDangerous: true,
     act: async (_, signal) =>
-      outcome(`Removed node ${id}.`, await sql("pyql", "CALL pyql.remove_node($1)", [String(id)], signal)),
+      outcome(`Removed node ${id} (${address}).`, await sql("pyql", "CALL pyql.remove_node($1)", [String(id)], signal)),
   });
 }
 

@@ -3,7 +3,7 @@
 import { h, svg } from "../lib/dom.js";
 import { count, duration, engine, number, sentence, words } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
-import { lagOf, nodeOf } from "../lib/live.js";
+import { lagOf, nodeOf, withAddress } from "../lib/live.js";
 import { badge, button, progress, stateBadge, stateName, toneOf } from "../lib/widgets.js";
 
 /** The size of the ring, and the height of one or two nodes, which stand in a row. */
@@ -28,7 +28,7 @@ export function nodesPicture(nodes) {
         state && stateName(state),
       ),
     );
-  const label = nodes.map((it) => `Node ${it.id}: ${it.state}`).join(", ");
+  const label = nodes.map((it) => `Node ${withAddress(it.id)}: ${it.state}`).join(", ");
   return svg(
     "svg.ring",
     { viewBox: `0 0 ${WIDTH} ${height}`, role: "img", "aria-label": label },
@@ -56,7 +56,7 @@ export function replicaTile(replica, isCurrent, changes) {
     h(
       "div.top",
       h("span.symbol", icon("database")),
-      h("div.name", h("strong", engine(replica.engine)), h("span.muted", node ? `on node ${node.id}` : address)),
+      h("div.name", h("strong", engine(replica.engine)), h("span.muted", node ? `on node ${withAddress(node.id)}` : address)),
       changes && id !== null && button(`Weight of replica ${id}`, changes.weigh, { icon: "charts", kind: "bare" }),
       changes && !node && button(`Remove replica ${address}`, changes.remove, { icon: "remove", kind: "bare" }),
     ),
@@ -68,7 +68,7 @@ export function replicaTile(replica, isCurrent, changes) {
     location && h("div.facts", h("span.muted", location)),
     isCurrent && id !== null && reads(replica),
     replica.phase && repair(replica),
-    reason && h("p.reason", node?.state === "missing" ? `Node ${node.id} is unreachable.` : sentence(reason)),
+    reason && h("p.reason", node?.state === "missing" ? `Node ${withAddress(node.id)} is unreachable.` : sentence(reason)),
   );
 }
 

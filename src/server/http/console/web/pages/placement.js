@@ -4,7 +4,7 @@ import { sql } from "../lib/api.js";
 import { ask, outcome, textField } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, sentence } from "../lib/format.js";
-import { live } from "../lib/live.js";
+import { live, withAddress } from "../lib/live.js";
 import { table } from "../lib/widgets.js";
 
 /** A sentence about the nodes of a database; nothing while no leader says where it is. */
@@ -16,10 +16,10 @@ export function whereabouts(cluster) {
   const isClosed = members.some((it) => it.state === "closed");
   const withoutLeader = isClosed ? "The database hibernates until a client connects." : "No leader answers.";
   const parts = [
-    `On ${count(nodes.length, "node", "nodes")}: ${nodes.join(", ")}.`,
-    leader === null ? withoutLeader : `Node ${leader} leads.`,
+    `On ${count(nodes.length, "node", "nodes")}: ${nodes.map(withAddress).join(", ")}.`,
+    leader === null ? withoutLeader : `Node ${withAddress(leader)} leads.`,
     max_read_replicas && `${read_replicas} to ${max_read_replicas} read replicas follow the load.`,
-    ...moving.map((it) => `Node ${it.node} is ${it.state}.`),
+    ...moving.map((it) => `Node ${withAddress(it.node)} is ${it.state}.`),
     members.length > 0 && sentence(`last change: ${members[0].reason}`),
   ];
   return h("p.muted", parts.filter(Boolean).join(" "));

@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { count, engine } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
-import { clusters, live, nodeOf } from "../lib/live.js";
+import { clusters, live, nodeOf, withAddress } from "../lib/live.js";
 
 export function routeView(lines, database) {
   const steps = stepsOf(lines, clusters().find((it) => it.name === database)?.replicas ?? []);
@@ -15,7 +15,7 @@ export function routeView(lines, database) {
 function stepsOf(lines, replicas) {
   const [kind] = lines;
   const [{ leader, voters, needed }] = live.status.quorum;
-  const steps = [["Plan", box("node", `Node ${leader}`, "The leader")]];
+  const steps = [["Plan", box("node", `Node ${withAddress(leader)}`, "The leader")]];
 
   const readers = lines.flatMap((line) => line.match(/^ {2}Replica: (\d+)/)?.[1] ?? []).map(Number);
   const inSync = replicas.filter((it) => it.state === "in_sync");
@@ -38,7 +38,7 @@ function stepsOf(lines, replicas) {
 
 function replicaBox(replica, isUsed) {
   const node = nodeOf(replica);
-  const where = `${engine(replica.engine)} ${node ? `on node ${node.id}` : `at ${replica.address}`}`;
+  const where = `${engine(replica.engine)} ${node ? `on node ${withAddress(node.id)}` : `at ${replica.address}`}`;
   return box("database", `Replica ${replica.id}`, isUsed ? where : `${where}, not asked`, isUsed);
 }
 

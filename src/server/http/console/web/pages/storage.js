@@ -3,7 +3,7 @@
 import { h, patch } from "../lib/dom.js";
 import { Filter } from "../lib/filter.js";
 import { bytes, duration, sentence } from "../lib/format.js";
-import { clusters, live, watch } from "../lib/live.js";
+import { clusters, live, watch, withAddress } from "../lib/live.js";
 import { badge, callout, card, heading, progress, table } from "../lib/widgets.js";
 
 export function storagePage(_, signal) {
@@ -49,7 +49,7 @@ function nodes() {
   const disk = ([free, size]) => share(size - free, size, "Disk");
   const lag = (it) => (it.failure ? badge("Failing", "bad") : `${Math.round(it.lag_seconds)} s behind`);
   const columns = [
-    ["Node", (it) => h("strong", `Node ${it.id}`)],
+    ["Node", (it) => h("strong", `Node ${withAddress(it.id)}`)],
     ["Disk", ({ vitals }) => (vitals?.disk ? disk(vitals.disk) : "–")],
     ["Memory", ({ vitals }) => (vitals?.memory ? share(...vitals.memory, "Memory") : "–")],
     ["Archive", ({ vitals }) => (vitals?.archive ? lag(vitals.archive) : "–")],
