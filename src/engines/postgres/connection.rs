@@ -22,6 +22,7 @@ use crate::errors::storage_error;
 use crate::protocol::{
     CancelKey, ClientError, Connection, Parameter, Request, ServerError, Severity,
 };
+use crate::settings;
 
 /// The transit time allowed for a short message, and the interval at which the server is asked
 /// about a late answer.
@@ -43,6 +44,16 @@ impl Config {
     }
 }
 
+/// Sends pyql's [settings] before any other statement, to which the server's timeouts would still apply.
+async fn open_with_settings(
+    address: &Address,
+    runtime: &Runtime,
+) -> Result<Connection, ClientError> {
+    let connection = Connection::open(address, runtime).await?;
+    let sql = format!("{}; SET search_path = pg_catalog", settings::of_session());
+    connection.run(&sql).await.map(|()| connection)
+}
+
 /// A connection that asks the server about late answers, and fails if none will come.
 pub(super) struct WatchedConnection {
     connection: Connection,
@@ -60,7 +71,7 @@ impl WatchedConnection {
         config: Config,
         runtime: &Runtime,
     ) -> Result<WatchedConnection, StorageError> {
-        let connection = Connection::open(&config.address, runtime)
+        let connection = open_with_settings(&config.address, runtime)
             .await
             .map_err(storage_error)?;
         let sql = format!("SELECT {PROCESS} FROM pg_stat_get_activity(pg_backend_pid())");
@@ -134,7 +145,7 @@ impl WatchedConnection {
     /// Ends the server's process if it has had nothing to do for this time, or if it waits
     /// for the network although the answer `is_overdue`. Returns whether it is gone.
     async fn end_if_idle(&self, time: Duration, is_overdue: bool) -> Result<bool, ClientError> {
-        let other = Connection::open(&self.address, &self.runtime).await?;
+        let other = open_with_settings(&self.address, &self.runtime).await?;
         let sql = format!(
             "SELECT CASE WHEN state LIKE 'idle%' AND now() - state_change > make_interval(secs => $2) \
              OR $3 AND wait_event_type = 'Client' \

@@ -19,7 +19,7 @@ use pyql_parser::parse::literal;
 use super::config::Config;
 use super::connection::WatchedConnection;
 use super::pushdown::ReaderState;
-use super::settings::{self, LOOK_UP_PLANS, WATCH_CLIENT};
+use super::settings::{LOOK_UP_PLANS, WATCH_CLIENT};
 use super::statements::Statements;
 use super::values::Parameter;
 use crate::address::Mode;
@@ -94,15 +94,10 @@ impl Session {
                 reader: ReaderState::default(),
                 queue: Vec::new(),
             };
-            let settings = settings::of_session();
-            session
-                .run(&format!(
-                    "{settings}; SET search_path = pg_catalog; {LOOK_UP_PLANS}"
-                ))
-                .await?;
             if session.connection.config.address.mode == Mode::Replication {
                 return Ok(session);
             }
+            session.run(LOOK_UP_PLANS).await?;
             let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding'), current_setting('is_superuser')::bool \
                    AND current_setting('temp_file_limit') = '-1'";

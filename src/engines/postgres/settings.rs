@@ -93,7 +93,7 @@ pub(crate) const WATCH_CLIENT: &str = "SET client_connection_check_interval = '2
 pub(crate) const LOOK_UP_PLANS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
     SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off";
 
-/// The first statements of a session, also of a replication connection. They leave the search path alone.
+/// The first statements of a session, also of a replication connection.
 pub(crate) fn of_session() -> String {
     format!("{}; {DURABLE_COMMITS}", applying(&OWN))
 }
