@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::text_file::TextFile;
 
 /// The parameters of libpq 17, each with the variable that stands in for it, if any.
 const KNOWN: [(&str, &str); 41] = [
@@ -171,8 +172,8 @@ impl<'a> Parameters<'a> {
         let heading = format!("[{service}]");
         for path in files.into_iter().flatten() {
             let unread = |cause: String| wrong(format!("service file {}: {cause}", path.display()));
-            let text = std::fs::read_to_string(&path).map_err(|error| unread(error.to_string()))?;
-            let mut lines = text.lines().map(str::trim).zip(1..);
+            let file = TextFile::read(&path)?;
+            let mut lines = file.lossy_text().lines().map(str::trim).zip(1..);
             if !lines.any(|(line, _)| line.starts_with(&heading)) {
                 continue;
             }
@@ -180,6 +181,7 @@ impl<'a> Parameters<'a> {
                 if line.is_empty() || line.starts_with('#') {
                     continue;
                 }
+                file.check_line(number - 1)?;
                 let pair = line.split_once('=').filter(|(name, _)| *name != "service");
                 let pair = pair.and_then(|(name, value)| Some((known(name)?, value)));
                 let (name, value) =

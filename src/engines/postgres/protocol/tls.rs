@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pyql_base::text_file::TextFile;
 use pyql_base::tls::channel_binding_hash;
 use pyql_base::tls::client::Verification;
 use pyql_db_server::tls::Encryption;
@@ -105,8 +106,8 @@ fn verifier(
     let mut lists = Vec::new();
     for path in files {
         let unread = |error| failed(format!("cannot read {}: {error}", path.display()));
-        let found = CertificateRevocationListDer::pem_file_iter(&path).map_err(unread)?;
-        for list in found {
+        let file = TextFile::read(&path).map_err(failed)?;
+        for list in CertificateRevocationListDer::pem_slice_iter(file.lossy_text().as_bytes()) {
             lists.push(list.map_err(unread)?);
         }
     }
