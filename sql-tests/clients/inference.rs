@@ -18,6 +18,7 @@ const SCHEMA: &str = "CREATE TYPE mood AS ENUM ('calm', 'wild');
     CREATE DOMAIN short AS varchar(9);
     CREATE TABLE teams (id int PRIMARY KEY, name text NOT NULL, motto short);
     CREATE TABLE people (id int PRIMARY KEY, team int NOT NULL, name text NOT NULL, mood mood NOT NULL);
+    CREATE TABLE events (id serial PRIMARY KEY, name text NOT NULL CHECK (name IS NOT NULL));
     CREATE TABLE split (id int NOT NULL) PARTITION BY RANGE (id);
     CREATE TABLE split_low PARTITION OF split FOR VALUES FROM (0) TO (9);
     CREATE VIEW members AS SELECT p.name, t.name AS team FROM people p LEFT JOIN teams t ON t.id = p.team;
@@ -52,7 +53,11 @@ SELECT name FROM people UNION SELECT name FROM teams
 SELECT id FROM people WHERE mood = ANY ($1) FOR UPDATE
 INSERT INTO people VALUES ($1, $2, $3, $4) RETURNING id, mood
 INSERT INTO teams VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET name = $2 RETURNING *
+INSERT INTO events (name) VALUES ($1) RETURNING id
+INSERT INTO split VALUES ($1) RETURNING id
 UPDATE teams SET name = $2 WHERE id = $1 RETURNING name, motto
+UPDATE events SET name = $1 WHERE id = 1 RETURNING name
+MERGE INTO teams USING people p ON p.id = $1 WHEN MATCHED THEN UPDATE SET name = $2 RETURNING teams.id
 DELETE FROM teams WHERE id = $1 RETURNING id
 WITH p AS (DELETE FROM people WHERE id = $1 RETURNING *) SELECT p.name, t.name FROM p LEFT JOIN teams t ON t.id = p.team
 SHOW search_path";
@@ -150,6 +155,8 @@ pub(super) async fn types_match() -> Vec<String> {
             let name = format!("sqlx_s_{number}");
             found.push((sql, nullability(&mut client, &name, sql).await));
         }
+        let drawn = client.query("SELECT nextval('events_id_seq')").await;
+        assert_eq!(drawn.text(), "1", "EXPLAIN draws no number");
         let client = connect(&url(port, &login)).await;
         for sql in WHOLE_ROWS.lines() {
             let rows = client.query(sql, &[]).await.expect(sql);

@@ -258,16 +258,12 @@ async fn explain_write(
         user: call.user.id,
     };
     let in_sync = cluster.definition()?.in_sync().count();
-    if let Some(point) = caller.recognise(statement)? {
+    if let Some(parts) = caller.describe(statement)? {
         text.lines.push(format!(
             "Point write, ordered by the log, applied by {in_sync} replicas"
         ));
-        text.lines.extend(
-            point
-                .describe()
-                .into_iter()
-                .map(|line| format!("  Folded: {line}")),
-        );
+        text.lines
+            .extend(parts.iter().map(|line| format!("  Folded: {line}")));
         return Ok(());
     }
     if let Statement::Compound(compound) = statement {

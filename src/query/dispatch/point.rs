@@ -40,6 +40,9 @@ const POINT_ROWS_MAX: usize = 1000;
 /// length is not run as a point write, so that its growth is measured exactly.
 const ROOM_MIN_BYTES: u64 = 1 << 20;
 
+/// The rows of VALUES.
+type ValuesRows = [Vec<Expression>];
+
 /// A point write that can be sent to the sequencer.
 pub(crate) struct PointWrite {
     write: Write,
@@ -72,9 +75,8 @@ impl PointWrite {
     }
 
     /// Describes the logged write for EXPLAIN.
-    pub(crate) fn describe(&self) -> Vec<String> {
+    fn describe(&self) -> Vec<String> {
         match &self.write {
-            Write::Insert { rows, .. } => vec![format!("{} rows of constants", rows.len())],
             Write::Update { set, .. } => set
                 .iter()
                 .map(|assignment| match &assignment.value {
@@ -116,7 +118,6 @@ impl PointContext<'_> {
             // Subscribers get an update that changes no value only if the log has its row.
             Statement::Update(update) if self.schema.is_published(update.table.id) => Ok(None),
             // Replicas run no routines.
-            Statement::Insert(insert) if has_triggers(&insert.table) => Ok(None),
             Statement::Update(update)
                 if has_triggers(&update.table)
                     || !self.schema.routines.is_empty() && calls(&update.table) =>
@@ -124,15 +125,10 @@ impl PointContext<'_> {
                 Ok(None)
             }
             Statement::Delete(delete) if has_triggers(&delete.table) => Ok(None),
-            // If it had to wait for a TRUNCATE … RESTART IDENTITY, its sequence
-            // values would be outdated.
-            Statement::Insert(insert) => {
-                if self.is_table_free(insert.table.id) {
-                    self.insert(insert)
-                } else {
-                    Ok(None)
-                }
-            }
+            Statement::Insert(insert) => match self.constant_rows(insert)? {
+                Some((rows, rules)) => self.insert(insert, rows, &rules).map(Some),
+                None => Ok(None),
+            },
             Statement::Update(update) => self.update(statement, update),
             Statement::Delete(delete) if delete.returning.is_none() => {
                 let rules = self
@@ -171,7 +167,32 @@ impl PointContext<'_> {
         self.cluster.locks.is_free_for_point(&table)
     }
 
-    fn insert(&self, insert: &Insert) -> Result<Option<PointWrite>> {
+    /// Describes the point write of a statement for EXPLAIN, which must not draw from the sequences of
+    /// an INSERT, nor fail because of the values that it is given.
+    pub(crate) fn describe(&self, statement: &Statement) -> Result<Option<Vec<String>>> {
+        if let Statement::Insert(insert) = statement {
+            let rows = self.constant_rows(insert)?;
+            return Ok(rows.map(|(rows, _)| vec![format!("{} rows of constants", rows.len())]));
+        }
+        match self.recognise(statement) {
+            Err(error) if matches!(&error.state().class(), b"22" | b"23") => Ok(None),
+            point => Ok(point?.map(|point| point.describe())),
+        }
+    }
+
+    /// The rows of an INSERT that can be a point write, and the rules of the table that it names.
+    fn constant_rows<'i>(
+        &self,
+        insert: &'i Insert,
+    ) -> Result<Option<(&'i ValuesRows, Arc<Rules>)>> {
+        // Replicas run no routines. If the write had to wait for a TRUNCATE … RESTART IDENTITY, its
+        // sequence values would be outdated.
+        if self.schema.triggers.contains_key(&insert.table.id)
+            || !self.is_table_free(insert.table.id)
+        {
+            return Ok(None);
+        }
+
         // A query, ON CONFLICT, a policy or a subquery may need other rows, which a point write
         // cannot read.
         let InsertSource::Values(rows) = &insert.source else {
@@ -203,15 +224,18 @@ impl PointContext<'_> {
         {
             return Ok(None);
         }
-        let mut rules = named.clone();
         // Replicas check the parents of a point write, but not for all keys.
-        let mut keys = rules.parents.iter().map(|parent| &parent.key);
+        let mut keys = named.parents.iter().map(|parent| &parent.key);
         let has_late_key = keys.any(|key| key.deferrable || !key.holds_on_replicas());
         if has_late_key || table.has_leader_conflicts() {
             return Ok(None);
         }
+        Ok(Some((&rows[..], named)))
+    }
 
+    fn insert(&self, insert: &Insert, rows: &ValuesRows, named: &Arc<Rules>) -> Result<PointWrite> {
         // The rows are completed and checked here, so that the replicas get only constants.
+        let mut rules = named.clone();
         let mut locks = vec![(LockKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
         let mut returned = Vec::<Row>::new();
@@ -250,12 +274,12 @@ impl PointContext<'_> {
             table: rules.table.id,
             rows: complete,
         };
-        Ok(Some(PointWrite {
+        Ok(PointWrite {
             write,
             locks,
             growth,
             returning: returned,
-        }))
+        })
     }
 
     fn returned(&self, insert: &Insert, returning: &Returning, row: &[Value]) -> Result<Row> {
