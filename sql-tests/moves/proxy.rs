@@ -565,6 +565,24 @@ async fn long_query() {
     assert_eq!(count.expect("it does not panic"), "1");
 }
 
+/// The directory has the mirror's first host and port, as 0.6.0 has stored them for the second URL too.
+async fn redirected_mirror() {
+    let first = Server::start(Kind::Postgres).await;
+    let second = Server::start(Kind::Postgres).await;
+    let source = first.shop().await;
+    let mirror = first.create("copy").await;
+    let other = second.create("copy").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+
+    proxy.databases[1] = format!("--mirror={mirror}?host=127.0.0.1&port={}", port(&other));
+    let said = proxy.try_restart().await.expect_err("it is refused");
+    assert!(said.contains("its URL now means"), "{said}");
+
+    proxy.databases[1] = format!("--mirror={mirror}");
+    proxy.restart().await;
+    proxy.await_sync().await;
+}
+
 tests! {
     #![ignore = "run by ./test all"]
     proxy_needs_less_memory_and_disk_than_its_database_nightly: large_database().await,
@@ -577,6 +595,7 @@ tests! {
     release_raises_sequences_also_in_a_restored_dump: empty_database_and_its_dump().await,
     own_operators_and_casts_do_not_capture_the_statements_of_pyql: captured_statements().await,
     own_comparisons_and_implicit_casts_change_no_other_row: own_comparisons_and_implicit_casts().await,
+    url_that_leads_elsewhere_than_in_0_6_is_refused: redirected_mirror().await,
     long_query_on_an_idle_database_runs_once: long_query().await,
     proxy_grows_to_three_nodes_without_a_copy: growth().await,
 }

@@ -8,7 +8,7 @@ use pyql_source::large_entries::LargeEntries;
 use pyql_source::shard::Shard;
 use pyql_types::id::Term;
 
-use crate::address::Address;
+use crate::address::{Address, FormerLocation};
 use crate::source::layouts::KnownColumns;
 
 /// The address of a database, with user and password.
@@ -42,6 +42,11 @@ impl Config {
             large_entries: Arc::default(),
             columns: Arc::default(),
         })
+    }
+
+    /// What 0.6.0 took a URL for; `None` unless both versions accept it.
+    pub fn former_location(url: &str) -> Option<FormerLocation> {
+        FormerLocation::of(url, &Config::parse(url).ok()?.address)
     }
 
     /// The role that logs in.

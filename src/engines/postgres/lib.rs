@@ -61,7 +61,7 @@ use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnectio
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
 
-pub use address::with_database;
+pub use address::{FormerLocation, with_database};
 pub use config::Config;
 pub use name_conflicts::describe;
 pub use pooler::refuse_pooler;

@@ -140,6 +140,14 @@ impl DatabaseLocation {
         }
     }
 
+    /// What 0.6.0 took the URL of a PostgreSQL database for.
+    pub fn former(&self) -> Option<postgres::FormerLocation> {
+        match self {
+            DatabaseLocation::Postgres(url) => postgres::Config::former_location(url),
+            _ => None,
+        }
+    }
+
     /// The database as one that can join a data cluster. Nothing is opened yet.
     pub fn user_database(&self) -> Result<Box<dyn UserDatabase>> {
         self.shard(Shard::FIRST)

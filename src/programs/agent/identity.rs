@@ -54,11 +54,7 @@ pub(super) struct Identities {
 
 impl Identities {
     pub(super) fn load(config: &Config, runtime: &Runtime) -> Identities {
-        let stored = runtime
-            .disk()
-            .read(&config.data.join(ENDPOINTS_FILE))
-            .unwrap_or_default();
-        let stored: Vec<Identity> = serde_json::from_slice(&stored).unwrap_or_default();
+        let stored = stored_identities(&config.data, runtime);
         let find = |wanted: &DatabaseConfig| {
             let location = wanted.location.path();
             let here: Vec<_> = stored
@@ -182,7 +178,34 @@ impl Identities {
     }
 }
 
+fn stored_identities(data: &Path, runtime: &Runtime) -> Vec<Identity> {
+    let stored = runtime.disk().read(&data.join(ENDPOINTS_FILE));
+    serde_json::from_slice(&stored.unwrap_or_default()).unwrap_or_default()
+}
+
 impl Config {
+    /// Fails if the directory knows a database by what 0.6.0 took its URL for, and the URL leads elsewhere now.
+    pub fn refuse_redirected(&self, runtime: &Runtime) -> Result<()> {
+        let stored = stored_identities(&self.data, runtime);
+        let is_known = |location: &str| {
+            stored.iter().any(|identity| identity.location == location)
+                || first_uuid(&self.data, location, runtime).is_some()
+        };
+        let locations = self.databases.iter().map(|database| &database.location);
+        let given: Vec<_> = locations.clone().map(DatabaseLocation::path).collect();
+        for (location, path) in locations.zip(&given) {
+            if let Some(former) = location.former()
+                && let Some(refusal) = former.refusal
+                && is_known(&former.stored)
+                && !given.contains(&former.stored)
+                && !is_known(path)
+            {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a database is a SQLite file that does not exist, which opening it would create.
     /// A file that this agent has served before may be missing, because the nodes repair it.
     pub fn require_existing_database(&self, runtime: &Runtime) -> Result<()> {

@@ -397,6 +397,7 @@ impl Agent {
                 retained_bytes_max: self.retained_max as u64,
             },
         };
+        config.refuse_redirected(&runtime)?;
         // The original's seeds, which DB_NAMES configures, begin with an empty volume.
         let imports =
             !self.db.is_empty() && matches!(self.cluster.action, Action::Init | Action::Follow);

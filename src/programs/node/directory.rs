@@ -129,6 +129,11 @@ pub fn is_of_0_5(data: &Path, runtime: &Runtime) -> Result<bool> {
     Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::OLDEST))
 }
 
+/// Whether 0.6.0 or 0.5.0 has written the directory, and 0.6.0 can still open it.
+pub fn is_before_0_7(data: &Path, runtime: &Runtime) -> Result<bool> {
+    Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::V0_7))
+}
+
 /// Fails if the directory is of 0.5.0, and another node still runs that version. It changes nothing,
 /// so that the node can go back.
 pub async fn refuse_old_nodes(data: &Path, runtime: &Runtime) -> Result<()> {

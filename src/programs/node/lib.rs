@@ -59,7 +59,7 @@ use directory::{open_directory, raise_format};
 use group::GroupMembership;
 
 pub use config::{Bootstrap, GroupConfig, NodeConfig};
-pub use directory::{check_format, is_of_0_5, refuse_old_nodes};
+pub use directory::{check_format, is_before_0_7, is_of_0_5, refuse_old_nodes};
 pub use password_reset::reset_password;
 
 /// How often the metrics of dropped replicas are removed.

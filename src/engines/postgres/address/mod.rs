@@ -4,6 +4,7 @@
 //!
 //! Not handled: `sslpassword` decrypts no key.
 
+mod former;
 mod security;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use pyql_base::error::Result;
 use pyql_base::platform;
 use pyql_db_server::password_file::PasswordFile;
 
+pub use self::former::FormerLocation;
 pub(crate) use self::security::{Method, Negotiation, Security, TlsVersion, Wish};
 pub use self::url::with_database;
 use self::url::{Environment, Parameters, malformed, wrong};
@@ -269,16 +271,20 @@ fn keep_alive(parameters: &Parameters<'_>) -> Result<Option<KeepAlive>> {
     Ok((number("keepalives", 1)? != 0).then_some(keep_alive))
 }
 
-/// An agent finds its identity by this text, such as `[Tcp("db1")] [5432]`, so its form must not change.
 fn stored_hosts(parameters: &Parameters<'_>, hosts: &[Host]) -> String {
-    let stored = |name: &String| {
-        let kind = if name.starts_with('/') { "Unix" } else { "Tcp" };
-        format!("{kind}({name:?})")
-    };
-    let names: Vec<_> = parameters.list("host").iter().map(stored).collect();
     let mut ports: Vec<_> = hosts.iter().map(|host| host.port).collect();
     if !parameters.has_authority {
         ports.truncate(parameters.list("port").len());
     }
+    stored_form(&parameters.list("host"), &ports)
+}
+
+/// An agent finds its identity by this text, such as `[Tcp("db1")] [5432]`, so its form must not change.
+fn stored_form(names: &[String], ports: &[u16]) -> String {
+    let stored = |name: &String| {
+        let kind = if name.starts_with('/') { "Unix" } else { "Tcp" };
+        format!("{kind}({name:?})")
+    };
+    let names: Vec<_> = names.iter().map(stored).collect();
     format!("[{}] {ports:?}", names.join(", "))
 }

@@ -63,15 +63,15 @@ const SYSTEM_DIRECTORY: &str = "/etc/postgresql-common";
 pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The parts of a URL, still encoded.
-struct Url<'a> {
-    login: &'a str,
-    hosts: &'a str,
-    database: &'a str,
-    query: Option<&'a str>,
+pub(super) struct Url<'a> {
+    pub(super) login: &'a str,
+    pub(super) hosts: &'a str,
+    pub(super) database: &'a str,
+    pub(super) query: Option<&'a str>,
 }
 
 impl Url<'_> {
-    fn split(url: &str) -> Result<Url<'_>> {
+    pub(super) fn split(url: &str) -> Result<Url<'_>> {
         let rest = url.strip_prefix("postgresql://");
         let rest = rest.or_else(|| url.strip_prefix("postgres://"));
         let rest = rest.ok_or_else(malformed)?;
@@ -259,7 +259,7 @@ fn known(name: &str) -> Option<&'static str> {
 }
 
 /// Turns `a:1,[::1]` into `a,::1` and `1,`.
-fn hosts_and_ports(list: &str) -> Result<(String, String)> {
+pub(super) fn hosts_and_ports(list: &str) -> Result<(String, String)> {
     let mut hosts = Vec::new();
     let mut ports = Vec::new();
     for item in list.split(',') {

@@ -17,7 +17,7 @@ use pyql_node::recover::stopped_state;
 use pyql_source::import::Examination;
 use pyql_source::mirror::withheld_triggers;
 
-use super::database::{Database, Role};
+use super::database::{Database, Role, agent_directory};
 use super::progress::Progress;
 use super::refused;
 use super::setup::{OTHER_DIRECTORY, Settings, Setup};
@@ -71,6 +71,33 @@ pub(super) async fn refuse_aliases(settings: &Settings<'_>) -> Result<()> {
     let [first, second] = positions.map(|at| &all[at].name);
     let message = format!("{first} and {second} are the same database");
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+}
+
+/// Fails if the directory knows a database by what 0.6.0 took its URL for, and the URL leads elsewhere now.
+/// An empty database there would become a mirror.
+pub(super) fn refuse_redirected(settings: &Settings<'_>) -> Result<()> {
+    let data = &settings.config.data;
+    let is_known = |name: &str| agent_directory(data, name).exists();
+    let is_old = pyql_node::is_before_0_7(data, settings.runtime)?;
+    let all = Urls::databases(settings.given)?;
+    for database in &all {
+        let former = database.location.former();
+        let Some(former) = former.filter(|former| is_known(&former.shown)) else {
+            continue;
+        };
+        if let Some(refusal) = former.refusal_if_old
+            && is_old
+        {
+            return Err(refusal);
+        }
+        if let Some(refusal) = former.refusal
+            && all.iter().all(|given| given.name != former.shown)
+            && !is_known(&database.name)
+        {
+            return Err(refusal);
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the directory is of 0.5.0, and a mirror answers and cannot be used. Only that version

@@ -107,7 +107,7 @@ impl Database {
 
     /// The directory of the agent, within that of the proxy.
     pub(super) fn agent_directory(&self, data: &Path) -> PathBuf {
-        data.join(format!("agents/{:016x}", xxh3_64(self.name.as_bytes())))
+        agent_directory(data, &self.name)
     }
 
     /// Fails if the server does not let the proxy in. [`is_lasting`] tells a refusal from an outage.
@@ -292,6 +292,11 @@ impl Database {
             agent.stop().await;
         }
     }
+}
+
+/// The directory of the agent of the database with this [name](Database::name).
+pub(super) fn agent_directory(data: &Path, name: &str) -> PathBuf {
+    data.join(format!("agents/{:016x}", xxh3_64(name.as_bytes())))
 }
 
 /// The state of a data cluster on this node, once that has all the external replicas that have joined.

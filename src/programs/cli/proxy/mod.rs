@@ -283,6 +283,7 @@ async fn start<'a>(
     // The agents start before the node, and must not touch the databases of a refused directory.
     pyql_node::check_format(&config.data, settings.runtime)?;
     pyql_node::refuse_old_nodes(&config.data, settings.runtime).await?;
+    checks::refuse_redirected(settings)?;
     checks::refuse_old_mirrors(settings).await?;
     let lock = directory::open(&config.data, settings.runtime)?;
     config.prepare_process()?;

@@ -76,7 +76,14 @@ impl Urls {
         let Some(wanted) = &copy.beside_mirror else {
             return Some(&self.source);
         };
-        let is_wanted = |url: &&String| Database::new(url).is_ok_and(|own| own.name == *wanted);
+        // 0.6.0 left the host out of the name if the URL has none before its path, as with `hostaddr`.
+        let was_named = |own: &Database| {
+            let former = own.location.former();
+            former.is_some_and(|former| former.refusal.is_none() && former.shown == *wanted)
+        };
+        let is_wanted = |url: &&String| {
+            Database::new(url).is_ok_and(|own| own.name == *wanted || was_named(&own))
+        };
         self.mirrors.iter().find(is_wanted)
     }
 
@@ -137,6 +144,18 @@ mod tests {
         ] {
             assert_eq!(mirror_counts(sources, mirrors), expected, "{mirrors}");
         }
+    }
+
+    #[test]
+    fn created_database_keeps_a_mirror_that_0_6_has_named_without_its_host() {
+        let mirrors = ["postgres://a@/shop?hostaddr=127.0.0.1&port=2".to_owned()];
+        let all = Urls::group(&["postgres://a@one/shop".to_owned()], &mirrors).unwrap();
+        let copy = ServerCopy {
+            beside_mirror: Some("PostgreSQL database shop at :2".to_owned()),
+            name: "crm".to_owned(),
+            identity: None,
+        };
+        assert_eq!(all[0].server_of(&copy), mirrors.first());
     }
 
     #[test]
