@@ -255,6 +255,8 @@ fn options_of_tcp_replace_the_defaults() {
 fn errors_show_no_password() {
     for url in [
         "ann:s3cret/x@db1/shop",
+        "ann:/s3cret@db1/shop",
+        "ann:12/s3cret@db1/shop",
         "ann:x@s3cret@db1/shop",
         "ann:s3cret%@db1/shop",
         "ann@db1?password=x&s3cret",

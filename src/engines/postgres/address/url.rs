@@ -82,6 +82,10 @@ impl Url<'_> {
         let query = rest.split_once('?');
         let rest = query.map_or(rest, |(before, _)| before);
         let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+        // `user:12/rest@host` has a password with a slash, which errors would show as a port and a name.
+        if login.is_empty() && hosts.contains(':') && database.contains('@') {
+            return Err(malformed());
+        }
         Ok(Url {
             login,
             hosts,
