@@ -14,12 +14,28 @@ pub struct PasswordFile {
     path: PathBuf,
     /// The host, the port, the database and the user.
     login: [String; 4],
+    /// Whether the file may hold only a password.
+    may_be_bare: bool,
 }
 
 impl PasswordFile {
     /// Checks that the file has a password for a host, port, database and user. Fails with 22023.
     pub fn open(path: PathBuf, login: [String; 4]) -> Result<PasswordFile> {
-        let file = PasswordFile { path, login };
+        let file = PasswordFile {
+            path,
+            login,
+            may_be_bare: true,
+        };
+        file.read().map(|_| file)
+    }
+
+    /// Like [`PasswordFile::open`], for `~/.pgpass`. A single comment or mistyped line in it is no password.
+    pub fn open_shared(path: PathBuf, login: [String; 4]) -> Result<PasswordFile> {
+        let file = PasswordFile {
+            path,
+            login,
+            may_be_bare: false,
+        };
         file.read().map(|_| file)
     }
 
@@ -38,17 +54,19 @@ impl PasswordFile {
         let file = TextFile::read(&self.path)?;
         let missing = || wrong(format!("no line matches {}", self.login.join(":")));
         // Comments and the lines for other logins may be in any encoding.
-        let (index, password) = find(file.lossy_text(), &self.login).ok_or_else(missing)?;
+        let (index, password) =
+            find(file.lossy_text(), &self.login, self.may_be_bare).ok_or_else(missing)?;
         file.check_line(index)?;
         Ok(password)
     }
 }
 
 /// Returns the index of the line that has the password, and the password.
-fn find(text: &str, login: &[String; 4]) -> Option<(usize, String)> {
+fn find(text: &str, login: &[String; 4], may_be_bare: bool) -> Option<(usize, String)> {
     let lines = text.lines().enumerate();
     let lines: Vec<_> = lines.filter(|(_, line)| !line.is_empty()).collect();
     if let [(index, only)] = lines[..]
+        && may_be_bare
         && fields(only).len() <= login.len()
     {
         return Some((index, only.to_owned()));
@@ -96,7 +114,7 @@ mod tests {
             ("db1:5432\n*:*", None),
             ("", None),
         ] {
-            let found = find(text, &login).map(|(_, password)| password);
+            let found = find(text, &login, true).map(|(_, password)| password);
             assert_eq!(found.as_deref(), expected, "{text}");
         }
     }

@@ -65,6 +65,11 @@ impl Config {
         hosts.find_map(|host| self.address.password(host))
     }
 
+    /// Whether only `PGPASSWORD` or `~/.pgpass` can supply a password, which the server may never ask for.
+    pub fn is_password_implicit(&self) -> bool {
+        self.address.is_password_implicit
+    }
+
     /// Names the hosts and the database in a form that stays the same in all versions.
     pub fn stored_location(&self) -> String {
         format!("{} {}", self.address.stored_hosts, self.database())

@@ -114,6 +114,8 @@ pub struct DatabaseLogin {
     pub user: Option<String>,
     /// The password in plain text, which must never be logged.
     pub password: Option<String>,
+    /// See [`postgres::Config::is_password_implicit`].
+    pub is_password_implicit: bool,
 }
 
 impl DatabaseLocation {
@@ -196,6 +198,7 @@ impl DatabaseLocation {
                 password: password
                     .filter(|password| !password.is_empty())
                     .map(str::to_owned),
+                is_password_implicit: false,
             };
         Ok(match self {
             DatabaseLocation::Sqlite(path) => {
@@ -206,11 +209,14 @@ impl DatabaseLocation {
                 let password = server
                     .password()
                     .and_then(|bytes| String::from_utf8(bytes).ok());
-                login(
-                    Some(server.database()),
-                    Some(server.user()),
-                    password.as_deref(),
-                )
+                DatabaseLogin {
+                    is_password_implicit: server.is_password_implicit(),
+                    ..login(
+                        Some(server.database()),
+                        Some(server.user()),
+                        password.as_deref(),
+                    )
+                }
             }
             DatabaseLocation::Mysql(url) => {
                 let server = mysql::Config::parse(url)?;

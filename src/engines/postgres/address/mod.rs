@@ -54,6 +54,8 @@ pub(crate) struct Address {
     pub(crate) security: Security,
     pub(crate) user: String,
     password: Option<Vec<u8>>,
+    /// Whether only `PGPASSWORD` or `~/.pgpass` can supply a password.
+    pub(crate) is_password_implicit: bool,
     pub(crate) database: String,
     pub(crate) options: Option<String>,
     pub(crate) application_name: Option<String>,
@@ -123,6 +125,7 @@ impl Address {
             keep_alive: keep_alive(&parameters)?,
             security: Security::of(&parameters)?,
             password: None,
+            is_password_implicit: false,
             database: parameters.text("dbname").unwrap_or_else(|| user.clone()),
             user,
             options: parameters.text("options"),
@@ -146,6 +149,13 @@ impl Address {
             None => parameters.text("password").map(String::into_bytes),
         };
         let path = parameters.text("passfile").map(Into::into);
+        let open_file = if path.is_some() {
+            PasswordFile::open
+        } else {
+            PasswordFile::open_shared
+        };
+        self.is_password_implicit =
+            parameters.given("password").is_none() && (self.password.is_some() || path.is_none());
         let path = path.or_else(|| parameters.existing_at_home(".pgpass"));
         let (None, Some(path)) = (&self.password, path) else {
             return Ok(());
@@ -154,7 +164,7 @@ impl Address {
         for host in &mut self.hosts {
             let open = |name: &str| {
                 let login = [name, &host.port.to_string(), &self.database, &self.user];
-                PasswordFile::open(path.clone(), login.map(str::to_owned))
+                open_file(path.clone(), login.map(str::to_owned))
             };
             let opened = match open(&host.name) {
                 Err(_) if host.is_socket() => open("localhost"),

@@ -270,6 +270,23 @@ fn errors_show_no_password() {
 }
 
 #[test]
+fn pgpass_at_home_needs_whole_lines() {
+    let home = tempfile::tempdir().unwrap();
+    let environment = |name: &str| (name == "HOME").then(|| home.path().display().to_string());
+    for (text, expected) in [
+        ("db1:*:*:ann:secret\n", Some("secret")),
+        ("# no passwords yet\n", None),
+        ("db2:5432:bob:secret\n", None),
+    ] {
+        write(home.path().join(".pgpass"), text);
+        let address = Address::parse("postgres://ann@db1/shop", &environment).unwrap();
+        let password = address.password(&address.hosts[0]);
+        assert_eq!(password.as_deref(), expected.map(str::as_bytes), "{text}");
+        assert!(address.is_password_implicit);
+    }
+}
+
+#[test]
 fn other_database_is_on_the_same_server() {
     for url in [
         "a:p?w@one",

@@ -424,6 +424,10 @@ impl Setup<'_> {
             .as_ref()
             .is_some_and(|verifier| password::check(&password, verifier))
         {
+            // The application uses a generated password, and the server may not even ask for this one.
+            if login.is_password_implicit && progress.password.is_none() {
+                return Ok(());
+            }
             system.admin().set_password(owner, verifier.clone()).await?;
         }
         self.update(|progress| progress.password = Some(verifier))
