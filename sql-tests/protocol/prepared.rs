@@ -22,6 +22,7 @@ const SCHEMA: &str = "CREATE TABLE notes (n int, at timestamptz);
     CREATE FUNCTION began() RETURNS timestamptz LANGUAGE plpgsql AS 'BEGIN PERFORM 1 FROM notes; RETURN now(); END';
     CREATE PROCEDURE timed(a timestamptz, b timestamptz, OUT same bool) LANGUAGE plpgsql
         AS 'BEGIN same := a = now() AND b = statement_timestamp(); END';
+    CREATE DOMAIN tenths AS numeric(3, 1);
     CREATE DOMAIN positive AS int CHECK (VALUE > 0)";
 
 const LISTED: &str =
@@ -107,6 +108,17 @@ const ARGUMENTS: &[(Request, &str)] = &[
     ),
     (Query("EXECUTE c (set_config('my.mark', 'x', true))"), "t"),
     (Query("EXECUTE c ('x')"), "f"),
+    (
+        Query(
+            "PREPARE m (numeric(3, 1), time(0), varchar(2)[], char, tenths)
+                AS SELECT $1, $2, $3, $4, $5",
+        ),
+        "",
+    ),
+    (
+        Query("EXECUTE m (1.25, '10:00:00.6', '{abc}', 'abc', 1.25)"),
+        "1.25 10:00:00.6 {abc} abc 1.3",
+    ),
     (Query("EXECUTE d ((SELECT 1))"), "0A000"),
     (Query("EXECUTE d (count(*))"), "42803"),
     (Query("EXECUTE d ($1)"), "42P02"),

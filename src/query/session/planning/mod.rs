@@ -178,6 +178,8 @@ impl SessionPlanner<'_> {
         source: &str,
     ) -> Result<()> {
         self.prepared.check_new(name)?;
+        // As in PostgreSQL, a parameter has no length or precision, unless its domain has one.
+        let declared: Vec<Type> = declared.iter().map(Type::without_modifier).collect();
         let types: Vec<Option<Type>> = declared.iter().map(|ty| Some(ty.base())).collect();
         let plan = self.plan(text, &types)?;
         let bytes = name.len() + text.len() + source.len();
@@ -186,7 +188,7 @@ impl SessionPlanner<'_> {
             text: text.into(),
             source: source.into(),
             types,
-            declared: declared.to_vec(),
+            declared,
             parameters: plan.parameters.clone(),
             prepared_at: self.env.now(),
             columns: Some(plan.columns.clone()),
