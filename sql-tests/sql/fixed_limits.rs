@@ -13,8 +13,12 @@ const LEVELS: [&str; 2] = ["| 1,000", "at most 1000 levels"];
 const TABLES: [&str; 2] = ["| 64 |", "at most 64 tables"];
 const SUBQUERIES: [&str; 2] = ["| 100 |", "at most 100 deep"];
 
-const LIMITS: [Limit; 10] = [
+const LIMITS: [Limit; 11] = [
     (999, LEVELS, |count| vec!["SELECT 1"; count].join(" UNION ")),
+    (999, LEVELS, |count| {
+        // Of equal numbers, the first is returned.
+        "SELECT 1".to_owned() + &" UNION SELECT 1.0".repeat(count - 1)
+    }),
     (998, LEVELS, |count| {
         let branches = vec!["SELECT n FROM one"; count].join(" UNION ALL ");
         format!("WITH u AS ({branches}) SELECT sum(n) / {count} FROM u")

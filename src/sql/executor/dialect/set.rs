@@ -40,12 +40,9 @@ impl Renderer<'_> {
             (SetOperator::Union, false) if has_many_forms(query) => {
                 // Of equal rows, SQLite's UNION returns the last one, but
                 // PostgreSQL's the first.
-                let left = self.operand(left)?;
-                let right = self.operand(right)?;
+                let rows = self.with_duplicates(query, left, right)?;
                 let columns = columns_again(query);
-                return Ok(format!(
-                    "SELECT DISTINCT {columns} FROM ({left} UNION ALL {right})"
-                ));
+                return Ok(format!("SELECT DISTINCT {columns} FROM ({rows})"));
             }
             (SetOperator::Union, false) => "UNION",
             (SetOperator::Intersect, false) => "INTERSECT",
@@ -55,19 +52,33 @@ impl Renderer<'_> {
         };
         // In SQLite, all set operators have the same precedence and are
         // left-associative.
-        let left_is_chain = matches!(left.body, Body::SetOperation { .. })
-            && left.with.is_empty()
-            && left.order_by.is_empty()
-            && left.limit.is_none()
-            && left.offset.is_none()
-            && !is_counted(left)
-            && !chain_length(left).is_multiple_of(OPERANDS_MAX);
-        let left = if left_is_chain {
+        let left = if continues_chain(left) {
             self.set_operation(left)?
         } else {
             self.operand(left)?
         };
         Ok(format!("{left} {word} {}", self.operand(right)?))
+    }
+
+    /// Renders the operands of a UNION with UNION ALL between them. The unions to its left keep
+    /// their duplicates too, since a subquery for each would nest deeper than SQLite allows.
+    fn with_duplicates(&mut self, union: &Query, left: &Query, right: &Query) -> Result<String> {
+        let mut columns = left.columns.iter().zip(&union.columns);
+        let compares_alike = columns.all(|(inner, outer)| inner.ty == outer.ty);
+        let left = if let Body::SetOperation {
+            operator: SetOperator::Union,
+            left: earlier,
+            right: last,
+            ..
+        } = &left.body
+            && compares_alike
+            && continues_chain(left)
+        {
+            self.with_duplicates(union, earlier, last)?
+        } else {
+            self.operand(left)?
+        };
+        Ok(format!("{left} UNION ALL {}", self.operand(right)?))
     }
 
     /// Renders an operand of a set operation, with the collations of its
@@ -204,6 +215,17 @@ fn has_many_forms(query: &Query) -> bool {
         let other = matches!(column.ty, Type::Char(None) | Type::Float4 | Type::Float8);
         other || collation(&column.ty).is_some()
     })
+}
+
+/// Whether a left operand is a set operation that needs no subquery around it.
+fn continues_chain(left: &Query) -> bool {
+    matches!(left.body, Body::SetOperation { .. })
+        && left.with.is_empty()
+        && left.order_by.is_empty()
+        && left.limit.is_none()
+        && left.offset.is_none()
+        && !is_counted(left)
+        && !chain_length(left).is_multiple_of(OPERANDS_MAX)
 }
 
 /// The number of operands in `a UNION b EXCEPT c …`.
