@@ -154,6 +154,20 @@ pub(super) async fn statements() -> Result<Vec<String>, String> {
 
 pub(super) async fn generated_files(seed: u64) -> Result<Vec<String>, String> {
     let mut servers = Servers::start(copy_files::TABLE).await?;
+    let shortened: [(&str, &[u8]); 2] = [
+        ("text", b"a\\.\nb\n"),
+        ("binary", b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0\0"),
+    ];
+    for (format, file) in shortened {
+        let sql = format!("COPY filled (a) FROM STDIN (FORMAT {format})");
+        servers.compare_rolled_back(&sql, &[file]).await;
+        let difference = servers.differences.pop().unwrap_or_default();
+        assert!(
+            is_stricter_on_purpose(&difference, file),
+            "{sql}: {difference}"
+        );
+    }
+
     let mut random = StdRng::seed_from_u64(seed);
     let mut accepted = 0;
     for _ in 0..FILES {
@@ -169,6 +183,9 @@ pub(super) async fn generated_files(seed: u64) -> Result<Vec<String>, String> {
         let chunks = copy_files::chunks(&mut random, &file);
         let expected = servers.compare_rolled_back(&sql, &chunks).await;
         accepted += usize::from(!expected.iter().any(|line| line.starts_with('E')));
+        servers
+            .differences
+            .pop_if(|difference| is_stricter_on_purpose(difference, &file));
         if servers.differences.len() >= DIFFERENCES_MAX {
             return Ok(servers.differences);
         }
@@ -176,6 +193,15 @@ pub(super) async fn generated_files(seed: u64) -> Result<Vec<String>, String> {
     let is_mixed = (FILES / 4..FILES * 3 / 4).contains(&accepted);
     assert!(is_mixed, "{accepted} of the files are valid");
     Ok(servers.differences)
+}
+
+/// Whether pyql has refused a file whose last rows PostgreSQL 17 drops without a word.
+fn is_stricter_on_purpose(difference: &str, file: &[u8]) -> bool {
+    let inner_marker = regex::bytes::Regex::new(r"(?-u)([^\r\n]|\\[\r\n])\\\.[\r\n]");
+    let has_inner_marker = inner_marker.expect("it is valid").is_match(file);
+    let is_cut = file.starts_with(b"PGCOPY") && !file.ends_with(b"\xff\xff");
+    (has_inner_marker && difference.contains("22P04 end-of-copy marker is not alone on its line"))
+        || (is_cut && difference.contains("22P04 COPY data end in a row's field count"))
 }
 
 impl Servers {

@@ -88,7 +88,11 @@ impl BinaryReader {
             return Err(origin.locate(copy, malformed("received copy data after EOF marker")));
         }
 
-        // As in PostgreSQL, the trailer may be missing.
+        // As in PostgreSQL, the trailer may be missing or incomplete. The start of a row proves that the
+        // file is cut, which PostgreSQL overlooks.
+        if self.is_closed && matches!(self.pending[..], [0..=0x7f]) {
+            return Err(origin.locate(copy, malformed("COPY data end in a row's field count")));
+        }
         let mut rest = &self.pending[..];
         let Ok(count) = rest.try_get_i16() else {
             return Ok(None);

@@ -3,7 +3,8 @@
 //! The first line decides whether lines end with LF, CR or CR LF. Any other line end is then an error,
 //! unless a backslash precedes it in the text format, or quotes enclose it in CSV.
 //!
-//! `\.` before a line end ends the data. In CSV it must also begin the line.
+//! A line of only `\.` ends the data. In the text format, `\.` is an error in any other place. At the end
+//! of a longer line PostgreSQL 17 would drop the rest of the file instead, and 18 refuses it too.
 
 use bytes::Bytes;
 use pyql_base::error::{Error, Result};
@@ -250,7 +251,10 @@ impl LineReader {
         };
         match (self.line_end, last) {
             (None | Some(LineEnd::Cr), Some(b'\r'))
-            | (None | Some(LineEnd::Lf | LineEnd::CrLf), Some(b'\n')) => Ok(true),
+            | (None | Some(LineEnd::Lf | LineEnd::CrLf), Some(b'\n')) => match self.searched {
+                0 => Ok(true),
+                _ => data_or("end-of-copy marker is not alone on its line"),
+            },
             (_, Some(b'\r' | b'\n')) => Err(malformed(OTHER_END).into()),
             _ => data_or(CORRUPT),
         }
@@ -317,6 +321,7 @@ mod tests {
             (Csv, b"a\n\"b\n\"\"\"\nc", "1:a 3:\"b\n\"\"\" 4:c"),
             (Text, b"a\r\n\\.\r\n\xff", "1:a 2:"),
             (Text, b"a\n\\.b\n", "1:a 2!22P04"),
+            (Text, b"a\nb\\.\nc\n", "1:a 2!22P04"),
             (Csv, b"\\.b\n\\.\nc", "1:\\.b 2:"),
             (Csv, b"a\nb\xe9\n", "1:a 2!22021"),
             (Text, b"a\n\0", "1:a 2!22021"),
