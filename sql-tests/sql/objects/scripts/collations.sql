@@ -192,6 +192,13 @@ SELECT pg_get_viewdef('by_number');
 \d names
 SELECT table_name, column_name, collation_schema, collation_name FROM information_schema.columns
 WHERE table_name IN ('copied', 'by_number') ORDER BY 1, 2;
+-- USING sees the collation that the column had.
+CREATE COLLATION by_value (provider = icu, locale = 'en-u-kn');
+CREATE TABLE retyped (id int PRIMARY KEY, low text COLLATE "C", early text COLLATE by_value, high text);
+INSERT INTO retyped VALUES (1, 'ÖA', '9', 'öa');
+ALTER TABLE retyped ALTER low TYPE text USING lower(low);
+ALTER TABLE retyped ALTER early TYPE boolean USING early < '10', ALTER high TYPE text COLLATE "C" USING upper(high);
+SELECT * FROM retyped;
 \set VERBOSITY terse
 DROP COLLATION further.phonebook;
 DROP COLLATION ignoring_case;

@@ -198,9 +198,9 @@ impl DdlPlanner<'_> {
         let new = self.type_name(ty)?;
         self.drop_limits(table, old, &new)?;
         self.retype_properties(table, column, ty, collation)?;
-        let table = self.current(table.id)?;
-        self.set_type(&table, column, new, using)?;
-        self.redeclare(&table, column, ty)
+        let recollated = self.current(table.id)?;
+        self.set_type(&recollated, column, new, using.map(|using| (using, table)))?;
+        self.redeclare(&recollated, column, ty)
     }
 
     /// Finds a column of a table by name.
@@ -510,12 +510,13 @@ impl DdlPlanner<'_> {
         }
     }
 
+    /// `using` comes with the table as it was before the column got its new collation.
     pub(crate) fn set_type(
         &mut self,
         table: &Arc<Table>,
         name: &Name,
         ty: Type,
-        using: Option<&Expr>,
+        using: Option<(&Expr, &Arc<Table>)>,
     ) -> Result<()> {
         let column = self.column(table, name)?.clone();
 
@@ -525,27 +526,17 @@ impl DdlPlanner<'_> {
         }
         self.check_type_change(table, &column, &ty)?;
         self.check_indexed_type(table, column.id, &ty.base())?;
-        let value = self.converted_value(table, (name, &column), &ty, using)?;
+        let (using, before) = using.unzip();
+        let value_in = |table| self.converted_value(table, (name, &column), &ty, using);
+        let value = value_in(before.unwrap_or(table))?;
+        // Replicas would bind USING under the new collation.
+        let needs_old_collation = value_in(table).ok().as_ref() != Some(&value);
         let default = self.converted_default(&column, &ty)?;
         let original = self.in_original(&value, table)?;
         let widens = super::alter_type::widening(table, &column, &ty, &value).is_some();
         // A volatile value is computed only once, when the column is filled.
         if !widens && !pyql_expression::visit::is_volatile(&original) {
-            // This condition is always true, but checking it converts the value of every row. It
-            // fails if a value cannot be converted.
-            let is_null = |operand, negated| Expression {
-                kind: ExpressionKind::IsNull {
-                    operand: Box::new(operand),
-                    negated,
-                },
-                ty: Type::Bool,
-            };
-            self.checks.push(SchemaCheck::Holds {
-                table: table.id,
-                relation: TABLE_RELATION,
-                condition: is_null(is_null(original.clone(), false), true),
-                constraint: String::new(),
-            });
+            self.check_convertible(table.id, original.clone());
         }
         self.replaced
             .insert(column.id, pyql_binder::types::domain::unchecked(&original));
@@ -557,7 +548,11 @@ impl DdlPlanner<'_> {
             })?;
         }
         let is_bpchar_key = ty == Type::Char(None) && table.is_in_key(column.id);
-        self.convert(table, &column, ty, value)?;
+        if needs_old_collation {
+            self.convert_on_leader(table, column.id, ty, value)?;
+        } else {
+            self.convert(table, &column, ty, value)?;
+        }
         if is_bpchar_key && self.binding.has_source(table) {
             self.check_unpadded_keys(&[(table.id, column.id)])?;
         }

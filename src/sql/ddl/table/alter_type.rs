@@ -123,6 +123,24 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
+    /// Makes the statement fail if `value` cannot be computed for a row of the table.
+    pub(crate) fn check_convertible(&mut self, table: TableId, value: Expression) {
+        let is_null = |operand, negated| Expression {
+            kind: ExpressionKind::IsNull {
+                operand: Box::new(operand),
+                negated,
+            },
+            ty: Type::Bool,
+        };
+        // This condition is always true, but checking it computes the value.
+        self.checks.push(SchemaCheck::Holds {
+            table,
+            relation: TABLE_RELATION,
+            condition: is_null(is_null(value, false), true),
+            constraint: String::new(),
+        });
+    }
+
     /// Changes the type of a column and converts its values. Replicas compute these themselves,
     /// unless they depend on the session or the time.
     pub(crate) fn convert(
@@ -156,6 +174,18 @@ impl DdlPlanner<'_> {
                 using,
             });
         }
+        self.convert_on_leader(of, column, ty, value)
+    }
+
+    /// Changes the type of a column to take values that the leader computes into another column.
+    pub(crate) fn convert_on_leader(
+        &mut self,
+        of: &Table,
+        column: ColumnId,
+        ty: Type,
+        value: Expression,
+    ) -> Result<()> {
+        let table = of.id;
         let id = self.conversion_column(of, column);
         let added = Column::new(id, CONVERTED_COLUMN, ty.clone());
         self.column_fills.push(ColumnFill {
