@@ -47,6 +47,7 @@ POST sql | {"sql": "SELECT note FROM memos WHERE id = 1"} | 200 | {"data": [{"no
 POST table/memos/update?count=true | {"set": {"note": [1]}, "where": [["id", ">", 0]]} | 200 | {"count": 4}
 POST sql | {"sql": "SELECT string_agg(note, ';' ORDER BY id) AS notes FROM memos"} | 200 | {"data": [{"notes": "[1]; [1] ;[1];[1.0]"}]}
 PUT table/memos?on_conflict=update | [{"id": 1, "note": [2]}, {"id": 2, "note": "[ 1]"}, {"id": 3, "note": null}, {"id": 4, "note": [1]}, {"id": 5, "note": {}}] | 200 | {"count": 5}
+PUT table/memos?on_conflict=update&conflict_columns=note | {"id": 9, "note": [1]} | 400 | send it as a string
 PATCH table/memos/1 | {"note": "[2.0]"} | 200 | {"count": 1}
 POST sql | {"sql": "SELECT string_agg(note, ';' ORDER BY id) AS notes FROM memos"} | 200 | {"data": [{"notes": "[2.0];[ 1];[1.0];{}"}]}
 "#;

@@ -20,7 +20,7 @@ use pyql_types::{Array, Row, Type, Value};
 
 use crate::paging::Paging;
 use crate::value::printed;
-use crate::{Json, Scope, Translation, WriteKind, convert, render_select};
+use crate::{Json, Scope, Translation, WriteKind, convert, render_select, rows_of};
 
 /// The maximum number of different spellings that one update keeps in a column.
 const SPELLINGS_MAX: usize = 1_000;
@@ -179,6 +179,27 @@ impl StoredJson {
         let (held, _) = actor.on_column(schema, table.id, column.id);
         held.contains(Privileges::SELECT)
     }
+}
+
+/// Fails if a row of an upsert gives the text of a key as JSON. The upsert would miss a row that
+/// spells it in another way, and add a second row.
+pub(crate) fn refuse_respelled_keys(
+    table: &Table,
+    input: &Json,
+    is_key: impl Fn(&Column) -> bool,
+) -> Result<()> {
+    for column in table.columns.iter().filter(|column| is_key(column)) {
+        let rows = rows_of(input).iter();
+        let mut values = rows.filter_map(|row| row.get(&column.name));
+        if values.any(|value| is_respelled(value, column)) {
+            let message = format!(
+                "on_conflict compares the key {} by its bytes: send it as a string",
+                column.name
+            );
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+    }
+    Ok(())
 }
 
 /// Whether a column would store a value as JSON text in pyql's own spelling.

@@ -8,6 +8,7 @@ use pyql_catalog::schema::Table;
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 
+use crate::stored_json::refuse_respelled_keys;
 use crate::{
     Json, Scope, StoredJson, Translation, WriteKind, column, given_values, rows_of, selection,
 };
@@ -62,10 +63,14 @@ fn push_on_conflict(
         Some(names) => named_columns(table, names)?,
         None if updates => primary_key(table)?,
         None => {
+            refuse_respelled_keys(table, input, |column| table.is_in_key(column.id))?;
             translation.sql.push_str(" ON CONFLICT DO NOTHING");
             return Ok(());
         }
     };
+    refuse_respelled_keys(table, input, |column| {
+        target.contains(&column.name.as_str())
+    })?;
     let names = joined(target.iter().map(|name| quote(name)));
     if !updates || rows_of(input).is_empty() {
         translation.sql += &format!(" ON CONFLICT ({names}) DO NOTHING");
