@@ -167,6 +167,16 @@ fn deleted_names_are_not_silently_ignored() {
 }
 
 #[test]
+fn url_without_its_flag_is_not_shown() {
+    for command in ["proxy --db sqlite:a.db --data d", "replicas"] {
+        let line = format!("{command} postgres://app:hunter2@db.invalid/shop");
+        let error = run(directory().path(), "", &line).unwrap_err();
+        assert_contains(&error, &["postgres://…"]);
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
 fn import_does_not_create_a_mistyped_sqlite_file() {
     let directory = directory();
     let agent =

@@ -12,7 +12,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::error::{ContextKind, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 
@@ -72,7 +72,8 @@ pub(crate) fn parse(program: &Command, mut words: Vec<OsString>) -> Result<Setti
         file = read_file(&lenient, command, given)?;
         words.extend(file.flags(command, given));
     }
-    let matches = program.clone().try_get_matches_from(words)?;
+    let matches = program.clone().try_get_matches_from(words);
+    let matches = matches.map_err(without_url)?;
     let report = match (configurable, matches.subcommand()) {
         (Some((command, given)), Some((_, effective)))
             if matches!(
@@ -85,6 +86,20 @@ pub(crate) fn parse(program: &Command, mut words: Vec<OsString>) -> Result<Setti
         _ => String::new(),
     };
     Ok(Settings { matches, report })
+}
+
+/// Shortens a URL that has no flag before it, since it may contain a password.
+fn without_url(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(word)) = error.get(kind)
+            && let Some((scheme, _)) = word.split_once("://")
+        {
+            let shown = format!("{scheme}://…");
+            error.insert(kind, ContextValue::String(shown));
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 /// Reads the file that the `given` flags of a command name, if they name one.
