@@ -134,6 +134,12 @@ pub fn is_before_0_7(data: &Path, runtime: &Runtime) -> Result<bool> {
     Ok(stored_format(data, runtime)?.is_some_and(|format| format < Format::V0_7))
 }
 
+/// Whether the directory's cluster may still have nodes of 0.5.0. A directory gets a later format than
+/// [`Format::OLDEST`] only once all nodes know that format.
+pub(super) fn may_have_old_nodes(data: &Path, runtime: &Runtime) -> Result<bool> {
+    Ok(stored_format(data, runtime)? <= Some(Format::OLDEST))
+}
+
 /// Fails if the directory is of 0.5.0, and another node still runs that version. It changes nothing,
 /// so that the node can go back.
 pub async fn refuse_old_nodes(data: &Path, runtime: &Runtime) -> Result<()> {

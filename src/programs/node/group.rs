@@ -25,6 +25,7 @@ use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 
 use super::config::{Bootstrap, GroupConfig, NodeConfig, refused_certificate};
+use super::directory::may_have_old_nodes;
 use super::group_file::{FORMER, GroupFile, SHORTENED, forget_certificate};
 use super::pod::Pod;
 use super::second_cluster;
@@ -100,7 +101,7 @@ impl GroupMembership {
             second_cluster::check(peer_listener, &peers, runtime).await?;
         }
         // The catalog decides this once it is read.
-        peers.set_release_check(!is_new);
+        peers.set_release_check(!is_new && may_have_old_nodes(&config.data, runtime)?);
         if is_new
             && let Some(Admission {
                 id,

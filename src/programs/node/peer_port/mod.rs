@@ -277,8 +277,9 @@ impl PeerServer {
             };
             let Ok((service, bytes)) = call else { return };
             let _busy = slot.busy();
-            // A node with a new address can only be asked once it has told that address.
-            if !is_checked && service != Service::Roster {
+            // A node with a new address can only be asked once it has told that address, and
+            // `pyql recover` asks for a report without listening itself.
+            if !is_checked && !matches!(service, Service::Roster | Service::Report) {
                 let Some(peers) = &self.groups.parts().peers else {
                     return;
                 };
