@@ -288,6 +288,7 @@ pub(super) async fn sqlx_program_compiles() -> Vec<String> {
         }
         let output = Command::new(env!("CARGO"))
             .args(["run", "--quiet", "--target-dir", "target"])
+            .args(["--example", "sqlx-client"])
             // rustup would choose the toolchain that a library names in its own directory.
             .env("RUSTC", Path::new(env!("CARGO")).with_file_name("rustc"))
             .env("DATABASE_URL", url(port, &login))
