@@ -310,17 +310,23 @@ async fn failing_upload_does_not_block_other_backups() {
     eventually("a backup", async || bucket.lock().count("/backup-") > 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by ./test"]
-async fn interrupted_s3_backup_resumes() {
-    let (bucket, endpoint) = start_bucket().await;
-    let sandbox = Sandbox::start();
-    let mut tool = Tool::new(&sandbox, "demo", "demo1234");
+/// The command line of the sandbox's user, with access to the bucket at `endpoint`.
+fn tool_for_bucket(sandbox: &Sandbox, endpoint: String) -> Tool {
+    let mut tool = Tool::new(sandbox, "demo", "demo1234");
     tool.variables.extend([
         ("AWS_ENDPOINT_URL", endpoint),
         ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
         ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
     ]);
+    tool
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn interrupted_s3_backup_resumes() {
+    let (bucket, endpoint) = start_bucket().await;
+    let sandbox = Sandbox::start();
+    let tool = tool_for_bucket(&sandbox, endpoint);
     let backup = "backup --database company --to s3://bucket/a/b";
     tool.fails(&format!("{backup}/../c"), "cannot have the parts");
     let before = dumped(&sandbox, "company");
@@ -353,12 +359,7 @@ async fn interrupted_s3_backup_resumes() {
 async fn only_transient_refusals_of_s3_are_retried() {
     let (bucket, endpoint) = start_bucket().await;
     let sandbox = Sandbox::start();
-    let mut tool = Tool::new(&sandbox, "demo", "demo1234");
-    tool.variables.extend([
-        ("AWS_ENDPOINT_URL", endpoint),
-        ("AWS_ACCESS_KEY_ID", SECRET.to_owned()),
-        ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
-    ]);
+    let tool = tool_for_bucket(&sandbox, endpoint);
     let backup = "backup --database company --to s3://bucket/a";
     for outage in [
         (StatusCode::BAD_REQUEST, "RequestTimeout"),
