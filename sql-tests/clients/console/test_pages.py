@@ -72,11 +72,21 @@ class InASandbox(Pages):
     def test_the_editor_highlights_and_completes(self):
         page = self.page
         page.sign_in(self.url, "demo")
+        # The names of the tables arrive only after the user has begun to type one.
+        page.run("""
+            const [send, held] = [window.fetch, Promise.withResolvers()];
+            window.fetch = async (url, request) => {
+              if (String(request?.body).includes("pg_attribute")) await held.promise;
+              return send(url, request);
+            };
+            window.answerColumns = () => ((window.fetch = send), held.resolve())""")
         page.visit("Query")
         page.query("", "Explain")
         page.sees("Nothing to run")
         page.find(".CodeMirror").click()
         page.press("SELECT count(*) FROM employ")
+        self.assertNotIn("employees", page.text(".CodeMirror-hints"))
+        page.run("answerColumns()")
         page.sees("employees", ".CodeMirror-hint-active")
         page.press(Keys.TAB, " e WHERE e.posi")
         page.sees("e.position_id", ".CodeMirror-hint-active")

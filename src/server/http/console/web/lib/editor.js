@@ -50,11 +50,12 @@ export function createEditor({ onchange, onrun }, signal) {
   const markEmpty = () => element.classList.toggle("blank", editor.getValue() === "");
   markEmpty();
   editor.on("change", () => (markEmpty(), onchange(editor.getValue())));
-  editor.on("inputRead", () => {
+  const offer = () => {
     const { string, type } = editor.getTokenAt(editor.getCursor());
     const isName = new RegExp(`^(\\.\\w*|[a-z_]\\w{${LETTERS_MIN - 1},})$`, "i").test(string) && type !== "comment";
     if (isName && editor.getMode().name === "sql" && !editor.state.completionActive) complete();
-  });
+  };
+  editor.on("inputRead", offer);
   // It can measure its lines only once it is shown.
   const resizing = new ResizeObserver(() => editor.refresh());
   resizing.observe(element);
@@ -69,6 +70,9 @@ export function createEditor({ onchange, onrun }, signal) {
     /** Sets the columns of each table, by its name. */
     know(columns) {
       tables = columns;
+      // The user may have begun a name meanwhile, and an open menu keeps the former tables.
+      editor.closeHint();
+      if (editor.hasFocus()) offer();
     },
   };
 }
