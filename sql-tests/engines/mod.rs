@@ -43,6 +43,8 @@ tests! {
     mysql_database_leaves_and_returns: mysql::leave_and_return().await,
     external_replicas_join: joining::databases_join().await,
     external_replicas_rejoin: rejoin::databases_join_again().await,
+    upgraded_agent_refuses_variables_that_0_6_ignored:
+        rejoin::variable_meets_a_directory_of_0_6().await,
     tpch_pushdown_to_postgresql: tpch::postgres_runs_whole_queries().await,
     types_are_imported: user_types::types_are_imported().await,
     faults_that_broke_the_original_are_survived: contract::faults_of_the_original().await,

@@ -1,5 +1,8 @@
 //! Databases that join again, in other circumstances than at first.
 
+use pyql_fixtures::Postgres;
+
+use crate::harness::agent::Agent;
 use crate::harness::query::{becomes, check, run};
 use crate::harness::testbed::Testbed;
 
@@ -104,4 +107,29 @@ async fn made_again(testbed: &Testbed) -> Result<Vec<String>, String> {
         .says("the replica is served")
         .await?;
     Ok(wrong)
+}
+
+/// 0.6.0 ignored the variable, so it must not lead an upgraded agent to another server.
+pub(crate) async fn variable_meets_a_directory_of_0_6() {
+    let server = Postgres::start();
+    let url = format!("postgres://test@localhost:{}/postgres", server.port);
+    let directory = crate::directory();
+    let data = directory.path().join("agent");
+    let start = async |variables: &[(&str, &str)]| {
+        let mut agent = Agent::spawn(|command| {
+            let command = command.args(["--db", &url, "--data"]).arg(&data);
+            command.envs(variables.iter().copied())
+        });
+        agent.says("is ready").await
+    };
+    let redirected = [("PGHOSTADDR", "127.0.0.1")];
+    start(&[]).await.expect("it starts");
+    std::fs::remove_file(data.join("agent_format")).expect("only 0.6.0 lacks the file");
+
+    for _ in 0..2 {
+        let said = start(&redirected).await.expect_err("it is refused");
+        assert!(said.contains("that ignored PGHOSTADDR"), "{said}");
+    }
+    start(&[]).await.expect("it starts without the variable");
+    start(&redirected).await.expect("the directory is upgraded");
 }

@@ -29,6 +29,9 @@ const DATABASE_FILE: &str = "database";
 /// The file with the endpoints that the agent has joined by itself.
 pub(super) const ENDPOINTS_FILE: &str = "endpoints";
 
+/// The file with the format of the version that has last started. 0.6.0 has written none.
+pub(super) const FORMAT_FILE: &str = "agent_format";
+
 /// A database's part in one data cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Identity {
@@ -193,10 +196,17 @@ impl Config {
         };
         let locations = self.databases.iter().map(|database| &database.location);
         let given: Vec<_> = locations.clone().map(DatabaseLocation::path).collect();
+        let is_old = !runtime.disk().exists(&self.data.join(FORMAT_FILE));
         for (location, path) in locations.zip(&given) {
-            if let Some(former) = location.former()
-                && let Some(refusal) = former.refusal
-                && is_known(&former.stored)
+            let Some(former) = location.former().filter(|former| is_known(&former.stored)) else {
+                continue;
+            };
+            if let Some(refusal) = former.refusal_if_old
+                && is_old
+            {
+                return Err(refusal);
+            }
+            if let Some(refusal) = former.refusal
                 && !given.contains(&former.stored)
                 && !is_known(path)
             {

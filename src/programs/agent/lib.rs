@@ -140,6 +140,9 @@ impl RunningAgent {
             let identities = Arc::new(Identities::load(&config, runtime));
             let tasks = TaskSet::new(runtime);
             let served = open_all(&config, &identities, &access, &tasks, runtime).await?;
+            let format = pyql_catalog::group::Format::own().to_string();
+            let format_file = config.data.join(identity::FORMAT_FILE);
+            directory::keep(runtime, &format_file, format.as_bytes())?;
             let name = served[0].name.clone();
             let limits = start_limits(&config, runtime)?;
             if let Some(listener) = listener {
