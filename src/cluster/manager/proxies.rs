@@ -2,8 +2,9 @@
 //!
 //! Among several proxies, only the leader connects to the servers. If it cannot reach a server, it
 //! asks the other voters which servers they reach. A voter takes over if it reaches all that the leader
-//! reaches and more, so the leadership cannot go back and forth while the network stays as it is. A
-//! node without the URLs reaches nothing.
+//! reaches and more, so the leadership cannot go back and forth while the network stays as it is. On a
+//! slow machine the leader's own attempts may time out, so the wait grows with each transfer. A node
+//! without the URLs reaches nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -100,11 +101,13 @@ async fn transfer_if_better(group: &GroupHandle) -> bool {
     let better = voters
         .into_iter()
         .zip(others.into_iter().map(Option::unwrap_or_default))
+        .filter(|(node, _)| !group.log.holds_back(*node))
         .filter(|(_, theirs)| theirs.len() > own.len() && theirs.is_superset(&own));
     let Some((successor, _)) = better.max_by_key(|(_, theirs)| theirs.len()) else {
         return false;
     };
     tracing::warn!(database = group.log.database(), node = %successor, "another proxy reaches a database server that this node does not reach");
+    group.log.note_transfer();
     group.leave_to(Some(successor));
     true
 }

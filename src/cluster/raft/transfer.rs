@@ -131,6 +131,18 @@ impl Log {
         let database = self.database();
         tracing::warn!(database, %successor, "this node transfers its leadership: {weakness}");
         self.node.condition.health.lock().begin_probation();
+        self.note_transfer();
+    }
+
+    /// Records that this node gives up the leadership to escape a fault. If the fault follows the
+    /// leadership, each later leader waits longer before it tries a node again.
+    pub fn note_transfer(&self) {
+        self.node.condition.health.lock().note_transfer();
+    }
+
+    /// Whether a node has [given up](Log::note_transfer) a leadership too recently to get it back.
+    pub fn holds_back(&self, node: NodeId) -> bool {
+        self.node.condition.health.lock().holds_back(node)
     }
 
     /// Whether another node would transfer the leadership back to this node.

@@ -41,10 +41,14 @@ const LINK_PATIENCE: u32 = 12;
 const PATIENCE: u32 = 25;
 
 /// A node that has given up a leadership is on probation until it has been healthy for this many
-/// rounds. The balancer moves nothing to it, and leaders wait [`PROBATION_FACTOR`] times as long
-/// before they transfer to it.
+/// rounds. The balancer moves nothing to it.
 const PROBATION: u32 = 600;
-const PROBATION_FACTOR: u32 = 2;
+
+/// The most rounds that a leader waits after a transfer before it passes the leadership on.
+const BACKOFF_MAX: u32 = 16 * PATIENCE;
+
+/// Transfers form a series while fewer rounds than these lie between them.
+const SERIES_GAP: u32 = 2 * BACKOFF_MAX;
 
 /// Each round without a weakness cancels this many rounds with it. So an intermittent fault counts
 /// if it is present for more than two thirds of the time.
@@ -64,6 +68,9 @@ pub(super) struct NodeHealth {
     /// Why the node has been worse than some other node for a while.
     pub(super) weakness: Option<Weakness>,
     pub(super) is_on_probation: bool,
+    /// The place of the node's last transfer in a series, counted over all nodes from 1. It is 0 if the
+    /// node has not given up a leadership lately.
+    pub(super) transfer_number: u32,
 }
 
 /// The reason why a node is a worse leader than another node.
@@ -138,6 +145,55 @@ pub(super) struct HealthComparison {
     /// For how many rounds each node has had a link to another node, but not to this node.
     unlinked_rounds: BTreeMap<NodeId, u32>,
     probation_rounds: u32,
+    transfers: TransferSeries,
+}
+
+/// The recent transfers by which nodes have tried to escape a fault. A transfer that is soon followed
+/// by another has not helped, as when a load slows down whichever node leads.
+#[derive(Default)]
+struct TransferSeries {
+    /// The last [`NodeHealth::transfer_number`] of each other node, which outlasts its silence.
+    numbers: BTreeMap<NodeId, u32>,
+    rounds_since_other: u32,
+    own_number: u32,
+    rounds_since_own: u32,
+}
+
+impl TransferSeries {
+    fn advance(&mut self, others: &BTreeMap<NodeId, NodeHealth>) {
+        self.rounds_since_other = self.rounds_since_other.saturating_add(1);
+        for (node, health) in others {
+            let earlier = self.numbers.insert(*node, health.transfer_number);
+            if health.transfer_number > 0 && earlier != Some(health.transfer_number) {
+                self.rounds_since_other = 0;
+            }
+        }
+        self.rounds_since_own = self.rounds_since_own.saturating_add(1);
+        if self.rounds_since_own >= SERIES_GAP {
+            self.own_number = 0;
+        }
+    }
+
+    /// The number of the last transfer by another node, or 0 if the series has ended.
+    fn length(&self) -> u32 {
+        if self.rounds_since_other >= SERIES_GAP {
+            return 0;
+        }
+        self.numbers.values().max().copied().unwrap_or(0)
+    }
+
+    /// All groups that leave this node before another node transfers one count as one transfer.
+    fn add_own(&mut self) {
+        self.own_number = self.length().saturating_add(1);
+        self.rounds_since_own = 0;
+    }
+
+    /// Whether it is too early to try a node again. Each transfer of the series doubles the wait.
+    fn holds_back(&self, node: NodeId) -> bool {
+        let factor = 2_u32.saturating_pow(self.length().saturating_sub(1));
+        self.numbers.get(&node).is_some_and(|number| *number > 0)
+            && self.rounds_since_other < PATIENCE.saturating_mul(factor).min(BACKOFF_MAX)
+    }
 }
 
 impl HealthComparison {
@@ -165,6 +221,18 @@ impl HealthComparison {
             left => left - 1,
         };
         self.own.is_on_probation = self.probation_rounds > 0;
+        self.transfers.advance(&self.others);
+        self.own.transfer_number = self.transfers.own_number;
+    }
+
+    /// Records that this node gives up a leadership to escape a fault.
+    pub(super) fn note_transfer(&mut self) {
+        self.transfers.add_own();
+    }
+
+    /// Whether a node has given up a leadership too recently to get one back.
+    pub(super) fn holds_back(&self, node: NodeId) -> bool {
+        self.transfers.holds_back(node)
     }
 
     pub(super) fn begin_probation(&mut self) {
@@ -175,13 +243,10 @@ impl HealthComparison {
     fn lasting_weakness(&self, node: NodeId, kind: GroupKind) -> Option<Weakness> {
         let other = self.others.get(&node)?;
         let weakness = self.own.weakness_against(other, kind)?;
-        let mut patience = match weakness {
+        let patience = match weakness {
             Weakness::BrokenLinks => LINK_PATIENCE,
             Weakness::SlowDisk | Weakness::NoLease => PATIENCE,
         };
-        if other.is_on_probation {
-            patience *= PROBATION_FACTOR;
-        }
         (*self.better_rounds.get(&node)? >= patience).then_some(weakness)
     }
 
@@ -207,6 +272,7 @@ impl HealthComparison {
         };
         let mut better: Vec<_> = voters
             .iter()
+            .filter(|node| !self.holds_back(**node))
             .filter_map(|node| {
                 let weakness = self.lasting_weakness(*node, kind)?;
                 let candidate = self.others.get(node).filter(|health| !health.declines)?;
@@ -267,7 +333,7 @@ fn count_round(counts: &mut BTreeMap<NodeId, u32>, present: BTreeSet<NodeId>) {
     });
     for node in present {
         let rounds = counts.entry(node).or_default();
-        *rounds = (*rounds + 1).min(PATIENCE * PROBATION_FACTOR);
+        *rounds = (*rounds + 1).min(2 * PATIENCE);
     }
 }
 

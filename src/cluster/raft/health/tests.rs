@@ -156,6 +156,59 @@ fn probation_runs_from_the_end_of_the_fault() {
     }
 }
 
+/// The rounds for which each leader stays, while the disk of whichever node leads is slow.
+fn tenures(views: &mut [HealthComparison; 3], leader: &mut NodeId, rounds: u32) -> Vec<u32> {
+    let mut tenures = vec![0];
+    for _ in 0..rounds {
+        let mut latencies = [1; 3];
+        latencies[leader.0 as usize] = 3000;
+        exchange_reports(views, &latencies);
+        *tenures.last_mut().unwrap() += 1;
+        let view = &mut views[leader.0 as usize];
+        if let [(next, _), ..] = view.better_voters(*leader, &VOTERS, GroupKind::Data)[..] {
+            // Two groups leave.
+            view.note_transfer();
+            view.note_transfer();
+            view.begin_probation();
+            *leader = next;
+            tenures.push(0);
+        }
+    }
+    tenures.pop();
+    tenures
+}
+
+fn exchange_reports(views: &mut [HealthComparison; 3], latencies: &[u64]) {
+    let mut reports = nodes(latencies, &[]);
+    for (report, view) in reports.values_mut().zip(views.iter()) {
+        report.transfer_number = view.own.transfer_number;
+        report.is_on_probation = view.own.is_on_probation;
+    }
+    for (id, view) in VOTERS.into_iter().zip(views) {
+        advance(view, &reports, id, 1);
+    }
+}
+
+#[test]
+fn each_transfer_that_has_not_helped_doubles_the_wait() {
+    let mut views = <[HealthComparison; 3]>::default();
+    let mut leader = NodeId(0);
+    let first = tenures(&mut views, &mut leader, 1700);
+    let multiples: Vec<_> = first.iter().map(|rounds| rounds / PATIENCE).collect();
+    // The second leader still has a node that has not tried.
+    assert_eq!(multiples, [1, 1, 2, 4, 8, 16, 16, 16]);
+
+    // A fault after a calm time is handled as quickly as the first.
+    for _ in 0..BACKOFF_MAX {
+        exchange_reports(&mut views, &[1; 3]);
+    }
+    assert_eq!(tenures(&mut views, &mut leader, PATIENCE), [PATIENCE]);
+    for _ in 0..2 * SERIES_GAP {
+        exchange_reports(&mut views, &[1; 3]);
+    }
+    assert_eq!(tenures(&mut views, &mut leader, 1700), first);
+}
+
 #[test]
 fn exactly_the_nodes_that_reach_most_leaders_stay_ready() {
     let leaders = BTreeSet::from([NodeId(0), NodeId(1)]);
