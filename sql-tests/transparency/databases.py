@@ -44,6 +44,9 @@ def create_anew(port, is_superuser, *names):
     """Removes what the last script has left on a server. Returns the URLs of new databases of the user `admin`."""
     url = f"postgres://test@127.0.0.1:{port}/postgres"
     with contextlib.closing(Session(url, None)) as server:
+        # On a slow machine, an ANALYZE in the background can deadlock with a script's DROP.
+        run(server, "ALTER SYSTEM SET autovacuum = off")
+        run(server, "SELECT pg_reload_conf()")
         run(server, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename <> 'test'")
         for gid, name in run(server, "SELECT quote_literal(gid), database FROM pg_prepared_xacts"):
             with contextlib.closing(Session(url, name)) as inside:
