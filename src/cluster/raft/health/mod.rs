@@ -69,7 +69,7 @@ pub(super) struct NodeHealth {
     pub(super) weakness: Option<Weakness>,
     pub(super) is_on_probation: bool,
     /// The place of the node's last transfer in a series, counted over all nodes from 1. It is 0 if the
-    /// node has not given up a leadership lately.
+    /// node has not given up a leadership in the present series.
     pub(super) transfer_number: u32,
 }
 
@@ -169,7 +169,7 @@ impl TransferSeries {
             }
         }
         self.rounds_since_own = self.rounds_since_own.saturating_add(1);
-        if self.rounds_since_own >= SERIES_GAP {
+        if self.rounds_since_own.min(self.rounds_since_other) >= SERIES_GAP {
             self.own_number = 0;
         }
     }
