@@ -50,6 +50,7 @@ mod refill;
 mod refusals;
 mod rest_contract;
 mod round_trip;
+mod saved_rows;
 mod scale;
 pub(crate) mod server_objects;
 pub(crate) mod shards;

@@ -24,6 +24,7 @@ use pyql_types::{Row, Value};
 
 use super::index_builder::IndexBuilder;
 use super::query::Pushdown;
+use super::saving::RowSaver;
 
 /// The result of a call to a database server.
 pub type Result<T> = std::result::Result<T, StorageError>;
@@ -395,8 +396,14 @@ pub trait WriteConnection: Send {
     async fn commit(&mut self, commit: Commit<'_>) -> Result<Option<PendingCommit>>;
 
     /// Replaces the tables of the schema `old`, if that is known, and the position by those
-    /// of a copy. After a failure the database is as it was, or has no position.
-    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()>;
+    /// of a copy. After a failure the database is as it was, or has no position. A source first gives
+    /// the rows that it loses to the `saver`.
+    async fn replace(
+        &mut self,
+        old: Option<&Schema>,
+        source: &mut dyn CopyReader,
+        saver: &mut dyn RowSaver,
+    ) -> Result<()>;
 
     /// Reads the positions of sequences that the commits have stored.
     async fn load_sequences(&mut self) -> Result<SequenceValues>;

@@ -12,6 +12,7 @@ use pyql_db_server::connection::{
     Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
 };
 use pyql_db_server::pages::batches;
+use pyql_db_server::saving::RowSaver;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::{Footprint, ReplicaKind};
 use pyql_engine::partial::{Search, TableChanges};
@@ -371,7 +372,12 @@ impl WriteConnection for MysqlWriter {
         Ok(None)
     }
 
-    async fn replace(&mut self, old: Option<&Schema>, source: &mut dyn CopyReader) -> Result<()> {
+    async fn replace(
+        &mut self,
+        old: Option<&Schema>,
+        source: &mut dyn CopyReader,
+        _: &mut dyn RowSaver,
+    ) -> Result<()> {
         copy::replace(&mut self.session, old, source).await
     }
 

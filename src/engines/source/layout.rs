@@ -226,6 +226,11 @@ impl StoredColumn {
         }
     }
 
+    /// The expression that reads the column.
+    pub(crate) fn selection(&self) -> String {
+        self.fill(self.selected)
+    }
+
     fn fill(&self, template: &str) -> String {
         filled(template, &self.name)
     }
@@ -517,8 +522,7 @@ impl Layout {
         if self.columns.is_empty() {
             return "1".to_owned();
         }
-        let columns = self.columns.iter();
-        joined(columns.map(|column| column.fill(column.selected)))
+        joined(self.columns.iter().map(StoredColumn::selection))
     }
 
     /// MySQL's expression for a hash of a stored row. It finds a row whose values pyql cannot write as

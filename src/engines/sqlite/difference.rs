@@ -15,7 +15,7 @@ use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::encode::{encode_key, encode_row};
 use pyql_types::name::quote;
 use pyql_types::settings::{Io, Settings};
-use pyql_types::{Row, Value, text};
+use pyql_types::{Row, Type, Value, text};
 use rusqlite::{Connection, Statement, params_from_iter};
 
 use super::background::Throttle;
@@ -167,19 +167,30 @@ impl DifferenceScan<'_> {
 
 /// Stores the replica's row and the agreed row, or only counts them if there is no room.
 pub fn keep(found: &mut DifferingRows, table: &Table, rows: [Option<&Row>; 2], noticed: i64) {
-    let [held, agreed] = rows.map(|row| row.map(|row| print(table, row)));
-    let bytes: usize = held.iter().chain(&agreed).map(String::len).sum();
+    let columns = || {
+        let columns = table.columns.iter();
+        columns.map(|column| (column.name.as_str(), &column.ty))
+    };
+    let [held, agreed] = rows.map(|row| row.map(|row| print(columns(), row)));
+    let difference = Difference {
+        noticed,
+        table: table.flat_name().into_owned(),
+        held,
+        agreed,
+    };
+    keep_printed(found, difference);
+}
+
+/// Like [`keep`], for rows that are [printed](print()) already.
+pub fn keep_printed(found: &mut DifferingRows, difference: Difference) {
+    let texts = difference.held.iter().chain(&difference.agreed);
+    let bytes: usize = texts.map(String::len).sum();
     if found.rows.len() >= SAVED_ROWS_MAX || found.bytes + bytes > SAVED_BYTES_MAX {
         found.more += 1;
         return;
     }
     found.bytes += bytes;
-    found.rows.push(Difference {
-        noticed,
-        table: table.flat_name().into_owned(),
-        held,
-        agreed,
-    });
+    found.rows.push(difference);
 }
 
 fn are_identical((one, other): (&rusqlite::Row<'_>, &rusqlite::Row<'_>), table: &Table) -> bool {
@@ -197,9 +208,9 @@ fn encoded(row: &Row) -> Vec<u8> {
 }
 
 /// Formats a row as a JSON object that contains the columns as text.
-fn print(table: &Table, row: &Row) -> String {
+pub fn print<'a>(columns: impl Iterator<Item = (&'a str, &'a Type)>, row: &[Value]) -> String {
     let settings = Settings::default();
-    let columns = table.columns.iter().zip(row).map(|(column, value)| {
+    let columns = columns.zip(row).map(|((name, ty), value)| {
         let text = match value {
             Value::Null => serde_json::Value::Null,
             value => {
@@ -208,11 +219,11 @@ fn print(table: &Table, row: &Row) -> String {
                     transaction_time: 0,
                 };
                 let mut out = String::new();
-                text::output(value, &column.ty, io, &mut out);
+                text::output(value, ty, io, &mut out);
                 serde_json::Value::String(out)
             }
         };
-        (column.name.clone(), text)
+        (name.to_owned(), text)
     });
     serde_json::Value::Object(columns.collect()).to_string()
 }

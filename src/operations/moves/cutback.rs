@@ -17,6 +17,9 @@ use crate::{counters, define};
 const MISSED_CHANGES: &str = "the source has missed schema changes. Its table pyql.pending lists what it still lacks, \
     and a table that could not be altered is now in its schema pyql_kept";
 
+const SAVED_ROWS: &str = "the rows that the repair overwrites or deletes are saved. pyql.differences shows up to 1,000 of them. \
+    All are in the directory saved-rows below the data directory of the source's agent or proxy, whose log names the file";
+
 impl Migration {
     /// With `discards`, the source need not be in sync, and all its rows are imported again.
     pub(crate) async fn cut_back(&mut self, discards: bool) -> Result<Vec<String>> {
@@ -235,6 +238,8 @@ impl Migration {
         }
         let handle = self.handle()?;
         let schema = self.site.schema()?;
+        let last_saved = || handle.endpoint.saved_rows().last().map(|row| row.noticed);
+        let saved_before = last_saved();
         let mut notes = self.prepare_refill(true).await?.unwrap_or_default();
         // Without this check the repair could overwrite the owner's own tables.
         match handle
@@ -282,6 +287,9 @@ impl Migration {
         }
         let goes_on = "the source is not in sync yet; pyql.replicas shows its repair";
         notes.extend((!is_in_sync).then(|| goes_on.to_owned()));
+        if !is_in_sync || last_saved() != saved_before {
+            notes.push(SAVED_ROWS.to_owned());
+        }
         Ok(notes)
     }
 }

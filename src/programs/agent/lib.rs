@@ -32,6 +32,7 @@ mod two_phase;
 mod user_database;
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -335,10 +336,7 @@ async fn open_all(
             ))
             .hint(hint));
         }
-        let directory = match position {
-            0 => config.data.join("replica"),
-            _ => config.data.join(format!("replica-{position}")),
-        };
+        let directory = replica_directory(&config.data, position);
         let shard = wanted.location.shard(identity.shard)?;
         let replica =
             AgentReplica::start(runtime, shard, uuid, directory, config.options.clone()).await?;
@@ -481,6 +479,19 @@ async fn check(State(served): State<Arc<ServedDatabase>>, _: Local) -> Result<Re
         messages.push(format!("database {} is {found}", database.name));
     }
     Ok(ok(&json!({"result": messages, "jobs": []})))
+}
+
+/// The directory of one of an agent's databases, by its position among them.
+fn replica_directory(data: &Path, position: usize) -> PathBuf {
+    match position {
+        0 => data.join("replica"),
+        _ => data.join(format!("replica-{position}")),
+    }
+}
+
+/// The directory with the rows that repairs have overwritten in an agent's first database.
+pub fn saved_rows_directory(data: &Path) -> PathBuf {
+    replica_directory(data, 0).join(pyql_local_endpoint::SAVED_ROWS_DIRECTORY)
 }
 
 #[cfg(test)]

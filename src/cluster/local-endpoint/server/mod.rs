@@ -14,6 +14,7 @@ mod completion;
 mod counted;
 mod differences;
 mod query;
+mod saving;
 mod source;
 mod stream;
 
@@ -53,6 +54,8 @@ use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{ClusterId, Index, Term};
 use pyql_types::write::Outcome;
+pub use saving::SAVED_ROWS_DIRECTORY;
+use saving::SavedFile;
 use source::Readers;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
@@ -740,6 +743,7 @@ impl LocalEndpoint for ServerEndpoint {
     ) -> Result<ReplicaPosition, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
+        let mut saved = SavedFile::new(&self.copies, &self.runtime);
         let copied = async {
             let writer = self.open(state).await?;
             // The tables of a copy that breaks off must be known as this data cluster's.
@@ -747,7 +751,10 @@ impl LocalEndpoint for ServerEndpoint {
                 writer.set_cluster(self.cluster).await.map_err(failed)?;
             }
             let mut rows = CountedRows::new(&mut *reader, &copy_progress);
-            writer.copy_in(&mut rows).await.map_err(failed)?;
+            writer
+                .copy_in(&mut rows, &mut saved)
+                .await
+                .map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
         };
         let copied = tokio::select! {
@@ -755,6 +762,7 @@ impl LocalEndpoint for ServerEndpoint {
             fault = self.gate.deposed(term) => Err(fault),
             copied = self.ahead_of_readers(copied) => copied,
         };
+        saved.report(&self.saved_rows);
         if matches!(copied, Err(Fault::StaleTerm(_))) {
             // Closing the connection takes back what is not committed.
             state.writer = None;

@@ -1,5 +1,6 @@
 //! Stores the differing rows of a replica that has diverged before it is overwritten by a copy, so
-//! that the operator can check them: the other replicas may have been wrong.
+//! that the operator can check them: the other replicas may have been wrong. A source saves its rows
+//! itself, as a part of the copy.
 
 use std::collections::HashSet;
 
@@ -29,7 +30,7 @@ impl Repair<'_> {
         let Self {
             replicas, handle, ..
         } = self;
-        if !handle.status().save_differences {
+        if !handle.status().save_differences || replicas.is_source(handle.id) {
             return None;
         }
         let found = async {
@@ -56,6 +57,18 @@ impl Repair<'_> {
             self.report_saved(Err(fault));
             None
         })
+    }
+
+    /// Fetches the rows that a source has saved during a copy, for `pyql.differences`.
+    pub(super) async fn show_saved(self) {
+        if let Some(agent) = self.handle.endpoint.agent()
+            && self.replicas.is_source(self.handle.id)
+            && let Err(fault) = agent.reload_saved_rows().await
+        {
+            let reason = fault.to_string();
+            self.replicas
+                .warn(self.handle, "the saved rows cannot be shown", &reason);
+        }
     }
 
     /// Logs how many differing rows were stored. A failure does not stop the repair.

@@ -288,6 +288,7 @@ impl Repair<'_> {
             }
         });
         let (position, row_check) = self.unless_stalled(copied).await?;
+        self.show_saved().await;
         self.sender.note_position(position.clone());
         handle.update(|status| {
             status.is_rebuilt = handle.endpoint.agent().is_none() && is_file;

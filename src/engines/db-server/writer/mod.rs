@@ -49,6 +49,7 @@ use self::published::{changes_source, may_publish};
 use self::refusal::Refusal;
 use super::connection::{Commit, Schemas, Server, WriteConnection, failed, unless_damaged};
 use super::findings::Finding;
+use super::saving::RowSaver;
 
 /// Called with a change before it becomes visible.
 pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
@@ -217,14 +218,18 @@ impl Writer {
     }
 
     /// Replaces all tables and the position by those of a copy.
-    pub async fn copy_in(&mut self, source: &mut dyn CopyReader) -> Result<(), StorageError> {
+    pub async fn copy_in(
+        &mut self,
+        source: &mut dyn CopyReader,
+        saver: &mut dyn RowSaver,
+    ) -> Result<(), StorageError> {
         self.recover_position().await?;
         self.limit_lock_waits(&[]).await?;
         self.check_term()?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
-            .replace(old.as_deref(), source)
+            .replace(old.as_deref(), source, saver)
             .await;
         self.recover_position().await?;
         if let Err(error) = &mut done {

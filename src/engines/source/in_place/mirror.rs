@@ -11,6 +11,7 @@ use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{
     Commit, LockWait, PendingCommit, Result, Schemas, TableSearch, WriteConnection, unless_damaged,
 };
+use pyql_db_server::saving::RowSaver;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{Piece, TableChanges};
 use pyql_engine::position::LogPosition;
@@ -196,7 +197,12 @@ impl WriteConnection for MirrorWriter {
         self.writer.commit(commit).await
     }
 
-    async fn replace(&mut self, old: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
+    async fn replace(
+        &mut self,
+        old: Option<&Schema>,
+        copy: &mut dyn CopyReader,
+        _: &mut dyn RowSaver,
+    ) -> Result<()> {
         let schema = copy.schema().clone();
         let position = copy.log_position();
         let syntax = self.writer.connection().syntax();

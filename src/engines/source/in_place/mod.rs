@@ -28,6 +28,7 @@ mod reinsert;
 mod repair;
 mod replace;
 mod rows;
+mod saving;
 mod sequences;
 mod spellings;
 mod storing;

@@ -1,12 +1,15 @@
 //! Makes the source's rows those of another replica, row by row. Only its owner can ask for that,
-//! unless a crash has emptied [unlogged tables](super::unlogged).
+//! unless a crash has emptied [unlogged tables](super::unlogged). Each row is saved before it is
+//! updated or deleted.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::ops::Range;
 
 use pyql_base::limits::watchdog;
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
+use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
@@ -16,6 +19,7 @@ use pyql_types::write::RowHash;
 use pyql_types::{Row, Value, row_bytes};
 
 use super::rows::{self, RowChanges};
+use super::saving::SavedQuery;
 use super::tables::Tables;
 use crate::engine::Connection;
 use crate::keyless;
@@ -114,6 +118,7 @@ pub(super) async fn table(
     table: &Table,
     copy: &mut dyn CopyReader,
     may_overwrite: bool,
+    saver: &mut dyn RowSaver,
 ) -> Result<()> {
     let layout = tables.layout(table).await?;
     let width = table.visible().count();
@@ -161,8 +166,12 @@ pub(super) async fn table(
             table.flat_name()
         )));
     }
+    let query = SavedQuery::of(connection, &layout).await?;
     let overwrite = Overwrite {
         connection,
+        query,
+        saver,
+        unknown_values: HashMap::new(),
         layout: &layout,
         copy,
         buckets: &buckets,
@@ -170,6 +179,67 @@ pub(super) async fn table(
     };
     let rows = overwrite.run().await?;
     tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten");
+    Ok(())
+}
+
+/// The rows of one table of a copy.
+pub(super) struct Wanted<'a> {
+    pub(super) copy: &'a mut dyn CopyReader,
+    pub(super) table: &'a Table,
+    /// Gives rows the form in which they are read from the source.
+    pub(super) stored: &'a (dyn Fn(&[Row]) -> Vec<Row> + Sync),
+}
+
+impl Wanted<'_> {
+    fn visit(&mut self, visit: &mut dyn FnMut(Row)) -> Result<()> {
+        let mut after = None;
+        while let Some(rows) = next_rows(self.copy, self.table, &mut after)? {
+            (self.stored)(&rows).into_iter().for_each(&mut *visit);
+        }
+        Ok(())
+    }
+}
+
+/// Saves the rows of a query that a copy lacks, or has with other values. It changes nothing.
+pub(super) async fn save_surplus(
+    connection: &mut dyn Connection,
+    query: &SavedQuery,
+    mut wanted: Wanted<'_>,
+    saver: &mut dyn RowSaver,
+) -> Result<()> {
+    let sql = format!("SELECT count(*) FROM {}", query.rows);
+    let present = state::number(connection, &sql).await?.unwrap_or(0) as usize;
+    if present == 0 {
+        return Ok(());
+    }
+    let mut buckets = Buckets::for_rows(present);
+    wanted.visit(&mut |row| buckets.add_copied(&row))?;
+    query.open(connection).await?;
+    visit_rows(connection, &mut |row| buckets.add_own(&row)).await?;
+    if buckets.differing() == 0 {
+        return Ok(());
+    }
+    for part in buckets.parts() {
+        let mut surplus = Multiset::new();
+        query.open(connection).await?;
+        visit_rows(connection, &mut |row| {
+            if buckets.may_differ_in(&part, &row) {
+                *surplus.entry(row_hash(&row)).or_default() += 1;
+            }
+        })
+        .await?;
+        wanted.visit(&mut |row| {
+            take(&mut surplus, &row);
+        })?;
+        query.open(connection).await?;
+        while let rows = connection.next().await?
+            && !rows.is_empty()
+        {
+            for row in rows.iter().filter(|row| take(&mut surplus, row)) {
+                saver.save(&query.table, row, None)?;
+            }
+        }
+    }
     Ok(())
 }
 
@@ -216,6 +286,10 @@ async fn repair_copies(
 /// Writes the differences of one table. Differences that exceed the [`budget`] cost more scans.
 struct Overwrite<'a> {
     connection: &'a mut dyn Connection,
+    query: SavedQuery,
+    saver: &'a mut dyn RowSaver,
+    /// What the wrong rows have in the columns that pyql does not know, by the hashes of the rest.
+    unknown_values: HashMap<RowHash, Vec<Row>>,
     layout: &'a Layout,
     copy: &'a mut dyn CopyReader,
     buckets: &'a Buckets,
@@ -276,9 +350,16 @@ impl Overwrite<'_> {
         while !unwanted.is_empty() {
             let mut wrong = Vec::new();
             let mut room = budget();
-            scan(self.connection, self.layout, &mut |row| {
-                if room > 0 && take(&mut unwanted, &row) {
+            let unknown_values = &mut self.unknown_values;
+            self.query.open(self.connection).await?;
+            visit_rows(self.connection, &mut |mut row| {
+                if room > 0 && take(&mut unwanted, &row[..width]) {
                     room = room.saturating_sub(row_bytes(&row));
+                    let unknown = row.split_off(width);
+                    if !unknown.is_empty() {
+                        let of_row = unknown_values.entry(row_hash(&row)).or_default();
+                        of_row.push(unknown);
+                    }
                     wrong.push(row);
                 }
             })
@@ -298,12 +379,7 @@ impl Overwrite<'_> {
     async fn replace(&mut self, wrong: Vec<Row>, present: &mut Multiset) -> Result<()> {
         let table = &*self.layout.table;
         if is_keyless(table) {
-            return rows::write(
-                self.connection,
-                self.layout,
-                &pair(table, wrong, Vec::new()),
-            )
-            .await;
+            return self.overwrite(wrong, Vec::new()).await;
         }
         let width = self.layout.columns.len();
         let key = |row: &Row| encode_key(&key_of(table, row));
@@ -336,15 +412,41 @@ impl Overwrite<'_> {
                     }
                 }
                 if !is_first_pass && bytes > budget() {
-                    let changes = pair(table, std::mem::take(&mut old), std::mem::take(&mut new));
-                    rows::write(self.connection, self.layout, &changes).await?;
+                    self.overwrite(std::mem::take(&mut old), std::mem::take(&mut new))
+                        .await?;
                     bytes = 0;
                 }
             }
             old.extend(std::mem::replace(&mut wrong, postponed).into_values());
-            rows::write(self.connection, self.layout, &pair(table, old, new)).await?;
+            self.overwrite(old, new).await?;
         }
         Ok(())
+    }
+
+    /// Saves the `old` rows, and then updates or deletes them.
+    async fn overwrite(&mut self, old: Vec<Row>, new: Vec<Row>) -> Result<()> {
+        let changes = pair(&self.layout.table, old, new);
+        for held in &changes.deleted {
+            self.save(held, None)?;
+        }
+        for (held, agreed) in &changes.updated {
+            self.save(held, Some(&agreed[..]))?;
+        }
+        if !self.layout.has_transactions {
+            self.saver.keep()?;
+        }
+        rows::write(self.connection, self.layout, &changes).await
+    }
+
+    fn save(&mut self, held: &[Value], agreed: Option<&[Value]>) -> Result<()> {
+        let mut whole = held.to_vec();
+        if let Entry::Occupied(mut unknown) = self.unknown_values.entry(row_hash(held)) {
+            whole.extend(unknown.get_mut().pop().unwrap_or_default());
+            if unknown.get().is_empty() {
+                unknown.remove();
+            }
+        }
+        self.saver.save(&self.query.table, &whole, agreed)
     }
 
     async fn insert_missing(&mut self, part: &Range<usize>, mut present: Multiset) -> Result<()> {
@@ -369,6 +471,14 @@ async fn scan(
     visit: &mut (dyn FnMut(Row) + Send),
 ) -> Result<()> {
     connection.open(&layout.select(), &layout.columns).await?;
+    visit_rows(connection, visit).await
+}
+
+/// Visits the rows of the open query.
+async fn visit_rows(
+    connection: &mut dyn Connection,
+    visit: &mut (dyn FnMut(Row) + Send),
+) -> Result<()> {
     while let rows = connection.next().await?
         && !rows.is_empty()
     {

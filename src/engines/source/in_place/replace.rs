@@ -4,10 +4,9 @@
 //! or to refill [unlogged tables](super::unlogged). Otherwise they must have the rows of the copy already,
 //! because a replica has only one position. A PostgreSQL source first gets the definitions that it has missed.
 
-use std::sync::Arc;
-
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
+use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
@@ -30,6 +29,7 @@ impl Writer {
         &mut self,
         copy: &mut dyn CopyReader,
         allowed: &Overwritable,
+        saver: &mut dyn RowSaver,
     ) -> Result<()> {
         let schema = copy.schema().clone();
         let position = copy.log_position();
@@ -37,7 +37,8 @@ impl Writer {
         self.forget_transaction();
         (self.altering, self.lost_shapes) = Default::default();
         self.begin_copy(&schema, allowed).await?;
-        self.redefine(&schema).await?;
+        self.save_readable(copy, saver).await?;
+        self.redefine(copy, saver).await?;
         self.tables.use_schema(&schema);
         self.survey(true).await?;
 
@@ -55,9 +56,10 @@ impl Writer {
             } else if self.tables.is_mirrored(table.id) {
                 self.copy_mirrored(table, copy).await?;
             } else {
-                repair::table(&mut self.tables, table, copy, allowed.has(table.id)).await?;
+                repair::table(&mut self.tables, table, copy, allowed.has(table.id), saver).await?;
             }
         }
+        saver.keep()?;
 
         self.copy_outcomes(copy).await?;
         self.fill_marker().await?;
@@ -80,12 +82,18 @@ impl Writer {
     }
 
     /// Gives the database the definitions of a copy, if its engine can.
-    async fn redefine(&mut self, schema: &Arc<Schema>) -> Result<()> {
+    async fn redefine(
+        &mut self,
+        copy: &mut dyn CopyReader,
+        saver: &mut dyn RowSaver,
+    ) -> Result<()> {
+        let schema = &copy.schema().clone();
         let (Some(planner), Some(_)) = (self.planner, self.connection().mirror()) else {
             return Ok(());
         };
         let stored = state::schema(self.connection()).await?.unwrap_or_default();
         self.tables.use_schema(&stored);
+        self.save_redefined(copy, saver).await?;
         let present = self.tables.present.clone();
         let mut shapes = stored_shapes(self.connection()).await?;
         let layouts = self.connection().layouts(&present).await?;

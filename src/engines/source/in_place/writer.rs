@@ -12,6 +12,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{
     Commit, Outcomes, PendingCommit, Result, Schemas, TableSearch, WriteConnection,
 };
+use pyql_db_server::saving::RowSaver;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{self, Piece, TableChanges};
@@ -816,9 +817,14 @@ impl WriteConnection for Writer {
         Ok(pending)
     }
 
-    async fn replace(&mut self, _: Option<&Schema>, copy: &mut dyn CopyReader) -> Result<()> {
+    async fn replace(
+        &mut self,
+        _: Option<&Schema>,
+        copy: &mut dyn CopyReader,
+        saver: &mut dyn RowSaver,
+    ) -> Result<()> {
         let allowed = std::mem::take(&mut *self.may_repair.lock());
-        self.take_copy(copy, &allowed).await
+        self.take_copy(copy, &allowed, saver).await
     }
 
     async fn load_sequences(&mut self) -> Result<SequenceValues> {

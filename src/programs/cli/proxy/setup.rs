@@ -280,9 +280,18 @@ impl Setup<'_> {
     }
 
     /// Removes the directories of the agents, so that a later database of the same name is a new replica.
+    /// The rows that repairs have saved are the user's, and move to the data directory.
     pub(super) fn forget_agents(&self) -> Result<()> {
         for database in self.all() {
             let directory = database.agent_directory(&self.config.data);
+            let saved = pyql_agent::saved_rows_directory(&directory);
+            if self.runtime.disk().exists(&saved) {
+                let name = format!("saved-rows-{}", self.runtime.unix_micros());
+                let kept = self.config.data.join(name);
+                let moved = self.runtime.disk().rename(&saved, &kept);
+                moved.map_err(|error| failed("move", &saved, &error))?;
+                tracing::warn!(directory = %kept.display(), "the rows that repairs have saved are moved");
+            }
             let removed = self.runtime.disk().remove_directory(&directory);
             removed.map_err(|error| failed("remove", &directory, &error))?;
         }
