@@ -10,6 +10,7 @@ mod catalog;
 mod collations;
 mod copies;
 mod databases;
+mod definitions;
 mod dialect;
 pub(crate) mod direct;
 mod endings;

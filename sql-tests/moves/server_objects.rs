@@ -10,6 +10,7 @@ use futures::SinkExt;
 use serde_json::json;
 use tokio_postgres::Client;
 
+use super::definitions::dumped;
 use super::proxy::{NAMES, Server, directly, port, superuser, with_port};
 use super::{FOLLOW, Kind, Move, SLEEPERS, failure, output, refused};
 use crate::backup::Tool;
@@ -394,7 +395,7 @@ async fn dangerous_calls() {
     .await;
 }
 
-/// The mirror's user may not insert the source's own rows into `spatial_ref_sys`.
+/// The mirror's user may not insert the source's own rows into `spatial_ref_sys`. A dump has them all the same.
 async fn mirror_without_configuration() {
     let (_first, source) = with_postgis("shop").await;
     let (_second, mirror) = with_postgis("copy").await;
@@ -418,6 +419,21 @@ async fn mirror_without_configuration() {
     let pending = directly(&mirror, "SELECT reason FROM pyql.pending").await;
     assert!(pending.contains("needs INSERT"), "{pending}");
     assert_eq!(directly(&mirror, "SELECT count(*) FROM far").await, "2");
+
+    for options in [&["--data-only"][..], &["--inserts"]] {
+        let [through_pyql, direct] = [proxy.url(), source.clone()].map(|url| {
+            let dump = dumped(&url, options).join("\n");
+            let lines = dump
+                .lines()
+                .filter(|line| line.contains("900001\t") || line.contains("spatial_ref_sys"));
+            lines.map(str::to_owned).collect::<Vec<_>>()
+        });
+        assert!(
+            direct.iter().any(|line| line.contains("900001")),
+            "{direct:?}"
+        );
+        assert_eq!(through_pyql, direct);
+    }
 }
 
 /// A signal stands in for a function that crashes its server. A second call would sleep until the timeout.

@@ -10,6 +10,7 @@
 //! It never reads the rows of a replica.
 
 mod access;
+mod configuration;
 mod connection_cache;
 mod description;
 mod information_schema;
@@ -58,6 +59,7 @@ use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
 use pyql_types::two_phase::PreparedTransaction;
 use pyql_types::{Type, Value};
 
+pub use configuration::ConfigurationTable;
 pub use read::System;
 pub use subjects::Subjects;
 pub use work::SessionView;
@@ -157,6 +159,8 @@ pub struct CatalogView {
     pub system: Arc<Schema>,
     /// The system relations, which the catalogs list beside the tables of users.
     pub system_tables: Arc<[SystemTable]>,
+    /// The tables of extensions that the catalogs list too.
+    pub configuration_tables: Arc<[ConfigurationTable]>,
     /// The user whose privileges decide which rows are visible.
     pub user: Arc<User>,
     /// The settings, time and schema of the statement.

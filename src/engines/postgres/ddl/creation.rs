@@ -89,7 +89,7 @@ impl<'a> Generator<'a> {
             Part::Type(id) => schema
                 .types
                 .get(&id)
-                .map(|user| vec![types::create(user, context)]),
+                .map(|user| vec![types::create(user, self.schema, context)]),
             Part::DomainCheck(domain, id) => schema.types.get(&domain).map(|user| {
                 let checks = user.checks.iter().filter(|check| check.id == id);
                 checks
@@ -236,19 +236,10 @@ impl<'a> Generator<'a> {
             return vec![constraint()];
         };
         let create = definitions::index(context, id).unwrap_or_default();
-        // An index that is built in advance gets its storage parameters afterwards.
-        let on = CommentTarget::Relation(id);
-        let plain = if schema.properties.contains_key(&on) {
-            let mut plain = Schema::clone(schema);
-            plain.properties.remove(&on);
-            definitions::index(&constant_context(&Arc::new(plain)), id).unwrap_or_default()
-        } else {
-            create.clone()
-        };
         if !index.constraint {
-            vec![adopting(table, &index.name, &plain, &create)]
+            vec![adopting(table, &index.name, &create, &create)]
         } else if is_attachable(schema, table, index) {
-            let add = adopting(table, &index.name, &plain, &constraint());
+            let add = adopting(table, &index.name, &create, &constraint());
             vec![add, attaching(table, index)]
         } else {
             vec![constraint()]

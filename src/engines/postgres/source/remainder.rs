@@ -80,7 +80,9 @@ const PROPERTIES: &str = "
     FROM relations WHERE relkind = 'm'
     UNION ALL
     SELECT NULL, format('the privileges on %s are not carried: it has its default privileges in pyql', pg_describe_object(class, id, 0))
-    FROM (SELECT tableoid, oid, typacl FROM pg_type UNION ALL SELECT tableoid, oid, lanacl FROM pg_language
+    FROM (SELECT tableoid, oid, typacl FROM pg_type
+            WHERE oid < 16384 OR (tableoid, oid) IN (TABLE members) OR typrelid IN (SELECT oid FROM pg_class WHERE relkind <> 'c')
+        UNION ALL SELECT tableoid, oid, lanacl FROM pg_language
         UNION ALL SELECT tableoid, oid, proacl FROM pg_proc WHERE pronamespace = 11 OR (tableoid, oid) IN (TABLE members)
         UNION ALL SELECT tableoid, oid, relacl FROM pg_class WHERE relnamespace = 11) AS o (class, id, list)
     WHERE list IS NOT NULL AND NOT EXISTS (SELECT FROM pg_init_privs WHERE (classoid, objoid, objsubid) = (class, id, 0) AND initprivs = list)

@@ -162,6 +162,7 @@ impl Parser<'_> {
                     LikeOption::Constraints,
                     LikeOption::Identity,
                     LikeOption::Indexes,
+                    LikeOption::Statistics,
                 ],
                 "defaults" => &[LikeOption::Defaults],
                 "constraints" => &[LikeOption::Constraints],
@@ -169,7 +170,8 @@ impl Parser<'_> {
                 "indexes" => &[LikeOption::Indexes],
                 "comments" => &[LikeOption::Comments],
                 "storage" => &[LikeOption::Storage],
-                "statistics" | "compression" => &[],
+                "statistics" => &[LikeOption::Statistics],
+                "compression" => &[],
                 "generated" => &[LikeOption::Generated],
                 _ => return self.unexpected(),
             };

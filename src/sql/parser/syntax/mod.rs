@@ -208,9 +208,4 @@ pub enum Statement {
     Call(Box<Call>, Location),
     /// `VACUUM`, `ANALYZE`, `CHECKPOINT`, `REINDEX` or `CLUSTER`.
     Maintenance(Box<Maintenance>),
-    /// A statement that is accepted without effect.
-    Nothing {
-        /// The command tag that the client receives.
-        tag: &'static str,
-    },
 }

@@ -65,6 +65,7 @@ impl File {
             fills: Vec::new(),
             change: change.clone(),
             changed_table: table_after(changes),
+            parameters: Vec::new(),
         }
     }
 
